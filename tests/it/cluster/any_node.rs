@@ -10,7 +10,7 @@ use pilgrimage::api::v1::{
 use pilgrimage::client::{ProduceOptions, Publish, Read};
 use pilgrimage::types::{GroupName, Partition, TopicName, TopicPatch};
 
-use crate::console::cluster::Nodes;
+use crate::support::cluster::Cluster;
 use crate::support::{Node, wait_for, wait_until};
 
 pub(crate) fn curl(arguments: &[&str]) -> String {
@@ -25,7 +25,7 @@ pub(crate) fn curl(arguments: &[&str]) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn any_node_answers_or_says_who_does() {
     const DIRECT: &str = "Pilgrimage-Redirect: leader";
-    let mut cluster = Nodes::start().await;
+    let mut cluster = Cluster::start().await;
     cluster.topic("orders", 3).await;
     let (client, topic) = (cluster.nodes[0].client(), "orders".parse().unwrap());
     let partitions = async || client.partitions(&topic).await.unwrap().partitions;
@@ -104,7 +104,7 @@ async fn any_node_answers_or_says_who_does() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_gets_fewer_copies_and_more_again_and_keeps_its_records() {
-    let cluster = Nodes::start().await;
+    let cluster = Cluster::start().await;
     cluster.topic("orders", 3).await;
     let (client, topic): (_, TopicName) = (cluster.nodes[0].client(), "orders".parse().unwrap());
     let url = format!("{}/v1/topics/orders/records", cluster.nodes[0].url());
@@ -145,7 +145,7 @@ async fn a_topic_gets_fewer_copies_and_more_again_and_keeps_its_records() {
 async fn retention_goes_on_and_waits_for_queues_whichever_nodes_coordinate_them() {
     const PARTITIONS: u32 = 3;
     const RECORDS: usize = 12;
-    let cluster = Nodes::start().await;
+    let cluster = Cluster::start().await;
     let client = cluster.nodes[0].client();
     let [jobs, others]: [TopicName; 2] = ["jobs", "others"].map(|name| name.parse().unwrap());
     for topic in [&jobs, &others] {
@@ -210,7 +210,7 @@ async fn retention_goes_on_and_waits_for_queues_whichever_nodes_coordinate_them(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn consumers_go_on_with_the_partitions_that_have_a_leader() {
-    let mut cluster = Nodes::start().await;
+    let mut cluster = Cluster::start().await;
     let client = cluster.nodes[0].client();
     let topic: TopicName = "work".parse().unwrap();
     let patch = TopicPatch {

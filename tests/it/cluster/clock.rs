@@ -6,8 +6,8 @@ use std::time::Duration;
 use pilgrimage::types::TopicPatch;
 use serde_json::json;
 
-use super::nodes::{Cluster, NAMES, NODES, Seat, loopback};
 use super::run::{Run, rounds};
+use crate::support::cluster::{Cluster, NAMES, NODES, Seat, loopback};
 use crate::support::fake_clock::{FakeClock, clock_findings, retention_runs, stamp_error_s};
 use crate::support::wait_until;
 

@@ -11,9 +11,9 @@ use super::PARTITIONS;
 use super::apart::{apart, done};
 use super::clock;
 use super::network::{self, CUTS};
-use super::nodes::Cluster;
 use super::run::rounds;
 use crate::consumers::pipeline::{Pipeline, fill, topics};
+use crate::support::cluster::Cluster;
 use crate::support::{Node, wait_until};
 
 async fn pipeline(cluster: &Cluster) -> Pipeline {

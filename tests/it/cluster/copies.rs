@@ -7,7 +7,7 @@ use bytes::Bytes;
 use pilgrimage::storage::StdDisk;
 use pilgrimage::storage::inspect;
 
-use super::nodes::{Cluster, NAMES};
+use crate::support::cluster::{Cluster, NAMES};
 
 /// One copy: its batches, byte for byte, and the values in them.
 #[derive(Debug, Default, PartialEq, Eq)]

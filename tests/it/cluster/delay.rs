@@ -12,8 +12,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::nodes::{Cluster, loopback};
 use super::run::{Run, rounds};
+use crate::support::cluster::{Cluster, loopback};
 
 /// How long one way takes.
 type Delay = watch::Receiver<Duration>;

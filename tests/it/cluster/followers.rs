@@ -6,7 +6,7 @@ use pilgrimage::types::{Acks, Code, Offset, Partition, ReadReplica, TopicName};
 use rustix::process::Signal;
 
 use crate::cluster::any_node::curl;
-use crate::console::cluster::Nodes;
+use crate::support::cluster::Cluster;
 use crate::support::{Node, wait_for, wait_until};
 
 fn orders() -> TopicName {
@@ -20,8 +20,8 @@ async fn partition(client: &Client) -> PartitionInfo {
 
 /// Three nodes with a topic of one partition, in its order of preference: the leader first. One that is
 /// stopped for a moment is not missed.
-async fn in_order() -> Nodes {
-    let mut cluster = Nodes::start_with(&["--round-trip-ms", "800"]).await;
+async fn in_order() -> Cluster {
+    let mut cluster = Cluster::start_with(&["--round-trip-ms", "800"]).await;
     cluster.topic("orders", 1).await;
     let order = partition(&cluster.nodes[0].client()).await.replicas;
     let place = |node: &Node| order.iter().position(|name| node.storage().ends_with(name));
@@ -240,7 +240,7 @@ async fn c4_a_trim_waits_for_the_follower_that_leads_next() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn c4_a_replica_that_moves_keeps_a_trim_in_the_middle_of_a_batch() {
-    let cluster = Nodes::start_with(&[]).await;
+    let cluster = Cluster::start_with(&[]).await;
     let client = cluster.nodes[0].client();
     let two_copies = TopicPatch {
         partitions: Some(1),

@@ -5,9 +5,8 @@ use serde_json::json;
 use super::PARTITIONS;
 use super::apart::{apart, done};
 use super::network::{TOOLS, cluster, cluster_with, host, others, whole};
-use super::nodes::{NAMES, NODES, PEERS, Seat};
 use super::run::{Run, rounds};
-use crate::support::trio::replicated;
+use crate::support::cluster::{NAMES, NODES, PEERS, Seat, replicated};
 use crate::support::wait_until;
 
 /// Drops the packets of other nodes that match `rule`.

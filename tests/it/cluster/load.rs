@@ -23,8 +23,6 @@ fn send_interval() -> Duration {
 }
 /// A reader reads no faster than this.
 const READ_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a client waits before it turns to another node.
-pub(super) const REQUEST: Duration = Duration::from_secs(3);
 
 /// What went wrong, in the nodes' words, and how often.
 pub(super) type Refusals = BTreeMap<String, usize>;

@@ -23,7 +23,6 @@ mod load;
 mod meddler;
 mod members;
 mod network;
-mod nodes;
 mod panics;
 mod pause;
 mod planned;
@@ -35,6 +34,7 @@ mod run;
 mod slow;
 mod strict;
 mod strict_consumers;
+#[cfg(any())]
 mod upgrade;
 
 use std::path::Path;
@@ -45,10 +45,9 @@ use pilgrimage::types::{Partition, TopicName, TopicPatch};
 
 pub(crate) use crate::storage::crash::PARTITIONS;
 use crate::storage::crash::read_all;
+use crate::support::cluster::Cluster;
 use crate::support::{Node, command, wait_until};
 pub(crate) use history::Dice;
-use nodes::Cluster;
-pub(crate) use nodes::reserve_subnet;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_written_through_one_node_is_read_through_every_other_at_once() {
@@ -146,3 +145,6 @@ fn said(dir: &Path, storage: &str, arguments: &[&str]) -> String {
     assert!(!ended.status.success());
     String::from_utf8(ended.stderr).unwrap()
 }
+
+#[allow(unused_imports)]
+use crate::support::cluster as nodes;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::PARTITIONS;
 use super::apart::{apart, done};
-use super::nodes::{Cluster, NAMES, NODES, Seat};
 use super::run::{Run, rounds};
+use crate::support::cluster::{Cluster, NAMES, NODES, Seat};
 
 pub(super) const TOOLS: &[&str] = &["ip", "iptables-legacy", "tc", "unshare"];
 
@@ -37,10 +37,8 @@ pub(super) async fn cluster_with(adjust: fn(&mut Seat)) -> Cluster {
         done(&format!("ip -n n{node} link set lo up"));
         let before = ["ip", "netns", "exec"].map(str::to_owned);
         Seat {
-            host: host(node),
-            storage: dir.path().join(NAMES[node]),
             before: before.into_iter().chain([format!("n{node}")]).collect(),
-            environment: vec![],
+            ..Seat::new(dir.path(), NAMES[node], host(node))
         }
     };
     let mut seats: Vec<_> = (0..NODES).map(machine).collect();

@@ -5,9 +5,8 @@ use pilgrimage::types::TopicName;
 use serde_json::json;
 
 use super::network::others;
-use super::nodes::{Cluster, loopback};
 use super::strict::{Producers, Sent};
-use crate::support::trio::replicated;
+use crate::support::cluster::{Cluster, loopback, replicated};
 use crate::support::wait_until;
 
 #[tokio::test(flavor = "multi_thread")]

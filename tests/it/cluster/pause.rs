@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::PARTITIONS;
 use super::history::Dice;
-use super::nodes::{Cluster, NODES};
 use super::run::{Run, rounds};
+use crate::support::cluster::{Cluster, NODES};
 
 /// Some are over before anybody notices, some after the node was replaced; the longest come only
 /// in long runs.

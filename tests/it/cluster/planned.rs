@@ -4,14 +4,12 @@ use pilgrimage::types::{BrokerId, Code, Partition, TopicName};
 
 use super::PARTITIONS;
 use super::network::others;
-use super::nodes::{Cluster, NAMES, NODES};
 use super::run::rounds;
 use super::strict::{Producers, Sent};
 use super::strict_consumers::{Consumers, QUIET, RESULTS};
-use crate::console::cluster::Nodes;
 use crate::storage::crash::read_all;
 use crate::support::caller::Caller;
-use crate::support::trio::replicated;
+use crate::support::cluster::{Cluster, NAMES, NODES, replicated};
 use crate::support::wait_until;
 
 fn topic() -> TopicName {
@@ -114,7 +112,7 @@ async fn a_restart_fails_no_consumer_or_transaction_at_other_nodes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn joining_and_draining_fail_no_request() {
-    let (mut cluster, topic, mut sent) = (Nodes::start().await, topic(), Sent::default());
+    let (mut cluster, topic, mut sent) = (Cluster::start().await, topic(), Sent::default());
     cluster.topic(topic.as_str(), PARTITIONS).await;
     let producers = Producers::start(cluster.nodes.iter().map(Caller::anonymous), &topic);
     producers.progress().await;

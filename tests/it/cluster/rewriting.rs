@@ -12,8 +12,8 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::history::Dice;
-use super::nodes::{Cluster, NAMES, NODES, loopback};
 use super::run::rounds;
+use crate::support::cluster::{Cluster, NAMES, NODES, loopback};
 use crate::support::{command, http, wait_for, wait_until};
 
 /// Offsets and values by key.

@@ -11,8 +11,8 @@ use super::PARTITIONS;
 use super::copies::same_everywhere;
 use super::history::value;
 use super::load::{Refusals, code};
-use super::nodes::{Cluster, NODES};
 use super::run::rounds;
+use crate::support::cluster::{Cluster, NODES};
 use crate::support::wait_until;
 
 /// The only writer of its partition, so that it knows where each of its records must go, and may

@@ -9,7 +9,7 @@ use super::PARTITIONS;
 use super::copies::same_everywhere;
 use super::history::{History, Log, Outcome, broken_promises};
 use super::load::{Load, Refusals};
-use super::nodes::Cluster;
+use crate::support::cluster::Cluster;
 use crate::support::wait_until;
 
 /// Rounds of a run: few in the default run, as many as `PILGRIMAGE_CLUSTER_ROUNDS` says on demand.

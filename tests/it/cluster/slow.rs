@@ -13,12 +13,11 @@ use tokio::task::JoinSet;
 use super::delay::relay;
 use super::meddler::Meddler;
 use super::network::others;
-use super::nodes::{Cluster, NAMES, NODES, Seat, loopback};
 use super::run::Run;
 use super::strict::{Producers, Sent};
 use crate::support::caller::Caller;
+use crate::support::cluster::{Cluster, NAMES, NODES, Seat, loopback, replicated};
 use crate::support::kafka::Connection;
-use crate::support::trio::replicated;
 use crate::support::{Node, wait_until};
 
 const SLOW_FLUSH: &str = "delay_exit=300000";

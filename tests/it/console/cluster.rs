@@ -6,105 +6,10 @@ use serde_json::{Value, json};
 
 use crate::console::data::tiles;
 use crate::console::produce;
+use crate::support::cluster::Cluster;
 use crate::support::webdriver::Browser;
-use crate::support::{Node, command, wait_until};
 
-/// Nodes that form one cluster; the first began it.
-pub(crate) struct Nodes {
-    dir: tempfile::TempDir,
-    arguments: &'static [&'static str],
-    pub(crate) nodes: Vec<Node>,
-}
-
-impl Nodes {
-    pub(crate) async fn of(ids: &[&str]) -> Self {
-        Self::with(ids, &[]).await
-    }
-
-    async fn with(ids: &[&str], arguments: &'static [&'static str]) -> Self {
-        let mut cluster = Self {
-            dir: tempfile::tempdir().unwrap(),
-            arguments,
-            nodes: Vec::new(),
-        };
-        for id in ids {
-            cluster.add(id, id).await;
-        }
-        cluster
-    }
-
-    /// `one`, `two` and `three`, of which any one may fail.
-    pub(crate) async fn start() -> Self {
-        Self::start_with(&[]).await
-    }
-
-    /// The same, each started with these arguments.
-    pub(crate) async fn start_with(arguments: &'static [&'static str]) -> Self {
-        let cluster = Self::with(&["one", "two", "three"], arguments).await;
-        let client = cluster.nodes[0].client();
-        wait_until("three voters", || async {
-            let found = client.cluster().await;
-            found.is_ok_and(|found| found.nodes.iter().filter(|node| node.voter).count() == 3)
-        })
-        .await;
-        cluster
-    }
-
-    /// Starts a node in the directory `name`; the others are those that run.
-    pub(crate) async fn add(&mut self, id: &str, name: &str) {
-        let storage = self.dir.path().join(name);
-        let secret = self.dir.path().join("one/cluster.key");
-        let secret = secret.display().to_string();
-        let mut arguments = [&["--id", id], self.arguments].concat();
-        let join = self.nodes.iter().map(Node::peers).collect::<Vec<_>>();
-        let join = join.join(",");
-        if !self.nodes.is_empty() {
-            arguments.extend(["--join", &join, "--cluster-secret-file", &secret]);
-        }
-        self.nodes.push(Node::start_in(&storage, &arguments).await);
-    }
-
-    /// What the command says on stdout, asked of the first node.
-    pub(crate) fn told(&self, arguments: &[&str]) -> String {
-        let mut command = command(self.dir.path());
-        command.env("PILGRIMAGE_URL", self.nodes[0].url());
-        let output = command.args(arguments).output().unwrap();
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{arguments:?}: {errors}");
-        String::from_utf8(output.stdout).unwrap()
-    }
-
-    /// Makes a topic with a copy on each of three nodes, and waits until all are in sync.
-    pub(crate) async fn topic(&self, name: &str, partitions: u32) {
-        let client = self.nodes[0].client();
-        let topic: TopicName = name.parse().unwrap();
-        let patch = TopicPatch {
-            partitions: Some(partitions),
-            replication_factor: Some(3),
-            min_insync_replicas: Some(2),
-            ..TopicPatch::default()
-        };
-        client.create_topic(&topic, &patch).await.unwrap();
-        self.in_sync(name, 3).await;
-    }
-
-    /// Waits until so many copies of each partition are in sync, and no others are there.
-    pub(crate) async fn in_sync(&self, name: &str, copies: usize) {
-        let client = self.nodes[0].client();
-        let topic: TopicName = name.parse().unwrap();
-        wait_until("copies in sync", || async {
-            let list = client.partitions(&topic).await;
-            list.is_ok_and(|list| {
-                let mut partitions = list.partitions.iter();
-                partitions.all(|partition| {
-                    let lengths = (partition.isr.len(), partition.replicas.len());
-                    lengths == (copies, copies) && partition.leader.is_some()
-                })
-            })
-        })
-        .await;
-    }
-
+impl Cluster {
     async fn open(&self, browser: &Browser, hash: &str) {
         browser.open("about:blank").await;
         let url = self.nodes[0].url();
@@ -135,7 +40,7 @@ pub(crate) async fn says(browser: &Browser, selector: &str, beginning: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cluster_page_says_how_each_node_is_and_what_is_wrong_in_words() {
-    let mut cluster = Nodes::start().await;
+    let mut cluster = Cluster::start().await;
     cluster.topic("orders", 6).await;
     let browser = Browser::start().await;
 
@@ -202,7 +107,7 @@ async fn the_cluster_page_says_how_each_node_is_and_what_is_wrong_in_words() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_is_drained_after_a_question_and_kept_again_with_a_click() {
-    let cluster = Nodes::start().await;
+    let cluster = Cluster::start().await;
     let client = cluster.nodes[0].client();
     let topic: TopicName = "spread".parse().unwrap();
     let patch = TopicPatch {
@@ -243,7 +148,7 @@ async fn a_node_is_drained_after_a_question_and_kept_again_with_a_click() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak: takes a quarter of a minute"]
 async fn a_dead_node_is_replaced_by_another_and_forgotten() {
-    let mut cluster = Nodes::start().await;
+    let mut cluster = Cluster::start().await;
     cluster.topic("orders", 4).await;
     let browser = Browser::start().await;
     let mut old = cluster.nodes.remove(1);
@@ -284,7 +189,7 @@ async fn a_dead_node_is_replaced_by_another_and_forgotten() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partition_whose_only_disk_is_lost_is_given_up_from_the_list_of_partitions() {
-    let mut cluster = Nodes::start().await;
+    let mut cluster = Cluster::start().await;
     cluster.told(&["topic", "create", "lost", "-p", "1", "-r", "1"]);
     cluster.told(&["cluster", "reassign", "lost", "0", "three", "--wait"]);
     assert!(cluster.nodes.remove(2).terminate().success());
@@ -305,7 +210,7 @@ async fn a_partition_whose_only_disk_is_lost_is_given_up_from_the_list_of_partit
 
 #[tokio::test(flavor = "multi_thread")]
 async fn copies_and_leaders_are_moved_from_the_list_of_partitions() {
-    let cluster = Nodes::start().await;
+    let cluster = Cluster::start().await;
     let client = cluster.nodes[0].client();
     let topic: TopicName = "moved".parse().unwrap();
     let patch = TopicPatch {
@@ -383,7 +288,7 @@ pub(crate) async fn nameless(browser: &Browser) -> Vec<Value> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak: takes half a minute"]
 async fn the_cluster_pages_fit_a_narrow_phone_and_name_what_can_be_operated() {
-    let mut cluster = Nodes::start().await;
+    let mut cluster = Cluster::start().await;
     cluster.topic(&"o".repeat(249), 3).await;
     cluster.nodes[2].kill();
     let browser = Browser::start().await;
@@ -424,3 +329,6 @@ async fn the_cluster_pages_fit_a_narrow_phone_and_name_what_can_be_operated() {
     }
     assert_eq!(browser.troubles().await, [""; 0]);
 }
+
+#[allow(unused_imports)]
+pub(crate) use crate::support::cluster::Cluster as Nodes;

@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use crate::console::cluster::says;
-use crate::storage::compaction::Api;
 use crate::support::Node;
+use crate::support::caller::Caller;
 use crate::support::webdriver::Browser;
 
 /// It has everything that is special in a URL or in markup.
@@ -13,8 +13,8 @@ const KEY: &str = "a/b?c#d&e+%2F <img src=x onerror=alert(1)> é";
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_is_compacted_and_a_key_is_looked_up_and_deleted_in_the_console() {
     let node = Node::start().await;
-    let (api, browser) = (Api::of(&node), Browser::start().await);
-    api.create(
+    let (api, browser) = (Caller::anonymous(&node), Browser::start().await);
+    api.create_compacted(
         "t",
         json!({"cleanup": "delete", "tombstone_retention_ms": 0}),
     )

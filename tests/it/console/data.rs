@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::console::cluster::{says, shows};
 use crate::console::{produce, put};
-use crate::support::trio::{Cluster, NAMES};
+use crate::support::cluster::{Cluster, NAMES};
 use crate::support::webdriver::Browser;
 use crate::support::{Node, http, wait_until};
 

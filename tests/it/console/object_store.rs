@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use crate::console::cluster::says;
-use crate::storage::compaction::Api;
 use crate::support::Node;
+use crate::support::caller::Caller;
 use crate::support::webdriver::Browser;
 
 /// Keeps the bodies of the page's `PATCH` requests in `window.patches`.
@@ -20,7 +20,7 @@ async fn a_topic_gets_a_local_limit_and_is_offloaded_in_the_console() {
     let store = format!("file://{}", dir.path().join("bucket").display());
     let arguments = ["--object-store", &store, "--upload-interval", "1h"];
     let node = Node::start_in(&dir.path().join("data"), &arguments).await;
-    let (api, browser) = (Api::of(&node), Browser::start().await);
+    let (api, browser) = (Caller::anonymous(&node), Browser::start().await);
     api.create("t", json!({"cleanup": "delete"})).await;
     api.write("t", &[("k", Some("cold"))]).await;
 

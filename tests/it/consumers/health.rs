@@ -4,8 +4,8 @@ use serde_json::json;
 
 use crate::cli::subscriptions::Endpoint;
 use crate::support::caller::Caller;
+use crate::support::cluster::Cluster;
 use crate::support::server::Server;
-use crate::support::trio::Cluster;
 use crate::support::wait_until;
 
 /// Waits until the whole list is `expected`, each as `KIND NAME STATE`.

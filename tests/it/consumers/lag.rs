@@ -5,8 +5,8 @@ use std::time::Duration;
 use pilgrimage::api::v1::AcquireRequest;
 use serde_json::{Value, json};
 
+use crate::support::cluster::{Cluster, NAMES};
 use crate::support::shell::{self, Shell};
-use crate::support::trio::{Cluster, NAMES};
 use crate::support::{Node, http, wait_until};
 
 async fn get(node: &Node, path: &str) -> (u16, Value) {

@@ -18,7 +18,7 @@ use serde_json::value::RawValue;
 use tokio::sync::watch;
 
 use crate::storage::crash::{PARTITIONS, read_all};
-use crate::support::trio::{Cluster, NAMES, all_in_sync, replicated, rounds};
+use crate::support::cluster::{Cluster, NAMES, all_in_sync, replicated, rounds};
 use crate::support::{Node, wait_for, wait_until};
 
 pub(crate) const RECORDS: usize = 600;
@@ -238,7 +238,7 @@ async fn a_pipeline_over_a_cluster_whose_nodes_die_and_sleep_makes_one_record_of
         } else {
             cluster.nodes[victim].kill();
             pipeline.progress(50).await;
-            cluster.nodes[victim] = cluster.run(NAMES[victim]).await;
+            cluster.run(&[victim]).await;
             pipeline.nodes.send_replace(clients(urls(&cluster)));
         }
         all_in_sync(&cluster.nodes[victim].client(), &topics()[1]).await;

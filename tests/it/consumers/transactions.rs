@@ -17,7 +17,7 @@ use serde_json::value::RawValue;
 use tokio::sync::watch;
 
 use crate::consumers::pipeline::{Nodes, clients, fill, may_pass, node, topics};
-use crate::support::trio::{Cluster, NAMES, all_in_sync, replicated, rounds};
+use crate::support::cluster::{Cluster, NAMES, all_in_sync, replicated, rounds};
 use crate::support::{Node, wait_until};
 
 /// Where each transaction writes its number. It also commits it as the group's offset.
@@ -264,7 +264,7 @@ async fn a_transaction_is_seen_whole_or_not_at_all_while_nodes_die_and_sleep() {
         } else {
             cluster.nodes[victim].kill();
             progress(10).await;
-            cluster.nodes[victim] = cluster.run(NAMES[victim]).await;
+            cluster.run(&[victim]).await;
             nodes.send_replace(clients(urls(&cluster)));
         }
         all_in_sync(&cluster.nodes[victim].client(), &topics[0]).await;

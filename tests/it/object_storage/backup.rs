@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::api::{Api, assert_records, first_poll, list, number};
+use super::api::{assert_records, first_poll, number};
 use super::contents::Contents;
 use super::site::{KEY, Member, Site};
-use super::{eventually, require};
+use crate::support::api::{Api, list};
+use crate::support::{eventually, require};
 
 /// Transactions copy `source` to each of these topics, which are spread over the nodes.
 const OUTPUTS: [&str; 3] = ["left", "middle", "right"];

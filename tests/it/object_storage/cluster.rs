@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::api::{OBJECT, VALUE_BYTES, assert_records, list, read_path};
+use super::api::{OBJECT, VALUE_BYTES, assert_records, read_path};
 use super::site::{Member, Site};
-use super::{eventually, require};
+use crate::support::api::list;
+use crate::support::{eventually, require};
 
 /// Several upload intervals, and more than the interval at which retention runs.
 const IDLE: Duration = Duration::from_secs(6);

@@ -3,11 +3,12 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::api::{Api, OBJECT, assert_problem, assert_records, list, number, read_path, records};
+use super::api::{OBJECT, assert_problem, assert_records, number, read_path, records};
 use super::site::Site;
-use super::{eventually, require};
+use crate::support::api::{Api, list};
 use crate::support::caller::{Caller, Reply};
 use crate::support::receiver::{Receiver, status};
+use crate::support::{eventually, require};
 
 /// The end of the topic `orders`.
 pub const ORDERS: u64 = OBJECT + 20;

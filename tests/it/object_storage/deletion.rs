@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::api::{OBJECT, assert_problem, assert_records, read_path, records};
 use super::site::Site;
-use super::{eventually, require, within};
+use crate::support::{eventually, require, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn trims_retention_and_topic_deletion_remove_their_objects_and_orphans() {

@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::api::{Api, OBJECT, assert_problem, assert_records, first_poll, list, read_path};
+use super::api::{OBJECT, assert_problem, assert_records, first_poll, read_path};
 use super::site::Site;
-use super::{eventually, require};
+use crate::support::api::{Api, list};
+use crate::support::{eventually, require};
 
 /// The promised five seconds, and some for a busy machine.
 const COLD_READ_TIMEOUT: Duration = Duration::from_secs(7);

@@ -9,9 +9,10 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::time::{Interval, MissedTickBehavior, timeout};
 
-use super::api::{Api, assert_records, list, number, records};
+use super::api::{assert_records, number, records};
 use super::site::{Member, Site};
-use super::{eventually, require};
+use crate::support::api::{Api, list};
+use crate::support::{eventually, require};
 
 const TOPIC: &str = "orders";
 const PARTITIONS: usize = 3;

@@ -6,12 +6,13 @@ use pilgrimage_kafka_wire::Batches;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::api::{Api, assert_problem, read_path};
+use super::api::{assert_problem, read_path};
 use super::site::{Member, Site};
-use super::{eventually, require};
 use crate::kafka::wire::kafka_address;
+use crate::support::api::Api;
 use crate::support::kafka::Connection;
 use crate::support::kafka_transactional::Transactional;
+use crate::support::{eventually, require};
 
 const KAFKA: &str = "--kafka-listen 0";
 

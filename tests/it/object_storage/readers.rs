@@ -3,13 +3,14 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::api::{Api, OBJECT, VALUE_BYTES, assert_records, list, number, read_path, value};
+use super::api::{OBJECT, VALUE_BYTES, assert_records, number, read_path, value};
 use super::site::Site;
-use super::{eventually, require};
 use crate::kafka::wire::kafka_address;
+use crate::support::api::{Api, list};
 use crate::support::caller::Reply;
 use crate::support::kafka::{Connection, messages};
 use crate::support::receiver::{Receiver, status};
+use crate::support::{eventually, require};
 
 /// Two objects, of two blocks each.
 const COLD: u64 = 2 * OBJECT;

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::api::list;
 use super::site::Site;
+use crate::support::api::list;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tombstone_that_is_only_in_the_store_keeps_its_reminder_cancelled() {

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::api::{OBJECT, assert_problem, assert_records};
 use super::site::Site;
-use super::{eventually, require};
+use crate::support::{eventually, require};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_uploads_every_kind_of_missing_object_again_before_it_exits_with_0() {

@@ -3,9 +3,10 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::api::{Api, VALUE_BYTES, assert_problem, assert_records, number};
+use super::api::{VALUE_BYTES, assert_problem, assert_records, number};
 use super::site::Site;
-use super::{eventually, require};
+use crate::support::api::Api;
+use crate::support::{eventually, require};
 
 async fn refuses(node: &Api, method: Method, topic: &str, settings: Value) {
     let what = format!("{method} {topic} with {settings}");

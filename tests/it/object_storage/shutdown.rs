@@ -3,8 +3,9 @@
 use rustix::process::Signal;
 use serde_json::json;
 
-use super::api::{assert_records, list};
+use super::api::assert_records;
 use super::site::{Member, Site};
+use crate::support::api::list;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stop_reports_the_final_upload_by_signal_and_over_http() {

@@ -1,7 +1,6 @@
 //! The directory, object store and nodes of one test.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,21 +8,17 @@ use std::process::Command;
 use reqwest::Method;
 use serde_json::Value;
 
-use super::api::Api;
 use super::minio::{ACCESS_KEY, BUCKET, Minio, SECRET_KEY};
-use super::{eventually, require};
-use crate::cluster::reserve_subnet;
-use crate::support::caller::Caller;
+use crate::support::api::Api;
+use crate::support::cluster::{Cluster, loopback_for};
+use crate::support::server::ADMIN_PASSWORD;
 use crate::support::shell::{self, Ran};
-use crate::support::{Node, wait_for};
+use crate::support::{Node, eventually, require, wait_for};
 
 /// Each has a fixed address, which it keeps when it restarts.
 pub const NAMES: [&str; 5] = ["one", "two", "three", "new", "newer"];
 /// The file of the master key, once [`Site::encrypt`] has created it.
 pub const KEY: &str = "master.key";
-const ADMIN_PASSWORD: &str = "the password of admin";
-/// Lines of each log that are shown when a test fails.
-const SHOWN_LINES: usize = 40;
 
 /// The public fields apply to the nodes that start from then on.
 pub struct Site {
@@ -35,8 +30,8 @@ pub struct Site {
     /// Overrides the variables of [`Self::command`].
     pub environment: Vec<(&'static str, String)>,
     minio: Option<Minio>,
-    subnet: String,
-    dir: tempfile::TempDir,
+    /// Has the addresses, directories and logs. The tests keep the processes.
+    cluster: Cluster,
 }
 
 /// A running node. Killed when dropped.
@@ -85,6 +80,8 @@ impl Member {
 
 impl Site {
     pub fn without_store() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let seats = loopback_for(dir.path(), &NAMES);
         Self {
             store: None,
             upload_interval: "1s",
@@ -92,8 +89,7 @@ impl Site {
             auth: false,
             environment: Vec::new(),
             minio: None,
-            subnet: reserve_subnet(),
-            dir: tempfile::tempdir().unwrap(),
+            cluster: Cluster::stopped(dir, seats),
         }
     }
 
@@ -105,7 +101,7 @@ impl Site {
 
     pub async fn with_minio() -> Self {
         let mut site = Self::without_store();
-        site.minio = Some(Minio::start(site.dir.path()).await);
+        site.minio = Some(Minio::start(site.cluster.dir()).await);
         site.store = Some(format!("s3://{BUCKET}/some/prefix"));
         site
     }
@@ -120,7 +116,7 @@ impl Site {
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
+        self.cluster.dir().join(name)
     }
 
     pub fn directory_url(&self, name: &str) -> String {
@@ -160,14 +156,14 @@ impl Site {
 
     /// The binary, cut off from the developer's AWS account and proxies.
     pub fn command(&self) -> Command {
-        let mut command = shell::command(self.dir.path());
+        let mut command = shell::command(self.cluster.dir());
         for (name, _) in std::env::vars_os() {
             let upper = name.to_string_lossy().to_uppercase();
             if upper.starts_with("AWS_") || upper.ends_with("_PROXY") {
                 command.env_remove(name);
             }
         }
-        let unused = || format!("http://{}.253:9000", self.subnet);
+        let unused = || format!("http://{}:9000", self.cluster.host(253));
         let endpoint = self.minio.as_ref().map_or_else(unused, Minio::endpoint);
         command.envs([
             ("AWS_ACCESS_KEY_ID", ACCESS_KEY),
@@ -195,22 +191,17 @@ impl Site {
         Ran::new(&line, output.await.unwrap())
     }
 
-    fn host(&self, name: &str) -> String {
-        let index = NAMES.iter().position(|known| *known == name).unwrap();
-        format!("{}.{}", self.subnet, index + 1)
-    }
-
     /// The flags with which a node joins the cluster of node `one`.
     pub fn join(&self) -> String {
-        let host = self.host("one");
-        format!("--join {host}:9080 --cluster-secret-file one/cluster.key")
+        let peer = self.cluster.seats[0].peer();
+        format!("--join {peer} --cluster-secret-file one/cluster.key")
     }
 
     /// The command that starts a node, without its address and its storage directory.
     pub fn start_command(&self, name: &str, flags: &str) -> Command {
         let mut start = self.command();
         start.args(["start", "--id", name]);
-        start.args(["--allowed-hosts", &self.host(name)]);
+        start.args(["--allowed-hosts", &self.cluster.seats[seat(name)].host]);
         if let Some(store) = &self.store {
             start.args(["--object-store", store]);
             start.args(["--upload-interval", self.upload_interval]);
@@ -226,22 +217,14 @@ impl Site {
         start
     }
 
-    fn launch(&self, name: &str, mut start: Command) -> Node {
-        let mut log = File::options();
-        log.create(true).append(true);
-        start.stderr(log.open(self.path(&format!("{name}.log"))).unwrap());
-        let listen = format!("{}:8080", self.host(name));
-        Node::spawn(start, &self.path(name), &listen)
-    }
-
     /// Starts a node in the directory of its name, without waiting for it.
     pub fn spawn(&self, name: &'static str, flags: &str) -> Member {
-        let process = self.launch(name, self.start_command(name, flags));
-        let mut caller = Caller::anonymous(&process);
+        let start = self.start_command(name, flags);
+        let process = self.cluster.launch(seat(name), start);
+        let mut api = Api::of(&process);
         if self.auth {
-            caller = caller.basic("admin", ADMIN_PASSWORD);
+            api.caller = api.caller.basic("admin", ADMIN_PASSWORD);
         }
-        let api = Api { caller };
         Member { name, process, api }
     }
 
@@ -267,22 +250,13 @@ impl Site {
         for node in nodes.iter_mut() {
             node.ready().await;
         }
-        eventually(&format!("{size} voters"), async || {
-            let cluster = nodes[0].get("/v1/cluster").await;
-            let all = cluster["nodes"].as_array().unwrap().iter();
-            let voters = all.filter(|node| node["voter"] == true).count();
-            require(voters == size, &cluster["nodes"])
-        })
-        .await;
+        nodes[0].voters(size).await;
     }
 
     /// Expects a start to exit with 1, and its error to contain one of `causes`, in any case.
     #[track_caller]
     pub fn refuses(&self, name: &str, start: Command, causes: &[&str]) {
-        let earlier = self.log(name).len();
-        let status = self.launch(name, start).wait_end();
-        let log = self.log(name).split_off(earlier);
-        assert_eq!(status.code(), Some(1), "expected {causes:?}, saw {log}");
+        let log = self.cluster.refusal_of(seat(name), start);
         let error = log.find("error: ").map_or("", |at| &log[at..]);
         let error = error.to_lowercase();
         let is_named = causes.iter().any(|cause| error.contains(cause));
@@ -292,7 +266,7 @@ impl Site {
 
     /// What a node has logged, over all its starts.
     pub fn log(&self, name: &str) -> String {
-        std::fs::read_to_string(self.path(&format!("{name}.log"))).unwrap_or_default()
+        self.cluster.log(seat(name))
     }
 }
 
@@ -301,17 +275,16 @@ impl Drop for Site {
         if !std::thread::panicking() {
             return;
         }
-        for name in NAMES.into_iter().chain(["minio"]) {
-            let log = self.log(name);
-            let skipped = log.lines().count().saturating_sub(SHOWN_LINES);
-            for line in log.lines().skip(skipped) {
-                println!("{name}: {line}");
-            }
-        }
+        let minio = std::fs::read_to_string(self.path("minio.log")).unwrap_or_default();
+        println!("{minio}");
         for object in self.objects("").iter().take(100) {
             println!("object: {object}");
         }
     }
+}
+
+fn seat(name: &str) -> usize {
+    NAMES.iter().position(|known| *known == name).unwrap()
 }
 
 /// Collects the objects below `dir`, which may be removed meanwhile.

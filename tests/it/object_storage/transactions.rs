@@ -3,14 +3,15 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::api::{Api, list, read_path};
+use super::api::read_path;
 use super::site::{KEY, Site};
-use super::{eventually, require};
 use crate::kafka::wire::kafka_address;
+use crate::support::api::{Api, list};
 use crate::support::caller::Reply;
 use crate::support::kafka::Connection;
 use crate::support::kafka_transactional::Transactional;
 use crate::support::receiver::{Receiver, status};
+use crate::support::{eventually, require};
 use pilgrimage::api::v1::{BATCHES, NDJSON, SSE};
 use pilgrimage_kafka_wire::Batches;
 

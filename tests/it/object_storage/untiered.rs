@@ -3,9 +3,9 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::api::{Api, list};
 use super::site::Site;
-use super::{eventually, require};
+use crate::support::api::{Api, list};
+use crate::support::{eventually, require};
 
 /// A value, and what its base64 contains at any alignment.
 type Marker = (&'static str, &'static str);

@@ -8,8 +8,8 @@ use serde_json::json;
 use super::api::{OBJECT, assert_records, records};
 use super::proxy::Proxy;
 use super::site::Site;
-use super::{eventually, require, within};
 use crate::support::fake_clock::FakeClock;
+use crate::support::{eventually, require, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn founding_offload_backup_shutdown_and_restore_outlast_throttling() {

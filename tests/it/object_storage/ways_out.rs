@@ -4,9 +4,10 @@ use pilgrimage::record::partition_for_key;
 use pilgrimage::types::limits::GROUPS_PARTITIONS;
 use serde_json::json;
 
-use super::api::{OBJECT, assert_records, list, records};
+use super::api::{OBJECT, assert_records, records};
 use super::site::Site;
-use super::{eventually, require};
+use crate::support::api::list;
+use crate::support::{eventually, require};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_object_of_the_groups_costs_only_the_changes_in_it() {

@@ -1,175 +1,99 @@
 //! A node that has lost its volume never endangers the others, and gets its replicas back.
 
-use std::cell::RefCell;
-use std::fs::File;
-use std::path::PathBuf;
-use std::process::{Child, Stdio};
-
-use pilgrimage::client::{Client, ProduceOptions, Publish, Read};
+use pilgrimage::client::{ProduceOptions, Publish, Read};
 use pilgrimage::types::{Partition, TopicName};
+use reqwest::Method;
+use serde_json::Value;
 
-use crate::cluster::reserve_subnet;
-use crate::support::trio::{all_in_sync, replicated};
-use crate::support::{command, wait_until};
+use crate::support::api::Api;
+use crate::support::cluster::{Cluster, Seat, all_in_sync, loopback_for, replicated};
+use crate::support::{command, eventually, require, wait_until};
 
 const EXPECT: &[&str] = &["--bootstrap-expect", "3"];
 const RECORDS: u32 = 12;
-const HTTP_PORT: u16 = 8080;
-const PEER_PORT: u16 = 9080;
-
-/// Nodes `n0` to `n2` at fixed addresses. Each lists all three in `--join`.
-struct Trio {
-    processes: [Option<Child>; 3],
-    /// No other test can take an address in it while its node is down.
-    subnet: String,
-    dir: tempfile::TempDir,
-}
-
-impl Drop for Trio {
-    fn drop(&mut self) {
-        for node in 0..3 {
-            self.kill(node);
-            if std::thread::panicking() {
-                println!("n{node}:\n{}", self.log(node));
-            }
-        }
-    }
-}
 
 fn orders() -> TopicName {
     "orders".parse().unwrap()
 }
 
-impl Trio {
-    fn new() -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        pilgrimage::cluster::ClusterSecret::read_or_create(dir.path()).unwrap();
-        Self {
-            processes: [None, None, None],
-            subnet: reserve_subnet(),
-            dir,
-        }
+/// The seats `n0` to `n2`, and a secret that outlives their volumes.
+fn unfounded() -> Cluster {
+    let dir = tempfile::tempdir().unwrap();
+    pilgrimage::cluster::ClusterSecret::read_or_create(dir.path()).unwrap();
+    let seats = loopback_for(dir.path(), &["n0", "n1", "n2"]);
+    let mut cluster = Cluster::stopped(dir, seats);
+    cluster.joins = false;
+    cluster
+}
+
+/// Three voters with [`RECORDS`] records on each node.
+async fn filled() -> Cluster {
+    let mut trio = unfounded();
+    (0..3).for_each(|node| trio.boot(node, EXPECT));
+    trio.formed().await;
+    let (client, topic) = (trio.nodes[0].client(), orders());
+    client.create_topic(&topic, &replicated()).await.unwrap();
+    all_in_sync(&client, &topic).await;
+    for number in 0..RECORDS {
+        let options = ProduceOptions {
+            partition: Some(Partition(number % crate::storage::crash::PARTITIONS)),
+            ..ProduceOptions::default()
+        };
+        let value = Publish::new(number.to_string());
+        client.publish(&topic, &value, &options).await.unwrap();
+    }
+    trio
+}
+
+impl Cluster {
+    /// Gives a node these flags, and lists all three nodes in its `--join`.
+    fn configure(&mut self, node: usize, flags: &[&str]) {
+        let join = Vec::from_iter(self.seats.iter().map(Seat::peer)).join(",");
+        let secret = self.dir().join("cluster.key").display().to_string();
+        let flags = [&["--join", &join, "--cluster-secret-file", &secret], flags].concat();
+        self.seats[node].flags = flags.into_iter().map(str::to_owned).collect();
     }
 
-    /// A cluster of three voters with [`RECORDS`] records on each node.
-    async fn filled() -> Self {
-        let mut trio = Self::new();
-        (0..3).for_each(|node| trio.start(node, EXPECT));
-        trio.formed().await;
-        let (client, topic) = (trio.client(0), orders());
-        client.create_topic(&topic, &replicated()).await.unwrap();
-        all_in_sync(&client, &topic).await;
-        for number in 0..RECORDS {
-            let options = ProduceOptions {
-                partition: Some(Partition(number % crate::storage::crash::PARTITIONS)),
-                ..ProduceOptions::default()
-            };
-            let value = Publish::new(number.to_string());
-            client.publish(&topic, &value, &options).await.unwrap();
-        }
-        trio
+    fn boot(&mut self, node: usize, flags: &[&str]) {
+        self.configure(node, flags);
+        self.spawn(node);
     }
 
-    fn storage(&self, node: usize) -> PathBuf {
-        self.dir.path().join(format!("n{node}"))
+    fn wipe_volume(&mut self, node: usize) {
+        self.kill(&[node]);
+        std::fs::remove_dir_all(&self.seats[node].storage).unwrap();
     }
 
-    /// What the node's latest process has logged.
-    fn log(&self, node: usize) -> String {
-        std::fs::read_to_string(self.storage(node).with_extension("log")).unwrap_or_default()
-    }
-
-    fn host(&self, node: usize) -> String {
-        format!("{}.{}", self.subnet, node + 1)
-    }
-
-    fn peer(&self, node: usize) -> String {
-        format!("{}:{PEER_PORT}", self.host(node))
-    }
-
-    fn client(&self, node: usize) -> Client {
-        Client::new(&format!("http://{}:{HTTP_PORT}", self.host(node))).unwrap()
-    }
-
-    /// Starts a node and does not wait for it.
-    fn start(&mut self, node: usize, arguments: &[&str]) {
-        let join = [0, 1, 2].map(|node| self.peer(node)).join(",");
-        let (host, storage) = (self.host(node), self.storage(node));
-        let mut start = command(self.dir.path());
-        start.args(["start", "--id", &format!("n{node}"), "--join", &join]);
-        start.args(["--listen", &format!("{host}:{HTTP_PORT}")]);
-        start.args(["--peer-listen", &self.peer(node), "--allowed-hosts", &host]);
-        start.arg("--cluster-secret-file");
-        start.arg(self.dir.path().join("cluster.key"));
-        start.arg("--storage").arg(&storage).args(arguments);
-        start.stderr(File::create(storage.with_extension("log")).unwrap());
-        self.processes[node] = Some(start.stdout(Stdio::null()).spawn().unwrap());
-    }
-
-    fn kill(&mut self, node: usize) {
-        if let Some(mut process) = self.processes[node].take() {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
-
-    fn wipe(&mut self, node: usize) {
-        self.kill(node);
-        std::fs::remove_dir_all(self.storage(node)).unwrap();
-    }
-
-    /// Waits until the node's process has failed, and returns its log.
-    async fn refused(&mut self, node: usize) -> String {
-        let process = self.processes[node].as_mut().unwrap();
-        wait_until("the node to exit", || {
-            std::future::ready(process.try_wait().unwrap().is_some())
-        })
-        .await;
-        assert_eq!(process.wait().unwrap().code(), Some(1));
-        self.log(node)
-    }
-
-    async fn ready(&self, node: usize) {
-        let (client, last) = (self.client(node), RefCell::new(String::new()));
-        wait_until("readiness", || async {
-            let health = client.readyz().await;
-            let said = format!("n{node}: {health:?}");
-            if last.replace(said.clone()) != said {
-                println!("{said}");
-            }
-            health.is_ok_and(|health| health.status == "ok")
+    async fn is_ready(&self, node: usize) {
+        eventually("readiness", async || {
+            let health = self.clients()[node].readyz().await;
+            let is_ok = health.as_ref().is_ok_and(|health| health.status == "ok");
+            require(is_ok, format!("n{node}: {health:?}"))
         })
         .await;
     }
 
     /// Waits until the node's `/readyz` mentions `text`, whatever its status.
     async fn reports(&self, node: usize, text: &str) {
-        // Installs the TLS provider that reqwest needs.
-        let url = format!("{}/readyz", self.client(node).url().trim_end_matches('/'));
-        let http = reqwest::Client::builder().no_proxy().build().unwrap();
-        wait_until(text, || async {
-            let Ok(response) = http.get(&url).send().await else {
-                return false;
-            };
-            response.text().await.is_ok_and(|body| body.contains(text))
+        let api = Api::of(&self.nodes[node]);
+        eventually(text, async || {
+            let reply = api
+                .attempt(Method::GET, "/readyz", &Value::Null, "")
+                .await?;
+            require(reply.body.contains(text), &reply.body)
         })
         .await;
     }
 
     /// Waits until each node sees a cluster of three voters.
     async fn formed(&self) {
-        for node in 0..3 {
-            let client = self.client(node);
-            wait_until("three voters", || async {
-                let nodes = client.nodes().await;
-                nodes.is_ok_and(|list| list.nodes.iter().filter(|node| node.voter).count() == 3)
-            })
-            .await;
+        for node in &self.nodes {
+            Api::of(node).voters(3).await;
         }
     }
 
     async fn serves_every_record(&self, node: usize) {
-        let client = self.client(node);
+        let client = self.nodes[node].client();
         wait_until("every record", || async {
             let page = client.read(&orders(), None, &Read::default()).await;
             page.is_ok_and(|page| page.records.len() == RECORDS as usize)
@@ -180,22 +104,22 @@ impl Trio {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bootstrap_expect_founds_one_cluster_and_only_when_all_nodes_confirm() {
-    let mut trio = Trio::new();
-    (0..2).for_each(|node| trio.start(node, EXPECT));
+    let mut trio = unfounded();
+    (0..2).for_each(|node| trio.boot(node, EXPECT));
     for node in 0..2 {
         trio.reports(node, "that they have none; 2 did").await;
     }
-    trio.start(2, EXPECT);
+    trio.boot(2, EXPECT);
     trio.formed().await;
 
     // Two lost volumes are not enough for a second cluster, whether the third node runs or not.
-    trio.kill(2);
+    trio.kill(&[2]);
     for node in 0..2 {
-        trio.wipe(node);
+        trio.wipe_volume(node);
     }
-    (0..2).for_each(|node| trio.start(node, EXPECT));
+    (0..2).for_each(|node| trio.boot(node, EXPECT));
     trio.reports(0, "that they have none; 2 did").await;
-    trio.start(2, EXPECT);
+    trio.boot(2, EXPECT);
     trio.reports(2, "it waits for other nodes of its cluster")
         .await;
     for node in 0..2 {
@@ -205,56 +129,56 @@ async fn bootstrap_expect_founds_one_cluster_and_only_when_all_nodes_confirm() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_that_all_bootstrap_at_once_found_one_cluster() {
-    let mut trio = Trio::new();
-    (0..3).for_each(|node| trio.start(node, &["--bootstrap"]));
+    let mut trio = unfounded();
+    (0..3).for_each(|node| trio.boot(node, &["--bootstrap"]));
     trio.formed().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_intact_quorum_names_the_stranger_keeps_running_and_does_not_follow_it() {
-    let mut trio = Trio::filled().await;
-    (0..3).for_each(|node| trio.kill(node));
-    trio.wipe(0);
-    trio.start(0, &["--bootstrap"]);
-    trio.ready(0).await;
+    let mut trio = filled().await;
+    trio.kill(&[0, 1, 2]);
+    trio.wipe_volume(0);
+    trio.boot(0, &["--bootstrap"]);
+    trio.is_ready(0).await;
 
-    let mut follow = command(trio.dir.path());
+    let mut follow = command(trio.dir());
     follow.args(["cluster", "recover", "--follow", "--yes", "--storage"]);
-    let followed = follow.arg(trio.storage(1)).output().unwrap();
+    let followed = follow.arg(&trio.seats[1].storage).output().unwrap();
     assert!(followed.status.success(), "{followed:?}");
-    trio.start(1, &[]);
-    let log = trio.refused(1).await;
+    trio.configure(1, &[]);
+    let log = trio.refusal(1);
     assert!(
         log.contains("was not recovered from this node's cluster"),
         "{log}"
     );
 
     // The refusal has cost the node nothing: it is still half of the quorum.
-    let stranger = format!("node n0 at {} is foreign", trio.peer(0));
-    trio.start(1, &[]);
+    let stranger = format!("node n0 at {} is foreign", trio.seats[0].peer());
+    trio.boot(1, &[]);
     trio.reports(1, &stranger).await;
-    trio.start(2, &[]);
+    trio.boot(2, &[]);
     trio.serves_every_record(1).await;
     trio.reports(2, &stranger).await;
-    trio.ready(2).await;
-    let findings = trio.client(2).cluster().await.unwrap().findings;
+    trio.is_ready(2).await;
+    let findings = trio.nodes[2].client().cluster().await.unwrap().findings;
     assert!(findings.iter().any(|found| found.text.contains(&stranger)));
 
     // It is the stranger that is refused, and even it is told to keep its data.
-    trio.kill(0);
-    trio.start(0, &["--bootstrap"]);
-    let log = trio.refused(0).await;
+    trio.kill(&[0]);
+    trio.configure(0, &["--bootstrap"]);
+    let log = trio.refusal(0);
     assert!(log.contains("Keep this directory"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolling_wipe_that_waits_for_readiness_loses_nothing() {
-    let mut trio = Trio::filled().await;
+    let mut trio = filled().await;
     for node in 0..3 {
-        trio.wipe(node);
-        trio.start(node, EXPECT);
-        trio.ready(node).await;
-        let (client, name) = (trio.client(node), format!("n{node}"));
+        trio.wipe_volume(node);
+        trio.boot(node, EXPECT);
+        trio.is_ready(node).await;
+        let (client, name) = (trio.nodes[node].client(), format!("n{node}"));
         for partition in client.partitions(&orders()).await.unwrap().partitions {
             assert!(partition.isr.contains(&name), "{partition:?}");
         }
@@ -264,12 +188,12 @@ async fn a_rolling_wipe_that_waits_for_readiness_loses_nothing() {
     trio.serves_every_record(2).await;
 
     // Scripts that still replace the node themselves may come too late.
-    let client = trio.client(0);
+    let client = trio.nodes[0].client();
     wait_until("the former selves to be removed", || async {
         client.nodes().await.is_ok_and(|list| list.nodes.len() == 3)
     })
     .await;
-    let mut replace = command(trio.dir.path());
+    let mut replace = command(trio.dir());
     replace.args(["node", "replace", "n2", "--wait", "--url", client.url()]);
     let replaced = replace.output().unwrap();
     let said = String::from_utf8_lossy(&replaced.stdout);

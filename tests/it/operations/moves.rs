@@ -9,11 +9,11 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::cluster::any_node::curl;
-use crate::console::cluster::Nodes;
+use crate::support::cluster::Cluster;
 use crate::support::{Node, wait_for, wait_until};
 
 /// Moves the only copy of a topic's partition to `node`, and waits until that leads it.
-async fn move_to(cluster: &Nodes, topic: &TopicName, node: &str) {
+async fn move_to(cluster: &Cluster, topic: &TopicName, node: &str) {
     cluster.told(&["cluster", "reassign", topic.as_str(), "0", node]);
     let client = cluster.nodes[0].client();
     wait_until("the move", || async {
@@ -33,8 +33,8 @@ fn one_copy() -> TopicPatch {
 }
 
 /// A node, and a topic on it of one partition with one copy.
-async fn alone() -> (Nodes, TopicName) {
-    let (cluster, topic) = (Nodes::of(&["one"]).await, "orders".parse().unwrap());
+async fn alone() -> (Cluster, TopicName) {
+    let (cluster, topic) = (Cluster::of(&["one"]).await, "orders".parse().unwrap());
     let client = cluster.nodes[0].client();
     client.create_topic(&topic, &one_copy()).await.unwrap();
     (cluster, topic)
@@ -129,7 +129,7 @@ async fn a_partition_moves_with_what_is_left_when_its_first_last_and_other_recor
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_node_is_replaced_though_a_record_is_damaged_on_all_that_are_left() {
-    let mut cluster = Nodes::start().await;
+    let mut cluster = Cluster::start().await;
     cluster.topic("orders", 1).await;
     let (client, topic) = (cluster.nodes[0].client(), "orders".parse().unwrap());
     publish_each(&client, &topic, "abc").await;
@@ -146,7 +146,7 @@ async fn a_dead_node_is_replaced_though_a_record_is_damaged_on_all_that_are_left
 #[tokio::test(flavor = "multi_thread")]
 async fn s6_a_partition_whose_only_disk_is_lost_says_so_until_an_operator_accepts_the_loss() {
     for comes_back_empty in [true, false] {
-        let mut cluster = Nodes::start().await;
+        let mut cluster = Cluster::start().await;
         let (client, topic) = (cluster.nodes[0].client(), "orders".parse().unwrap());
         client.create_topic(&topic, &one_copy()).await.unwrap();
         move_to(&cluster, &topic, "three").await;

@@ -7,7 +7,7 @@ use pilgrimage::api::v1::{PollRequest, StartBroker};
 use pilgrimage::client::{Client, ClientError, ProduceOptions, Publish, Read};
 use pilgrimage::types::{Code, Partition, TopicName, TopicPatch};
 
-use crate::console::cluster::Nodes;
+use crate::support::cluster::Cluster;
 use crate::support::{Node, command, wait_until};
 
 /// The first words of each line but the heading.
@@ -22,7 +22,7 @@ fn names(table: &str) -> Vec<&str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_lost_its_disk_is_replaced_under_its_old_name() {
-    let mut cluster = Nodes::start().await;
+    let mut cluster = Cluster::start().await;
     cluster.topic("orders", 3).await;
     let list = cluster.told(&["node", "list"]);
     assert_eq!(names(&list), ["one", "three", "two"], "{list}");
@@ -102,7 +102,7 @@ async fn a_node_that_lost_its_disk_is_replaced_under_its_old_name() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn topics_get_more_copies_as_nodes_come_and_ask_for_fewer_when_they_are_gone() {
-    let mut cluster = Nodes::of(&["one"]).await;
+    let mut cluster = Cluster::of(&["one"]).await;
     let client = cluster.nodes[0].client();
     let (mine, fixed): (TopicName, TopicName) = ("mine".parse().unwrap(), "fixed".parse().unwrap());
     let one = TopicPatch {
@@ -135,7 +135,7 @@ async fn topics_get_more_copies_as_nodes_come_and_ask_for_fewer_when_they_are_go
 
 #[tokio::test(flavor = "multi_thread")]
 async fn groups_go_on_in_a_cluster_that_shrinks_to_one_node() {
-    let mut cluster = Nodes::start().await;
+    let mut cluster = Cluster::start().await;
     let client = cluster.nodes[2].client();
     let topic: TopicName = "work".parse().unwrap();
     let patch = TopicPatch {
@@ -213,7 +213,7 @@ async fn a_broker_that_is_added_and_stopped_again_takes_nothing_away() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_copy_of_a_nodes_storage_is_refused_at_once() {
-    let mut cluster = Nodes::start().await;
+    let mut cluster = Cluster::start().await;
     let mut three = cluster.nodes.remove(2);
     let storage = three.storage().to_owned();
     let copy = storage.with_file_name("copy");
@@ -250,7 +250,7 @@ async fn an_older_copy_of_a_nodes_storage_is_refused_at_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unclean_election_takes_the_copy_that_has_most() {
-    let mut cluster = Nodes::start().await;
+    let mut cluster = Cluster::start().await;
     for name in ["four", "five"] {
         cluster.add(name, name).await;
     }
@@ -376,7 +376,7 @@ async fn an_unclean_election_takes_the_copy_that_has_most() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_two_nodes_that_died_together_the_first_that_comes_back_goes_on_alone() {
-    let mut cluster = Nodes::of(&["one", "two"]).await;
+    let mut cluster = Cluster::of(&["one", "two"]).await;
     let client = cluster.nodes[0].client();
     let topic: TopicName = "orders".parse().unwrap();
     let patch = TopicPatch {
@@ -453,7 +453,7 @@ async fn a_node_with_another_secret_says_so_and_ends() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_is_there_for_every_node_once_it_is_made() {
-    let cluster = Nodes::of(&["one", "two"]).await;
+    let cluster = Cluster::of(&["one", "two"]).await;
     let [one, two] = [0, 1].map(|node| cluster.nodes[node].client());
     for number in 0..50 {
         let topic: TopicName = format!("made-{number}").parse().unwrap();
@@ -485,7 +485,7 @@ async fn a_topic_is_there_for_every_node_once_it_is_made() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_began_the_cluster_comes_back_at_another_address_without_being_told_where_it_is() {
-    let mut cluster = Nodes::start().await;
+    let mut cluster = Cluster::start().await;
     let client = cluster.nodes[1].client();
     wait_until("three voters", || async {
         let nodes = client.nodes().await;

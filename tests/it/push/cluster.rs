@@ -10,8 +10,8 @@ use serde_json::json;
 
 use super::{bodies, path};
 use crate::support::caller::{Caller, Reply};
+use crate::support::cluster::{Cluster, NAMES, all_in_sync, replicated, rounds};
 use crate::support::receiver::{Receiver, Request, status};
-use crate::support::trio::{Cluster, NAMES, all_in_sync, replicated, rounds};
 use crate::support::{wait_for, wait_until};
 
 const KEYS: u32 = 20;
@@ -134,7 +134,7 @@ async fn every_record_arrives_in_key_order_through_a_kill_loop() {
         receiver.wait(&path, before + 50).await;
         cluster.nodes[victim].kill();
         produce(&caller, first + ROUND / 2..first + ROUND).await;
-        cluster.nodes[victim] = cluster.run(NAMES[victim]).await;
+        cluster.run(&[victim]).await;
         all_in_sync(&cluster.nodes[victim].client(), &topic).await;
     }
     assert_delivered(

@@ -8,9 +8,9 @@ use super::filters::queue_writes;
 use super::{bodies, path};
 use crate::support::Node;
 use crate::support::caller::{Caller, Reply};
+use crate::support::cluster::{Cluster, all_in_sync, replicated};
 use crate::support::kafka_transactional::Transactional;
 use crate::support::receiver::{Receiver, status};
-use crate::support::trio::{Cluster, all_in_sync, replicated};
 use crate::support::wait_until;
 
 const LATER: &str = "1h";

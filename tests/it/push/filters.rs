@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use super::cluster::runner_of;
 use super::path;
 use crate::support::caller::{Caller, Reply};
+use crate::support::cluster::{Cluster, all_in_sync, replicated};
 use crate::support::receiver::{Receiver, status};
-use crate::support::trio::{Cluster, all_in_sync, replicated};
 use crate::support::{Node, wait_until};
 
 const KEYS: u32 = 10;

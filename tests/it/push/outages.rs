@@ -9,8 +9,8 @@ use super::cluster::runner_of;
 use super::{bodies, numbered, path};
 use crate::queues::timers::fully_replicated;
 use crate::support::caller::Caller;
+use crate::support::cluster::{Cluster, replicated};
 use crate::support::receiver::{Receiver, status, status_with};
-use crate::support::trio::{Cluster, replicated};
 use crate::support::{Node, wait_until};
 
 /// Subscribes to 40 records, each with one attempt, and waits until the endpoint is probed. It responds with the

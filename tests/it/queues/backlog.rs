@@ -5,8 +5,8 @@ use std::time::Duration;
 use pilgrimage::api::v1::{AcquireRequest, QueueCounts};
 use pilgrimage::types::{GroupName, Offset, Partition};
 
+use crate::support::cluster::Cluster;
 use crate::support::shell::{self, Ran};
-use crate::support::trio::Cluster;
 use crate::support::wait_until;
 
 /// The command line, against one node.

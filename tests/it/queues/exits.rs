@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use crate::sqs::AccessKey;
 use crate::support::caller::{Caller, Reply};
+use crate::support::cluster::Cluster;
 use crate::support::shell;
-use crate::support::trio::Cluster;
 use crate::support::{Node, wait_until};
 
 /// A queue and the topic of its name.

@@ -4,10 +4,10 @@ use serde_json::{Value, json};
 
 use crate::console::cluster::shows;
 use crate::support::caller::{Caller, Reply};
+use crate::support::cluster::{Cluster, all_in_sync, replicated};
 use crate::support::receiver::{Receiver, status};
 use crate::support::server::Server;
 use crate::support::shell::Shell;
-use crate::support::trio::{Cluster, all_in_sync, replicated};
 use crate::support::webdriver::Browser;
 use crate::support::{Node, command, wait_for, wait_until};
 
@@ -192,7 +192,7 @@ async fn a_cancellation_survives_the_loss_of_each_node() {
     for value in ["a", "b", "c", "kept"] {
         write(&api, value, "1h").await;
     }
-    for (lost, name) in crate::support::trio::NAMES.into_iter().enumerate() {
+    for lost in 0..3 {
         let api = api.at(&cluster.nodes[(lost + 1) % 3]);
         all_in_sync(&cluster.nodes[lost].client(), &"jobs".parse().unwrap()).await;
         wait_until("three copies of the queue", || async {
@@ -210,7 +210,7 @@ async fn a_cancellation_survives_the_loss_of_each_node() {
             listed["messages"].as_array().map(Vec::len)
         });
         assert_eq!(left.await, 3 - lost);
-        cluster.nodes[lost] = cluster.run(name).await;
+        cluster.run(&[lost]).await;
     }
 }
 

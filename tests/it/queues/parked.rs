@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::timers::fully_replicated;
 use crate::support::caller::Caller;
-use crate::support::trio::{Cluster, NAMES, replicated};
+use crate::support::cluster::{Cluster, NAMES, replicated};
 use crate::support::{Node, wait_for_within};
 
 const QUEUE: &str = "/v1/queues/t";
@@ -131,7 +131,7 @@ async fn parked_reminders_are_replaced_and_delivered_whichever_node_fails() {
         write(&api, 0..1, |_| json!({"key": key, "value": name})).await;
         assert_eq!(next(&api).await, name);
         counted(&api, 0, SMALL - 1 - lost).await;
-        cluster.nodes[lost] = cluster.run(name).await;
+        cluster.run(&[lost]).await;
     }
 }
 

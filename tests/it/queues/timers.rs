@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use crate::support::caller::{Caller, Reply};
+use crate::support::cluster::{Cluster, NAMES, all_in_sync, replicated};
 use crate::support::shell::Shell;
-use crate::support::trio::{Cluster, NAMES, all_in_sync, replicated};
 use crate::support::{Node, wait_for, wait_until};
 
 const QUEUE: &str = "/v1/queues/t";
@@ -143,7 +143,7 @@ async fn a_tombstone_holds_whichever_node_fails() {
                     .contains(&name.to_owned())
         })
         .await;
-        cluster.nodes[lost] = cluster.run(name).await;
+        cluster.run(&[lost]).await;
     }
 }
 

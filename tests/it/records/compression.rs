@@ -14,9 +14,9 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::long_bodies::{MIB, leaders, name_of};
-use crate::console::cluster::Nodes;
 use crate::support::Node;
 use crate::support::caller::{Caller, Reply};
+use crate::support::cluster::Cluster;
 use crate::support::server::Server;
 
 const JSON: &str = "application/json";
@@ -54,7 +54,7 @@ async fn codecs(client: &Client, topic: &TopicName, from: u64) -> Vec<Codec> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_is_stored_as_compressed_as_it_came_and_its_retry_may_come_either_way() {
-    let cluster = Nodes::start().await;
+    let cluster = Cluster::start().await;
     cluster.topic("events", 1).await;
     let topic: TopicName = "events".parse().unwrap();
     let leader = leaders(&cluster, &topic).await.remove(0);

@@ -4,19 +4,19 @@ use pilgrimage::api::v1::{BATCHES, NDJSON};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::storage::compaction::Api;
+use crate::support::caller::Caller;
 use crate::support::shell::{Ran, Shell};
 use crate::support::{Node, http};
 
 const JSON: &str = "application/json";
 
-async fn stored(api: &Api, topic_and_query: &str) -> Vec<Value> {
+async fn stored(api: &Caller, topic_and_query: &str) -> Vec<Value> {
     let page = api.get(&format!("/v1/topics/{topic_and_query}")).await.ok();
     page["records"].as_array().unwrap().clone()
 }
 
 /// Creates a topic of one partition whose values have this schema.
-async fn bind(api: &Api, topic: &str, kind: &str, schema: &str) {
+async fn bind(api: &Caller, topic: &str, kind: &str, schema: &str) {
     let schema = json!({"schemaType": kind, "schema": schema});
     api.post(&format!("/subjects/{topic}/versions"), schema)
         .await
@@ -26,7 +26,7 @@ async fn bind(api: &Api, topic: &str, kind: &str, schema: &str) {
         format!("/v1/topics/{topic}/schema"),
         json!({"value": {"subject": topic}}),
     );
-    api.json(Method::PUT, &path, binding).await.ok();
+    api.put(&path, binding).await.ok();
 }
 
 fn run(shell: &Shell, line: &str, input: &str) -> Ran {
@@ -36,7 +36,7 @@ fn run(shell: &Shell, line: &str, input: &str) -> Ran {
 #[tokio::test]
 async fn request_headers_apply_to_every_record_or_are_refused() {
     let node = Node::start().await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     api.create("t", json!({"cleanup": "delete"})).await;
     let send = async |path: &str, kind: &str, body: &str| {
         let key = format!("{kind}-{}", body.len());
@@ -94,7 +94,7 @@ async fn request_headers_apply_to_every_record_or_are_refused() {
 async fn a_timestamp_in_seconds_is_refused_but_a_stored_one_is_copied() {
     const SAYS: &str = "multiply seconds by 1000";
     let shell = Shell::start(&["--partitions", "1"]).await;
-    let api = Api::of(&shell.node);
+    let api = Caller::anonymous(&shell.node);
     let record = json!({"value": 1, "timestamp": 1_798_300_000});
     api.post("/v1/topics/t/records", json!([record]))
         .await
@@ -122,7 +122,7 @@ async fn a_timestamp_in_seconds_is_refused_but_a_stored_one_is_copied() {
 #[tokio::test]
 async fn a_cloudevent_gains_no_content_type() {
     let node = Node::start().await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     api.create("t", json!({"cleanup": "delete"})).await;
     let headers = [
         ("ce-specversion", "1.0"),
@@ -144,7 +144,7 @@ async fn a_cloudevent_gains_no_content_type() {
 #[tokio::test]
 async fn csv_loses_no_row_and_fills_the_fields_of_a_schema() {
     let shell = Shell::start(&["--partitions", "1"]).await;
-    let api = Api::of(&shell.node);
+    let api = Caller::anonymous(&shell.node);
     let rows = "1,12.000000000000000001,TRUE\n2,,false\n";
     run(&shell, "produce plain --format csv", rows).failed(1, "--no-header");
     let unclear = run(
@@ -223,9 +223,9 @@ async fn text_output_tells_a_tombstone_from_null() {
 #[tokio::test]
 async fn a_transaction_reports_the_append_time_that_its_topic_stores() {
     let node = Node::start().await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     let settings = json!({"cleanup": "delete", "timestamp_type": "append"});
-    api.create("t", settings).await;
+    api.create_compacted("t", settings).await;
     let records = json!({"records": {"t": [{"value": 1, "timestamp": 1000}, {"value": 2}]}});
     let written = api.post("/v1/transactions", records).await.ok();
 

@@ -13,7 +13,7 @@ use pilgrimage::types::{Code, Outcome, Partition, TopicName, TopicPatch};
 use tokio::sync::watch;
 
 use crate::storage::crash::{PARTITIONS, read_all};
-use crate::support::trio::{Cluster, NAMES, all_in_sync, replicated, rounds};
+use crate::support::cluster::{Cluster, NAMES, all_in_sync, replicated, rounds};
 use crate::support::{Node, wait_until};
 
 /// Senders of each kind.
@@ -291,7 +291,7 @@ async fn kill_9_of_leaders_under_senders_that_repeat_loses_nothing_and_doubles_n
         let victim = victim.unwrap_or(round % NAMES.len());
         cluster.nodes[victim].kill();
         load.progress(100).await;
-        cluster.nodes[victim] = cluster.run(NAMES[victim]).await;
+        cluster.run(&[victim]).await;
         load.nodes.send_replace(clients(urls(&cluster)));
         all_in_sync(&cluster.nodes[victim].client(), &topic).await;
     }
@@ -359,7 +359,7 @@ async fn a_key_stands_for_one_request_on_every_node_and_after_a_restart() {
             assert_eq!(send(&node.client(), "first", 0).await, Ok(first));
         }
         cluster.nodes[0].kill();
-        cluster.nodes[0] = cluster.run(NAMES[0]).await;
+        cluster.run(&[0]).await;
         all_in_sync(&cluster.nodes[0].client(), &topic).await;
     }
 }

@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::cluster::any_node::curl;
-use crate::console::cluster::Nodes;
+use crate::support::cluster::Cluster;
 use crate::support::{Node, wait_until};
 
 pub(crate) const MIB: usize = 1024 * 1024;
@@ -64,7 +64,7 @@ pub(crate) fn name_of(node: &Node) -> String {
 }
 
 /// Which node leads each partition.
-pub(crate) async fn leaders(cluster: &Nodes, topic: &TopicName) -> Vec<String> {
+pub(crate) async fn leaders(cluster: &Cluster, topic: &TopicName) -> Vec<String> {
     let found = cluster.nodes[0].client().partitions(topic).await.unwrap();
     let leaders = found.partitions.into_iter().map(|at| at.leader.unwrap());
     leaders.collect()
@@ -74,7 +74,7 @@ pub(crate) async fn leaders(cluster: &Nodes, topic: &TopicName) -> Vec<String> {
 async fn a_node_passes_on_more_than_it_could_hold() {
     const MESSAGE: usize = 15 * MIB;
     const MESSAGES: usize = 10;
-    let cluster = Nodes::start().await;
+    let cluster = Cluster::start().await;
     let (client, topic) = (cluster.nodes[0].client(), "films".parse().unwrap());
     let large = TopicPatch {
         partitions: Some(6),
@@ -132,7 +132,7 @@ async fn a_node_passes_on_more_than_it_could_hold() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn long_messages_are_answered_by_any_node_as_by_their_leader() {
-    let cluster = Nodes::start().await;
+    let cluster = Cluster::start().await;
     cluster.topic("films", 3).await;
     cluster.topic("copies", 1).await;
     let dir = tempfile::tempdir().unwrap();
@@ -247,7 +247,7 @@ fn path(path: &Path) -> &str {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_message_that_breaks_off_is_not_there_and_one_whose_leader_dies_can_be_repeated() {
-    let mut cluster = Nodes::start().await;
+    let mut cluster = Cluster::start().await;
     cluster.topic("films", 1).await;
     let topic = "films".parse().unwrap();
     let leader = leaders(&cluster, &topic).await.remove(0);
@@ -289,7 +289,7 @@ async fn long_messages_are_taken_while_their_leader_shuts_down() {
     const KIND: &str = "content-type: text/plain\r\n";
     // Just too long to be buffered: a busy machine must store three of them within the ten seconds of the drain.
     const LONG: usize = MIB + 64 * 1024;
-    let mut cluster = Nodes::start().await;
+    let mut cluster = Cluster::start().await;
     cluster.topic("films", 1).await;
     let leader = leaders(&cluster, &"films".parse().unwrap()).await.remove(0);
     let at = cluster

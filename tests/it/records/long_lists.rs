@@ -6,8 +6,8 @@ use pilgrimage::client::Read;
 use pilgrimage::types::{TopicName, TopicPatch};
 use serde_json::{Value, json};
 
-use crate::console::cluster::Nodes;
 use crate::records::long_bodies::{Begun, MIB, leaders, name_of};
+use crate::support::cluster::Cluster;
 use crate::support::{Node, wait_for};
 
 const TARGET: &str = "/v1/topics/films/records";
@@ -48,7 +48,7 @@ async fn post(node: &Node, headers: &str, body: &[u8]) -> (u16, Value) {
 async fn a_node_passes_on_more_lists_than_it_could_hold() {
     const LISTS: usize = 10;
     const RECORDS: usize = 64;
-    let cluster = Nodes::start().await;
+    let cluster = Cluster::start().await;
     let spread = TopicPatch {
         partitions: Some(6),
         replication_factor: Some(1),
@@ -82,7 +82,7 @@ async fn a_node_passes_on_more_lists_than_it_could_hold() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_list_is_appended_once_and_where_it_is_said_to_be_or_not_at_all() {
-    let cluster = Nodes::start().await;
+    let cluster = Cluster::start().await;
     cluster.topic("films", 6).await;
     let (asked, sent) = (&cluster.nodes[0], records());
     let whole = list(&sent);
@@ -152,7 +152,7 @@ async fn a_long_list_is_appended_once_and_where_it_is_said_to_be_or_not_at_all()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_list_of_a_producer_that_counts_is_known_again_though_that_is_said_at_its_end() {
-    let cluster = Nodes::start().await;
+    let cluster = Cluster::start().await;
     cluster.topic("films", 3).await;
     let producer = cluster.nodes[0].client().new_producer().await.unwrap().id;
     let record = json!({ "value": "m".repeat(10_000), "partition": 1 });
@@ -171,7 +171,7 @@ async fn a_long_list_of_a_producer_that_counts_is_known_again_though_that_is_sai
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_list_one_of_whose_leaders_dies_can_be_repeated() {
-    let mut cluster = Nodes::start().await;
+    let mut cluster = Cluster::start().await;
     cluster.topic("films", 6).await;
     let mut dying = cluster.nodes.remove(2);
     let (asked, sent) = (

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{assert_each_once, now, path, second};
 use crate::support::caller::Caller;
-use crate::support::trio::{Cluster, NAMES, rounds};
+use crate::support::cluster::{Cluster, NAMES, rounds};
 use crate::support::{Node, wait_for, wait_until};
 
 /// Waits for the start of a later second, which is when schedules write.
@@ -106,7 +106,7 @@ async fn each_due_time_has_one_record_across_a_failover() {
         cluster.nodes[runner].kill();
         let survivor = caller.at(&cluster.nodes[(runner + 1) % 3]);
         assert_each_once(&survivor.due_times("t", 2).await);
-        cluster.nodes[runner] = cluster.run(NAMES[runner]).await;
+        cluster.run(&[runner]).await;
     }
     let caller = Caller::anonymous(&cluster.nodes[0]);
     assert_each_once(&caller.due_times("t", 2).await);

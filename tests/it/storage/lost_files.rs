@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use pilgrimage::client::{Client, ProduceOptions, Publish, Read};
 use pilgrimage::types::{Code, TopicName, TopicPatch};
 
-use crate::console::cluster::Nodes;
+use crate::support::cluster::Cluster;
 use crate::support::{Node, wait_until};
 
 fn orders() -> TopicName {
@@ -38,7 +38,7 @@ async fn publish(client: &Client, records: usize, bytes: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn d5_a_copy_that_has_lost_its_oldest_segment_gets_it_back_and_has_nobody_delete_theirs() {
-    let mut cluster = Nodes::start().await;
+    let mut cluster = Cluster::start().await;
     cluster.topic("orders", 1).await;
     cluster.told(&["topic", "alter", "orders", "--segment-bytes", "1MiB"]);
     let client = cluster.nodes[0].client();
@@ -94,7 +94,7 @@ async fn s3_an_only_copy_whose_directory_is_missing_is_lost_and_whole_again_when
 
 #[tokio::test(flavor = "multi_thread")]
 async fn n3_a_copy_whose_directory_is_missing_does_not_lead_though_it_was_the_last_in_sync() {
-    let mut cluster = Nodes::start().await;
+    let mut cluster = Cluster::start().await;
     let two = TopicPatch {
         partitions: Some(1),
         replication_factor: Some(2),
@@ -124,7 +124,7 @@ async fn n3_a_copy_whose_directory_is_missing_does_not_lead_though_it_was_the_la
 
 #[tokio::test(flavor = "multi_thread")]
 async fn e6_a_leader_that_cannot_mend_a_segment_leaves_its_readers_to_another() {
-    let cluster = Nodes::start().await;
+    let cluster = Cluster::start().await;
     cluster.topic("orders", 1).await;
     cluster.told(&["topic", "alter", "orders", "--segment-bytes", "1MiB"]);
     let client = cluster.nodes[0].client();

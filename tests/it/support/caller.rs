@@ -98,6 +98,20 @@ impl Caller {
         Reply::to(self.request(Method::PUT, path).json(&body)).await
     }
 
+    pub async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: impl Into<reqwest::Body>,
+    ) -> Reply {
+        let mut request = self.request(method, path);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        Reply::to(request.body(body)).await
+    }
+
     pub async fn whoami(&self) -> Reply {
         self.get("/v1/whoami").await
     }
@@ -135,6 +149,15 @@ impl Caller {
     pub async fn acl(&self, rule: &str) -> String {
         let acl = self.post("/v1/acls", acl_rule(rule)).await.expect(201);
         format!("/v1/acls/{}", acl.field("id"))
+    }
+
+    /// Creates a topic, with one partition unless `settings` say otherwise, and returns its description.
+    pub async fn create(&self, topic: &str, mut settings: Value) -> Value {
+        let fields = settings.as_object_mut().unwrap();
+        fields.entry("partitions").or_insert(json!(1));
+        self.put(&format!("/v1/topics/{topic}"), settings)
+            .await
+            .ok()
     }
 
     /// Creates a topic with one partition and these records.
@@ -282,6 +305,28 @@ impl Reply {
     pub fn success(self) -> Self {
         let holds = self.is_success();
         self.check(holds, "success")
+    }
+
+    /// Expects success, and returns [`Self::json`].
+    #[track_caller]
+    pub fn ok(&self) -> Value {
+        assert!(self.is_success(), "{self:?}");
+        self.json()
+    }
+
+    /// Expects this status, and a body that contains `part`.
+    #[track_caller]
+    pub fn failed(&self, status: u16, part: &str) {
+        let holds = self.status == status && self.body.contains(part);
+        assert!(holds, "expected {status} with {part:?}, got {self:?}");
+    }
+
+    /// Expects a 400 whose body contains all of `parts`, and returns [`Self::json`].
+    #[track_caller]
+    pub fn refused(&self, parts: &[&str]) -> Value {
+        assert_eq!(self.status, 400, "{self:?}");
+        parts.iter().for_each(|part| self.failed(400, part));
+        self.json()
     }
 
     #[track_caller]

@@ -1,6 +1,8 @@
 //! What the tests share. This file starts the real binary and waits for conditions.
 
+pub mod api;
 pub mod caller;
+pub mod cluster;
 pub mod fake_clock;
 pub mod kafka;
 pub mod kafka_transactional;
@@ -8,7 +10,6 @@ pub mod receiver;
 pub mod server;
 pub mod shell;
 pub mod tls_site;
-pub mod trio;
 pub mod webdriver;
 
 use std::io::{BufRead, BufReader};
@@ -73,7 +74,7 @@ impl Node {
         let storage = dir.join("disk");
         std::fs::create_dir_all(&storage).unwrap();
         let script = r#"mount -t tmpfs -o size="$1" tmpfs "$2" && shift 2 && exec "$@""#;
-        let mut node = Command::new("unshare");
+        let mut node = isolated(Command::new("unshare"), dir);
         node.args([
             "--user",
             "--map-root-user",
@@ -85,7 +86,6 @@ impl Node {
             size,
         ]);
         node.arg(&storage).arg(BINARY).arg("start");
-        node.env("PILGRIMAGE_STATE_DIR", dir.join("state"));
         Self::start_as(node, &storage, ANY_PORT).await
     }
 
@@ -237,7 +237,11 @@ impl Drop for Node {
 
 /// The binary, with its state kept inside `dir`.
 pub fn command(dir: &Path) -> Command {
-    let mut command = Command::new(BINARY);
+    isolated(Command::new(BINARY), dir)
+}
+
+/// Gives `command`, which runs the binary in the end, the environment of a test.
+fn isolated(mut command: Command, dir: &Path) -> Command {
     // The settings of the tests would be reported as unknown, and those of the developer would apply.
     for (name, _) in std::env::vars_os() {
         if name.as_encoded_bytes().starts_with(b"PILGRIMAGE_") {
@@ -294,3 +298,35 @@ pub async fn wait_for_within<T, F: Future<Output = Option<T>>>(
         tokio::time::sleep(interval).await; // wait_until
     }
 }
+
+/// Polls until `check` succeeds. Its error says what it saw instead.
+pub async fn eventually<T>(what: &str, check: impl AsyncFn() -> Result<T, String>) -> T {
+    within(PATIENCE, what, check).await
+}
+
+/// [`eventually`] with its own time limit.
+pub async fn within<T>(
+    limit: Duration,
+    what: &str,
+    check: impl AsyncFn() -> Result<T, String>,
+) -> T {
+    let began = Instant::now();
+    wait_for_within(Duration::MAX, what, || async {
+        let seen = match check().await {
+            Ok(found) => return Some(found),
+            Err(seen) => seen,
+        };
+        let waited = began.elapsed();
+        assert!(waited < limit, "waited {waited:?} for {what}; saw {seen}");
+        None
+    })
+    .await
+}
+
+/// The result of a check for [`eventually`].
+pub fn require(holds: bool, seen: impl std::fmt::Display) -> Result<(), String> {
+    holds.then_some(()).ok_or_else(|| seen.to_string())
+}
+
+#[allow(unused_imports)]
+pub use cluster as trio;

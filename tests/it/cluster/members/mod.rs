@@ -16,9 +16,9 @@ use tokio::task::JoinHandle;
 
 use super::PARTITIONS;
 use super::history::Dice;
-use super::nodes::{Cluster, NODES};
 use super::run::rounds;
 use crate::consumers::pipeline::{RECORDS, fill, may_pass};
+use crate::support::cluster::{Cluster, NODES};
 use crate::support::wait_until;
 use history::{Commit, History, Look, Polled, broken_promises};
 

@@ -12,9 +12,9 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::history::{Commit, Polled};
 use super::{Note, Run, Speaker};
-use crate::cluster::nodes::NODES;
 use crate::cluster::run::rounds;
 use crate::consumers::pipeline::fill;
+use crate::support::cluster::NODES;
 use crate::support::{command, wait_until};
 
 /// How long members get on with their work before it is looked for one that is not there.

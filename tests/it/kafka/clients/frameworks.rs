@@ -1,7 +1,7 @@
 //! Applications that are written with a framework run unchanged on a cluster.
 
 use super::{LISTENER, script};
-use crate::support::trio::Cluster;
+use crate::support::cluster::Cluster;
 
 async fn run(name: &str) {
     let cluster = Cluster::start_with(LISTENER).await;

@@ -8,8 +8,8 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use crate::support::cluster::{Cluster, NAMES};
 use crate::support::shell::{self, Shell};
-use crate::support::trio::{Cluster, NAMES};
 use crate::support::{BINARY, Node};
 
 pub(crate) const LISTENER: &[&str] = &["--kafka-listen", "127.0.0.1:0"];

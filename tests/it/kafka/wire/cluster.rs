@@ -6,9 +6,9 @@ use serde_json::json;
 
 use super::Server;
 use crate::support::caller::Caller;
+use crate::support::cluster::{Cluster, NAMES, all_in_sync, replicated};
 use crate::support::kafka::{Connection, batch, produce, produced, text};
 use crate::support::tls_site::Site;
-use crate::support::trio::{Cluster, NAMES, all_in_sync, replicated};
 use crate::support::{Node, http, wait_for, wait_until};
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use pilgrimage_kafka_wire::{Batches, ErrorCode};
 use serde_json::json;
 
 use super::Server;
-use crate::storage::compaction::Api;
+use crate::support::caller::Caller;
 use crate::support::kafka::{Message, batch, fetch, fetched, messages, text, values};
 use crate::support::wait_until;
 
@@ -65,7 +65,7 @@ async fn records_are_equal_through_both_protocols_in_both_directions() {
         [("content-type", "application/json")],
         page["records"].get().to_owned(),
     );
-    let api = Api::of(&server.node);
+    let api = Caller::anonymous(&server.node);
     api.send(
         reqwest::Method::POST,
         "/v1/topics/back/records",
@@ -80,8 +80,9 @@ async fn records_are_equal_through_both_protocols_in_both_directions() {
 #[tokio::test]
 async fn a_gap_at_the_end_of_the_log_is_spanned_by_a_batch() {
     let server = Server::start().await;
-    let api = Api::of(&server.node);
-    api.create("t", json!({"tombstone_retention_ms": 0})).await;
+    let api = Caller::anonymous(&server.node);
+    api.create_compacted("t", json!({"tombstone_retention_ms": 0}))
+        .await;
     api.write("t", &[("a", Some("kept")), ("b", Some("removed"))])
         .await;
     api.write("t", &[("b", None)]).await;

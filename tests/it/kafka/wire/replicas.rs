@@ -11,9 +11,9 @@ use super::consumer_groups::as_user;
 use super::kafka_address;
 use crate::security::auth::audit::records_through;
 use crate::support::caller::Caller;
+use crate::support::cluster::Cluster;
 use crate::support::kafka::{Connection, batch, text};
 use crate::support::server::{ADMIN_PASSWORD, Server};
-use crate::support::trio::Cluster;
 use crate::support::wait_until;
 
 /// The nodes in the order of their broker ids 1, 2 and 3, and the address of the first.

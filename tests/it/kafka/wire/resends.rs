@@ -5,9 +5,9 @@ use serde_json::json;
 
 use super::{Server, kafka_address};
 use crate::support::caller::Caller;
+use crate::support::cluster::{Cluster, NAMES, all_in_sync, replicated};
 use crate::support::kafka::Connection;
 use crate::support::kafka_transactional::Transactional;
-use crate::support::trio::{Cluster, NAMES, all_in_sync, replicated};
 use crate::support::wait_for;
 
 /// `UNKNOWN_PRODUCER_ID`, from which librdkafka recovers.

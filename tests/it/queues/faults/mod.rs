@@ -20,7 +20,7 @@ use tokio::task::JoinHandle;
 use crate::cluster::Dice;
 use crate::consumers::pipeline::{Nodes, RECORDS, audited, clients, fill, may_pass, node};
 use crate::storage::crash::PARTITIONS;
-use crate::support::trio::rounds;
+use crate::support::cluster::rounds;
 use crate::support::{Node, wait_until};
 use history::{Letter, Seen, broken_promises};
 

@@ -4,7 +4,7 @@ use reqwest::Method;
 
 use super::*;
 use crate::support::caller::Reply;
-use crate::support::trio::Cluster;
+use crate::support::cluster::Cluster;
 
 async fn create(api: &Caller, settings: Value, queues: &[&str]) {
     api.put("/v1/topics/orders", settings).await.success();

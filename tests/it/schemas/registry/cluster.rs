@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::{avro, typed};
 use crate::support::caller::Caller;
-use crate::support::trio::{Cluster, NAMES};
+use crate::support::cluster::{Cluster, NAMES};
 use crate::support::wait_until;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -50,7 +50,7 @@ async fn all_nodes_agree_on_schemas_through_races_and_kills() {
         })
         .await;
     }
-    cluster.nodes[2] = cluster.run(NAMES[2]).await;
+    cluster.run(&[2]).await;
     let returned = Caller::anonymous(&cluster.nodes[2]);
     wait_until("the last large schema", || async {
         returned.get("/schemas/ids/13").await.is_success()
@@ -62,9 +62,9 @@ async fn all_nodes_agree_on_schemas_through_races_and_kills() {
         .await
         .expect(200);
 
-    for (at, name) in NAMES.into_iter().enumerate() {
+    for at in 0..NAMES.len() {
         cluster.nodes[at].kill();
-        cluster.nodes[at] = cluster.run(name).await;
+        cluster.run(&[at]).await;
     }
     let caller = Caller::anonymous(&cluster.nodes[0]);
     for (id, schema) in (1..).zip(schemas) {

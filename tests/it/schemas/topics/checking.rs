@@ -5,7 +5,8 @@ use pilgrimage::record::{BatchBuilder, Codec, Producer, Record};
 use pilgrimage::types::{Clock, SystemClock};
 use serde_json::{Value, json};
 
-use super::{Api, RECORDS, avro, base64, each, framed, note_field, order};
+use super::{RECORDS, avro, base64, each, framed, note_field, order};
+use crate::support::caller::Caller;
 use crate::support::{Node, wait_until};
 
 const SCHEMA: &str = "/v1/topics/orders/schema";
@@ -24,23 +25,23 @@ async fn a_binding_needs_its_subject_survives_a_kill_and_goes_with_its_topic() {
     let dir = tempfile::tempdir().unwrap();
     let storage = dir.path().join("data");
     let mut node = Node::start_in(&storage, &[]).await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     let binding = json!({"value": {"subject": "orders"}});
     assert_eq!(api.put(SCHEMA, binding.clone()).await.status, 404);
-    api.create("orders", 1).await;
+    api.create("orders", json!({})).await;
     assert_eq!(api.get(SCHEMA).await.ok(), json!({}));
     let absent = api.put(SCHEMA, binding.clone()).await;
     absent.refused(&["there is no subject"]);
     api.put(SCHEMA, json!({}))
         .await
         .refused(&["name a subject"]);
-    api.register("orders", order(&[])).await;
+    api.registered("orders", order(&[])).await;
     assert_eq!(api.put(SCHEMA, binding.clone()).await.ok(), binding);
     assert_eq!(api.delete("/subjects/orders").await.status, 422);
 
     node.kill();
     let node = Node::start_in(&storage, &[]).await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     api.post(PUBLISH, json!({})).await.refused(&["id"]);
     assert_eq!(api.get(SCHEMA).await.ok(), binding);
     api.delete(SCHEMA).await.ok();
@@ -55,7 +56,7 @@ async fn a_binding_needs_its_subject_survives_a_kill_and_goes_with_its_topic() {
 async fn every_write_path_refuses_an_invalid_record_and_appends_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_in(&dir.path().join("data"), &["--id", "one"]).await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     api.bound_topic("orders", order(&[])).await;
     let good = json!({"id": 1});
     let event = |data: &Value| json!({"specversion": "1.0", "id": "1", "source": "s", "type": "t", "data": data});
@@ -102,7 +103,7 @@ async fn every_write_path_refuses_an_invalid_record_and_appends_nothing() {
 #[tokio::test]
 async fn a_stream_keeps_its_order_and_stops_at_the_invalid_line() {
     let node = Node::start().await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     api.bound_topic("orders", order(&[])).await;
     let line = |n| match n {
         3500 => "{\"id\":true}\n".to_owned(),
@@ -123,10 +124,10 @@ async fn a_stream_keeps_its_order_and_stops_at_the_invalid_line() {
 #[tokio::test]
 async fn the_wire_format_is_checked_against_the_version_that_it_names() {
     let node = Node::start().await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     let first = api.bound_topic("orders", order(&[])).await;
-    let second = api.register("orders", order(&[note_field()])).await;
-    let other = api.register("other", avro(json!("long"))).await;
+    let second = api.registered("orders", order(&[note_field()])).await;
+    let other = api.registered("other", avro(json!("long"))).await;
     let version = api.get("/subjects/orders/versions/1").await.ok();
     let guid = version["guid"].as_str().unwrap().replace('-', "");
     let guid = u128::from_str_radix(&guid, 16).unwrap().to_be_bytes();
@@ -170,7 +171,7 @@ async fn the_wire_format_is_checked_against_the_version_that_it_names() {
 #[tokio::test]
 async fn text_is_json_or_a_string_and_an_invalid_object_is_no_string() {
     let node = Node::start().await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     let untyped = json!({"properties": {"id": {"type": "integer"}}}).to_string();
     let untyped = json!({"schemaType": "JSON", "schema": untyped});
     api.bound_topic("untyped", untyped).await;
@@ -193,7 +194,7 @@ async fn text_is_json_or_a_string_and_an_invalid_object_is_no_string() {
 #[tokio::test]
 async fn a_retry_gets_the_original_response_after_the_schema_has_changed() {
     let node = Node::start().await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     api.bound_topic("orders", order(&[])).await;
     let list = json!([{"value": {"id": 1}}]);
     let transaction = json!({"records": {"orders": list}});
@@ -224,9 +225,9 @@ async fn a_retry_gets_the_original_response_after_the_schema_has_changed() {
     };
     let originals = send_all().await;
     // The records are encoded differently now, and then they are invalid.
-    api.register("orders", order(&[note_field()])).await;
+    api.registered("orders", order(&[note_field()])).await;
     assert_eq!(send_all().await, originals);
-    api.register("strings", avro(json!("string"))).await;
+    api.registered("strings", avro(json!("string"))).await;
     api.bind("orders", "strings").await;
     assert_eq!(send_all().await, originals);
     for (key, path, body) in requests {
@@ -241,9 +242,9 @@ async fn a_retry_gets_the_original_response_after_the_schema_has_changed() {
 #[tokio::test]
 async fn dead_letters_are_never_refused_and_only_genuine_ones_skip_the_check_on_redrive() {
     let node = Node::start().await;
-    let api = Api::of(&node);
-    api.create("orders", 1).await;
-    api.create("dead", 1).await;
+    let api = Caller::anonymous(&node);
+    api.create("orders", json!({})).await;
+    api.create("dead", json!({})).await;
     api.post(PUBLISH, json!({"old": true})).await.ok();
     let headers = json!({
         "dead-letter-queue": "jobs", "dead-letter-topic": "orders",
@@ -251,7 +252,7 @@ async fn dead_letters_are_never_refused_and_only_genuine_ones_skip_the_check_on_
     });
     let made_up = json!([{"value": {"made_up": true}, "headers": headers}]);
     api.post("/v1/topics/dead/records", made_up).await.ok();
-    api.register("orders", order(&[])).await;
+    api.registered("orders", order(&[])).await;
     api.bind("orders", "orders").await;
     api.bind("dead", "orders").await;
     let queue = json!({"topics": ["orders"], "dead_letter": "dead"});
@@ -276,7 +277,7 @@ async fn dead_letters_are_never_refused_and_only_genuine_ones_skip_the_check_on_
 #[tokio::test]
 async fn json_within_strings_cannot_exceed_the_bound_on_nesting() {
     let node = Node::start().await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     let schema = json!({"schemaType": "JSON", "schema": r#"{"type":"array"}"#});
     api.bound_topic("orders", schema).await;
     // `serde_json::Value` parses the string under this key, with a new bound on nesting each time.

@@ -3,22 +3,23 @@
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{Api, RECORDS, base64, each, framed, order};
-use crate::console::cluster::Nodes;
+use super::{RECORDS, base64, each, framed, order};
 use crate::records::long_bodies::{Begun, MIB};
+use crate::support::caller::Caller;
+use crate::support::cluster::Cluster;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_enforces_a_binding_and_knows_a_new_schema_at_once() {
-    let cluster = Nodes::start().await;
+    let cluster = Cluster::start().await;
     cluster.topic("orders", 3).await;
     cluster.topic("unbound", 1).await;
-    let apis: Vec<_> = cluster.nodes.iter().map(Api::of).collect();
+    let apis: Vec<_> = cluster.nodes.iter().map(Caller::anonymous).collect();
     let invalid = json!([{"value": {"id": "x"}}]);
     let mut fields = Vec::new();
     for round in 0..6 {
         let (changer, others) = (&apis[round % 3], [1, 2].map(|n| &apis[(round + n) % 3]));
         fields.push(json!({"name": format!("f{round}"), "type": "int", "default": 0}));
-        let id = changer.register("orders", order(&fields)).await;
+        let id = changer.registered("orders", order(&fields)).await;
         let wire = json!([{"value_base64": base64(&framed(id, &vec![2; round + 2]))}]);
         let unbound = "/v1/topics/unbound/records";
         others[0].post(unbound, wire.clone()).await.ok();
@@ -33,7 +34,7 @@ async fn every_node_enforces_a_binding_and_knows_a_new_schema_at_once() {
         }
         let mut newer = fields.clone();
         newer[round]["default"] = 1.into();
-        let id = changer.register("orders", order(&newer)).await;
+        let id = changer.registered("orders", order(&newer)).await;
         let wire = json!([{"value_base64": base64(&framed(id, &vec![2; round + 2]))}]);
         others[0].post(RECORDS, wire).await.ok();
         changer.delete("/v1/topics/orders/schema").await.ok();
@@ -53,11 +54,11 @@ async fn every_node_enforces_a_binding_and_knows_a_new_schema_at_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn long_bodies_are_checked_whichever_node_receives_them() {
-    let cluster = Nodes::start().await;
+    let cluster = Cluster::start().await;
     cluster.topic("orders", 3).await;
-    let apis: Vec<_> = cluster.nodes.iter().map(Api::of).collect();
+    let apis: Vec<_> = cluster.nodes.iter().map(Caller::anonymous).collect();
     let schema = order(&[super::note_field()]);
-    let id = apis[0].register("orders", schema).await;
+    let id = apis[0].registered("orders", schema).await;
     let list = |last: Value| {
         let value = json!({"id": 1, "note": "n".repeat(MIB / 8)});
         let record = |n: u32| json!({"key": n.to_string(), "value": value});

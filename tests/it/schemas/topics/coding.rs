@@ -5,14 +5,15 @@ use pilgrimage::record::partition_for_key;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::{Api, RECORDS, avro, base64, each, framed, note_field, order};
+use super::{RECORDS, avro, base64, each, framed, note_field, order};
 use crate::support::Node;
+use crate::support::caller::Caller;
 
 const ENCODE: &str = "/v1/topics/orders/records?encode=true";
 
 /// The first records of a stream of events.
-async fn events(api: &Api, path: &str, count: usize) -> Value {
-    let request = api.http.get(format!("{}{path}", api.url));
+async fn events(api: &Caller, path: &str, count: usize) -> Value {
+    let request = api.request(reqwest::Method::GET, path);
     let mut response = request.header("accept", SSE).send().await.unwrap();
     let (mut rest, mut records) = (Vec::new(), Vec::new());
     while records.len() < count {
@@ -34,7 +35,7 @@ async fn events(api: &Api, path: &str, count: usize) -> Value {
 #[tokio::test]
 async fn json_is_stored_in_the_wire_format_of_each_schema_type() {
     let node = Node::start().await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     let proto = r#"syntax = "proto3"; message Order { int32 id = 1; }"#;
     let proto = json!({"schemaType": "PROTOBUF", "schema": proto});
     let json = json!({"properties": {"id": {"type": "integer"}}}).to_string();
@@ -63,7 +64,7 @@ async fn json_is_stored_in_the_wire_format_of_each_schema_type() {
     }
     let list = json!([{"value": {"id": 7}}]);
     assert_eq!(api.post(ENCODE, list.clone()).await.status, 404);
-    api.create("orders", 1).await;
+    api.create("orders", json!({})).await;
     api.post(ENCODE, list).await.refused(&["has no schema"]);
     let batches = api.post_as(ENCODE, BATCHES, "").await;
     batches.refused(&["binary batches"]);
@@ -72,9 +73,9 @@ async fn json_is_stored_in_the_wire_format_of_each_schema_type() {
 #[tokio::test]
 async fn every_way_of_reading_decodes_without_a_binding() {
     let node = Node::start().await;
-    let api = Api::of(&node);
-    api.create("orders", 1).await;
-    let id = api.register("any", order(&[])).await;
+    let api = Caller::anonymous(&node);
+    api.create("orders", json!({})).await;
+    let id = api.registered("any", order(&[])).await;
     let unknown = base64(&framed(99, &[2]));
     let list = json!([
         {"value_base64": base64(&framed(id, &[2]))},
@@ -87,7 +88,7 @@ async fn every_way_of_reading_decodes_without_a_binding() {
     let lines = api
         .send(Method::GET, &read, &[("accept", NDJSON)], "")
         .await;
-    let lines = format!("[{}]", lines.text.trim().replace('\n', ","));
+    let lines = format!("[{}]", lines.body.trim().replace('\n', ","));
     let poll = json!({"topics": ["orders"], "wait": "30s"});
     let polled = api.post("/v1/groups/a/poll?decode=true", poll).await.ok();
     let acquire = json!({"topics": ["orders"], "max": 4, "wait": "30s"});
@@ -120,20 +121,20 @@ async fn every_way_of_reading_decodes_without_a_binding() {
     }
     let filtered = api.get(&format!("{read}&json=/id:2")).await.ok();
     assert_eq!(each(&filtered["records"], "offset"), [3]);
-    let one = format!("{}/v1/topics/orders/partitions/0/records/3", api.url);
-    let one = api.http.get(one + "?decode=true").send().await.unwrap();
-    assert_eq!(one.headers()["pilgrimage-schema-id"], id.to_string());
-    assert_eq!(one.headers()["content-type"], "application/json");
-    assert_eq!(one.text().await.unwrap(), r#"{"id":2}"#);
+    let one = "/v1/topics/orders/partitions/0/records/3?decode=true";
+    let one = api.get(one).await;
+    assert_eq!(one.headers["pilgrimage-schema-id"], id.to_string());
+    assert_eq!(one.headers["content-type"], "application/json");
+    assert_eq!(one.body, r#"{"id":2}"#);
 }
 
 #[tokio::test]
 async fn a_key_is_encoded_in_its_subjects_context_and_then_chooses_the_partition() {
     let node = Node::start().await;
-    let api = Api::of(&node);
-    api.create("orders", 8).await;
-    api.register("same-id", avro(json!("long"))).await;
-    let id = api.register(":.eu:keys", avro(json!("string"))).await;
+    let api = Caller::anonymous(&node);
+    api.create("orders", json!({"partitions": 8})).await;
+    api.registered("same-id", avro(json!("long"))).await;
+    let id = api.registered(":.eu:keys", avro(json!("string"))).await;
     let binding = json!({"key": {"subject": ":.eu:keys"}});
     api.put("/v1/topics/orders/schema", binding).await.ok();
     let list = json!([{"key": "a", "value": 1}, {"key": "b", "value": 2}, {"value": 3}]);
@@ -154,12 +155,12 @@ async fn a_key_is_encoded_in_its_subjects_context_and_then_chooses_the_partition
 async fn records_that_grow_when_decoded_come_in_bounded_pieces_and_none_is_skipped() {
     const COUNT: usize = 12;
     let node = Node::start().await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     // Each of the 400 items of a record is one byte, and decodes to this name.
     let symbols = json!({"type": "enum", "name": "E", "symbols": ["A".repeat(500)]});
     let schema = avro(json!({"type": "array", "items": symbols}));
-    api.create("orders", 2).await;
-    let id = api.register("orders", schema).await;
+    api.create("orders", json!({"partitions": 2})).await;
+    let id = api.registered("orders", schema).await;
     let value = base64(&framed(id, &[&[0xa0, 6][..], &[0; 401]].concat()));
     let list = (0..COUNT).map(|n| json!({"partition": n % 2, "value_base64": value}));
     api.post(RECORDS, list.collect()).await.ok();
@@ -213,7 +214,7 @@ async fn records_that_grow_when_decoded_come_in_bounded_pieces_and_none_is_skipp
 #[tokio::test]
 async fn defaults_cannot_make_a_request_arbitrarily_large() {
     let node = Node::start().await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     let mut note = note_field();
     note["default"] = "x".repeat(20_000).into();
     api.bound_topic("orders", order(&[note])).await;
@@ -225,7 +226,7 @@ async fn defaults_cannot_make_a_request_arbitrarily_large() {
 #[tokio::test]
 async fn decoded_strings_and_nulls_are_produced_again_unchanged() {
     let node = Node::start().await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     api.bound_topic("orders", super::avro(json!(["null", "string"])))
         .await;
     let values = [json!(null), json!("\"hi\""), json!("[1]")];
@@ -245,7 +246,7 @@ async fn decoded_strings_and_nulls_are_produced_again_unchanged() {
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_checks_hold_up_no_other_topic() {
     let node = Node::start().await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     let slow = json!({"type": "string", "pattern": "^(?:(a|aa)+(?=b)b|a*)$"});
     api.bound_topic(
         "slow",

@@ -8,7 +8,8 @@ use pilgrimage::record::{Record, partition_for_key};
 use pilgrimage::types::{Code, TopicName};
 use serde_json::{Value, json};
 
-use super::{Api, avro, framed, order};
+use super::{avro, framed, order};
+use crate::support::caller::Caller;
 use crate::support::{Node, command};
 
 fn orders() -> TopicName {
@@ -18,7 +19,7 @@ fn orders() -> TopicName {
 #[tokio::test]
 async fn the_command_line_encodes_and_decodes() {
     let (node, dir) = (Node::start().await, tempfile::tempdir().unwrap());
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     let run = |arguments: &str| {
         let mut command = command(dir.path());
         command.env("PILGRIMAGE_URL", node.url());
@@ -29,11 +30,11 @@ async fn the_command_line_encodes_and_decodes() {
             false => Err(text(output.stderr)),
         }
     };
-    api.create("orders", 8).await;
+    api.create("orders", json!({"partitions": 8})).await;
     let unbound = run("produce orders --encode {}").unwrap_err();
     assert!(unbound.contains("has no schema"), "{unbound}");
-    let id = api.register("orders", order(&[])).await;
-    let key_id = api.register("keys", avro(json!("string"))).await;
+    let id = api.registered("orders", order(&[])).await;
+    let key_id = api.registered("keys", avro(json!("string"))).await;
     let binding = json!({"key": {"subject": "keys"}, "value": {"subject": "orders"}});
     api.put("/v1/topics/orders/schema", binding).await.ok();
     for flag in ["--encode", "--quiet"] {
@@ -67,9 +68,9 @@ async fn the_command_line_encodes_and_decodes() {
 #[tokio::test]
 async fn the_client_binds_encodes_and_decodes() {
     let node = Node::start().await;
-    let (api, client, topic) = (Api::of(&node), node.client(), orders());
-    api.create("orders", 1).await;
-    let id = api.register("orders", order(&[])).await;
+    let (api, client, topic) = (Caller::anonymous(&node), node.client(), orders());
+    api.create("orders", json!({})).await;
+    let id = api.registered("orders", order(&[])).await;
     let schema = TopicSchema::default().with_value("orders");
     client.set_topic_schema(&topic, &schema).await.unwrap();
     assert_eq!(client.topic_schema(&topic).await.unwrap(), schema);

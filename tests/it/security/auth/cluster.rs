@@ -1,7 +1,6 @@
 //! Credentials, revocations and forwarded requests on three nodes.
 
 use std::convert::Infallible;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -13,8 +12,8 @@ use tokio::time::timeout;
 
 use super::idempotency::{Format, new_producer};
 use crate::support::caller::{Caller, Reply, STREAM_REVOCATION, Stream};
-use crate::support::server::{ADMIN_PASSWORD, NODE_ID, start_node};
-use crate::support::trio::NAMES;
+use crate::support::cluster::{Cluster, NAMES, Seat};
+use crate::support::server::{ADMIN_PASSWORD, NODE_ID};
 use crate::support::{Node, wait_for, wait_until};
 
 /// How long another node may accept a revoked credential.
@@ -22,45 +21,19 @@ const REVOCATION: Duration = Duration::from_secs(1);
 
 const PASSWORD: &str = "correct horse battery";
 
-async fn start(dir: &Path) -> (Vec<Node>, Caller) {
-    let first = start_node(dir, NAMES[0], &[]).await;
-    let admin = Caller::anonymous(&first);
-    let admin = admin.session("admin", ADMIN_PASSWORD).await;
-    let (secret, peers) = (
-        first.storage().join("cluster.key"),
-        first.peers().to_owned(),
-    );
-    let join = [
-        "--join",
-        &peers,
-        "--cluster-secret-file",
-        secret.to_str().unwrap(),
-    ];
-    let mut nodes = vec![first];
-    for name in &NAMES[1..] {
-        nodes.push(start_node(dir, name, &join).await);
-    }
-    wait_until("three voters", || async {
-        let cluster = admin.get("/v1/cluster").await.json();
-        let nodes = cluster["nodes"].as_array().into_iter().flatten();
-        nodes.filter(|node| node["voter"] == true).count() == 3
-    })
-    .await;
-    (nodes, admin)
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_share_credentials_and_revocations() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut nodes, admin) = start(dir.path()).await;
+    let mut cluster = Cluster::adjusted(Seat::require_auth).await;
+    let admin = cluster.caller(0).session("admin", ADMIN_PASSWORD).await;
+    let nodes = &mut cluster.nodes;
     admin.topic("orders", &["first"]).await;
     admin.topic("idle", &[]).await;
-    new_credentials_work_everywhere_at_once(&nodes, &admin).await;
-    revocations_reach_every_node(&nodes, &admin).await;
-    revocations_end_streams_and_long_polls(&nodes, &admin).await;
-    a_revocation_ends_an_upload(&nodes, &admin).await;
-    forwarded_requests_keep_their_principal(&nodes, &admin).await;
-    without_a_quorum(&mut nodes, &admin).await;
+    new_credentials_work_everywhere_at_once(nodes, &admin).await;
+    revocations_reach_every_node(nodes, &admin).await;
+    revocations_end_streams_and_long_polls(nodes, &admin).await;
+    a_revocation_ends_an_upload(nodes, &admin).await;
+    forwarded_requests_keep_their_principal(nodes, &admin).await;
+    without_a_quorum(nodes, &admin).await;
 }
 
 async fn new_credentials_work_everywhere_at_once(nodes: &[Node], admin: &Caller) {

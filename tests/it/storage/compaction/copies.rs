@@ -4,19 +4,20 @@ use pilgrimage::api::v1::{BATCHES, NDJSON};
 use reqwest::Method;
 use serde_json::json;
 
-use super::{Api, JSON};
+use super::JSON;
+use crate::support::caller::Caller;
 use crate::support::shell::Shell;
 
 #[tokio::test]
 async fn a_copy_into_a_wider_topic_keeps_every_key() {
     let shell = Shell::start(&[]).await;
-    let api = Api::of(&shell.node);
+    let api = Caller::anonymous(&shell.node);
     let keys: Vec<_> = (0..20).map(|n| format!("k{n}")).collect();
     let records: Vec<_> = keys.iter().map(|key| (key.as_str(), Some("v"))).collect();
-    api.create("narrow", json!({})).await;
+    api.create_compacted("narrow", json!({})).await;
     api.write("narrow", &records).await;
     for topic in ["cli", "list", "object", "lines", "transaction", "batches"] {
-        api.create(topic, json!({"partitions": 5})).await;
+        api.create_compacted(topic, json!({"partitions": 5})).await;
     }
 
     let lines = shell.run(&["consume", "--topic", "narrow", "--format", "ndjson"]);
@@ -42,14 +43,13 @@ async fn a_copy_into_a_wider_topic_keeps_every_key() {
     for topic in ["cli", "list", "object", "lines", "transaction"] {
         for key in &keys {
             let found = api.get(&format!("/v1/topics/{topic}/keys/{key}")).await;
-            assert_eq!(found.text, "v", "{topic} {key}");
+            assert_eq!(found.body, "v", "{topic} {key}");
         }
     }
 
-    let url = format!("{}/v1/topics/narrow/partitions/0/records", api.url);
+    let url = "/v1/topics/narrow/partitions/0/records";
     let batches = api
-        .http
-        .get(url)
+        .request(reqwest::Method::GET, url)
         .header("accept", BATCHES)
         .send()
         .await

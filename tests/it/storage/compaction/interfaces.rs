@@ -7,15 +7,15 @@ use pilgrimage::types::{CleanupPatch, CleanupPolicy, Code, TopicName, TopicPatch
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::Api;
-use crate::console::cluster::Nodes;
+use crate::support::caller::Caller;
+use crate::support::cluster::Cluster;
 use crate::support::shell::Shell;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_node_compacts_every_partition_and_reports_the_saving() {
-    let cluster = Nodes::start().await;
+    let cluster = Cluster::start().await;
     cluster.topic("t", 3).await;
-    let apis: Vec<_> = cluster.nodes.iter().map(Api::of).collect();
+    let apis: Vec<_> = cluster.nodes.iter().map(Caller::anonymous).collect();
     for (topic, status, cause) in [("t", 400, "set it to"), ("absent", 404, "topic_not_found")] {
         let path = format!("/v1/topics/{topic}/compact");
         apis[0]
@@ -57,7 +57,7 @@ async fn any_node_compacts_every_partition_and_reports_the_saving() {
             [3, 0]
         );
         assert!(status["last_run"].is_string(), "{status}");
-        let metrics = api.get("/metrics").await.text;
+        let metrics = api.get("/metrics").await.body;
         let line = "pilgrimage_compaction_removed_records_total{topic=\"t\"} 3\n";
         assert!(metrics.contains(line), "{metrics}");
     }
@@ -84,7 +84,10 @@ async fn the_command_line_sets_cleanup_writes_a_tombstone_and_compacts() {
     let report = run("topic compact t");
     assert!(report.text().contains("COMPACTED TO"), "{}", report.text());
     let expected = json!([[2, "a", "2"], [3, "b", null]]);
-    assert_eq!(Api::of(&shell.node).records("t", 0).await, expected);
+    assert_eq!(
+        Caller::anonymous(&shell.node).records("t", 0).await,
+        expected
+    );
     let described = run("topic describe t");
     assert!(
         described.text().contains("removed 2 records; last run at"),

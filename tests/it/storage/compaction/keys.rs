@@ -7,15 +7,15 @@ use pilgrimage::types::{Offset, Partition};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::Api;
+use crate::support::caller::Caller;
 use crate::support::shell::{self, Shell};
 use crate::support::{Node, http};
 
 /// The value of a key of the topic `t`; none after a 404.
-async fn value(api: &Api, key: &str) -> Option<String> {
+async fn value(api: &Caller, key: &str) -> Option<String> {
     let reply = api.get(&format!("/v1/topics/t/keys/{key}")).await;
     if reply.status == 200 {
-        return Some(reply.text);
+        return Some(reply.body);
     }
     reply.failed(404, "record_not_found");
     None
@@ -24,8 +24,9 @@ async fn value(api: &Api, key: &str) -> Option<String> {
 #[tokio::test]
 async fn a_lookup_follows_writes_tombstones_compaction_and_trims() {
     let node = Node::start().await;
-    let api = Api::of(&node);
-    api.create("t", json!({"tombstone_retention_ms": 0})).await;
+    let api = Caller::anonymous(&node);
+    api.create_compacted("t", json!({"tombstone_retention_ms": 0}))
+        .await;
     assert_eq!(value(&api, "a").await, None);
     api.write(
         "t",
@@ -73,8 +74,8 @@ async fn a_lookup_follows_writes_tombstones_compaction_and_trims() {
 #[tokio::test]
 async fn any_key_works_over_http_in_the_client_and_on_the_command_line() {
     let shell = Shell::start(&[]).await;
-    let (api, client) = (Api::of(&shell.node), shell.node.client());
-    api.create("t", json!({"partitions": 3})).await;
+    let (api, client) = (Caller::anonymous(&shell.node), shell.node.client());
+    api.create_compacted("t", json!({"partitions": 3})).await;
     let topic = "t".parse().unwrap();
     for (key, path) in [
         (&b"app/db//url/"[..], "keys/app/db//url/"),
@@ -86,7 +87,7 @@ async fn any_key_works_over_http_in_the_client_and_on_the_command_line() {
     ] {
         let record = json!([{"key_base64": STANDARD.encode(key), "value": path}]);
         api.post("/v1/topics/t/records", record).await.ok();
-        assert_eq!(api.get(&format!("/v1/topics/t/{path}")).await.text, path);
+        assert_eq!(api.get(&format!("/v1/topics/t/{path}")).await.body, path);
         let latest = client.latest_value(&topic, key, None).await.unwrap();
         assert_eq!(latest.unwrap().record.value, path);
         let got = shell.run(&["get", "t", "--base64", &STANDARD.encode(key)]);
@@ -134,7 +135,7 @@ async fn any_key_works_over_http_in_the_client_and_on_the_command_line() {
 #[tokio::test]
 async fn keys_from_before_a_topic_grew_are_found_and_stay_deleted() {
     let node = Node::start().await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     api.create("t", json!({"cleanup": "delete"})).await;
     // In partition 0, then 1, and then 0 again.
     let keys = (0..).map(|n| format!("k{n}"));
@@ -166,8 +167,8 @@ async fn lookups_in_an_encrypted_topic_leave_no_key_on_disk() {
     shell::run(dir.path(), &["keys", "generate", "master.key"]).ok();
     let master = format!("--master-key-file={}/master.key", dir.path().display());
     let mut node = Node::start_in(&dir.path().join("data"), &[&master]).await;
-    let api = Api::of(&node);
-    api.create("t", json!({})).await;
+    let api = Caller::anonymous(&node);
+    api.create_compacted("t", json!({})).await;
     for version in ["1", "2"] {
         api.write("t", &[(KEY, Some(version))]).await;
         api.compact("t").await;

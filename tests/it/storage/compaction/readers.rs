@@ -9,9 +9,9 @@ use pilgrimage::types::{CleanupPolicy, Offset, Partition, TopicName, TopicPatch}
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::{Api, Reply};
+use crate::support::caller::{Caller, Reply};
+use crate::support::cluster::Cluster;
 use crate::support::shell::Shell;
-use crate::support::trio::Cluster;
 use crate::support::{Node, http, wait_for, wait_until};
 
 const RECORDS: &str = "/v1/topics/t/partitions/0/records";
@@ -20,7 +20,7 @@ const LIVE: [u64; 3] = [1, 302, 303];
 const END: u64 = 505;
 
 /// Writes 100 records of one key. The idempotency key leaves an empty batch when they are removed.
-async fn overwrite(api: &Api, key: &str, request: &str) -> Reply {
+async fn overwrite(api: &Caller, key: &str, request: &str) -> Reply {
     let records = vec![json!({"key": key, "value": "old"}); 100];
     let headers = [("content-type", super::JSON), ("idempotency-key", request)];
     let body = Value::from(records).to_string();
@@ -29,9 +29,9 @@ async fn overwrite(api: &Api, key: &str, request: &str) -> Reply {
 }
 
 /// Creates the topic `t` with gaps at its start, in its middle and at its end.
-async fn write_sparse(api: &Api, replicas: u32) {
+async fn write_sparse(api: &Caller, replicas: u32) {
     let settings = json!({"tombstone_retention_ms": 0, "replication_factor": replicas});
-    api.create("t", settings).await;
+    api.create_compacted("t", settings).await;
     api.write("t", &[("hot", Some("old")), ("first", Some("1"))])
         .await;
     for request in ["a", "b", "c"] {
@@ -56,7 +56,7 @@ fn offsets(records: &Value) -> Vec<u64> {
 }
 
 /// Reads one record per page until a page is empty. Returns the offsets and the last position.
-async fn page_through(api: &Api, query: &str) -> (Vec<u64>, String) {
+async fn page_through(api: &Caller, query: &str) -> (Vec<u64>, String) {
     let (mut read, mut from) = (Vec::new(), "earliest".to_owned());
     loop {
         let path = format!("{RECORDS}?from={from}&limit=1&max_bytes=1{query}");
@@ -113,7 +113,7 @@ async fn first_event(url: String, last_id: Option<&str>) -> (String, u64) {
 #[tokio::test]
 async fn plain_reads_continue_at_the_next_record() {
     let shell = Shell::start(&["--id", "one"]).await;
-    let (node, api) = (&shell.node, Api::of(&shell.node));
+    let (node, api) = (&shell.node, Caller::anonymous(&shell.node));
     write_sparse(&api, 1).await;
 
     assert_eq!(page_through(&api, "").await, (LIVE.into(), END.to_string()));
@@ -128,7 +128,7 @@ async fn plain_reads_continue_at_the_next_record() {
         let page = api.get(&format!("{RECORDS}?{query}")).await.ok();
         assert_eq!(offsets(&page["records"]), expected, "{query}");
     }
-    assert_eq!(api.get(&format!("{RECORDS}/302")).await.text, "2");
+    assert_eq!(api.get(&format!("{RECORDS}/302")).await.body, "2");
     for removed in [0, 150, END - 1] {
         let reply = api.get(&format!("{RECORDS}/{removed}")).await;
         reply.failed(404, "compaction has removed it");
@@ -158,7 +158,7 @@ async fn plain_reads_continue_at_the_next_record() {
         assert!(next.text().ends_with(value), "{}", next.text());
     }
     let end = api.post("/consume", json!({"id": "one", "topic": "t"}));
-    assert!(end.await.text.contains(pilgrimage::client::NO_MESSAGES));
+    assert!(end.await.body.contains(pilgrimage::client::NO_MESSAGES));
 
     let lines = shell.run(&["consume", "--topic=t", "--format=ndjson"]);
     let copy = shell.feed(&["produce", "copy", "--format=ndjson"], lines.ok());
@@ -177,7 +177,7 @@ async fn plain_reads_continue_at_the_next_record() {
 #[tokio::test]
 async fn groups_and_queues_count_records_and_lose_nothing() {
     let shell = Shell::start(&[]).await;
-    let api = Api::of(&shell.node);
+    let api = Caller::anonymous(&shell.node);
     write_sparse(&api, 1).await;
 
     let mut poll = json!({"topics": ["t"], "limit": 2});
@@ -194,7 +194,7 @@ async fn groups_and_queues_count_records_and_lose_nothing() {
     let member = shell.run(&["consume", "--group=cli", "--topic=t", "--format=raw", "-n3"]);
     assert_eq!(member.text(), "1\n2\n3");
 
-    let put = api.json(Method::PUT, "/v1/queues/t", json!({}));
+    let put = api.put("/v1/queues/t", json!({}));
     assert_eq!(put.await.ok()["counts"]["ready"], 3);
     let acquired = api.post("/v1/queues/t/acquire", json!({"max": 5})).await;
     let messages = &acquired.ok()["messages"];
@@ -228,22 +228,18 @@ async fn groups_and_queues_count_records_and_lose_nothing() {
 #[tokio::test]
 async fn redrive_skips_the_gaps_of_a_compacted_dead_letter_topic() {
     let node = Node::start().await;
-    let api = Api::of(&node);
-    api.create("letters", json!({})).await;
+    let api = Caller::anonymous(&node);
+    api.create_compacted("letters", json!({})).await;
     api.write("letters", &[("k", Some("other")); 2000]).await;
-    api.create("jobs", json!({})).await;
+    api.create_compacted("jobs", json!({})).await;
     api.write("jobs", &[("k", Some("job"))]).await;
-    let queue = api.json(
-        Method::PUT,
-        "/v1/queues/jobs",
-        json!({"dead_letter": "letters"}),
-    );
+    let queue = api.put("/v1/queues/jobs", json!({"dead_letter": "letters"}));
     queue.await.ok();
     let acquired = api.post("/v1/queues/jobs/acquire", json!({})).await.ok();
     let reject = json!({"reject": [{"token": acquired["messages"][0]["token"], "reason": "no"}]});
     api.post("/v1/queues/jobs/acknowledge", reject).await.ok();
     wait_until("the letter is written", || async {
-        api.get("/v1/topics/letters/keys/k").await.text == "job"
+        api.get("/v1/topics/letters/keys/k").await.body == "job"
     })
     .await;
     api.compact("letters").await;
@@ -257,8 +253,9 @@ async fn redrive_skips_the_gaps_of_a_compacted_dead_letter_topic() {
 #[tokio::test]
 async fn redrive_never_replaces_a_newer_value_or_a_deletion() {
     let node = Node::start().await;
-    let api = Api::of(&node);
-    api.create("t", json!({"tombstone_retention_ms": 0})).await;
+    let api = Caller::anonymous(&node);
+    api.create_compacted("t", json!({"tombstone_retention_ms": 0}))
+        .await;
     let keys = ["updated", "removed", "deleted", "current"];
     api.write("t", &keys.map(|key| (key, Some("old")))).await;
     let acquired = api
@@ -297,7 +294,7 @@ async fn redrive_never_replaces_a_newer_value_or_a_deletion() {
 #[tokio::test]
 async fn redrive_passes_a_letter_without_a_key_from_a_partition_that_is_gone() {
     let node = Node::start().await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     api.create("t", json!({"cleanup": "delete", "partitions": 2}))
         .await;
     let record = json!([{"value": "job", "partition": 1}]);
@@ -314,7 +311,7 @@ async fn redrive_passes_a_letter_without_a_key_from_a_partition_that_is_gone() {
     };
     reject_next(0).await;
     api.send(Method::DELETE, "/v1/topics/t", &[], "").await.ok();
-    api.create("t", json!({})).await;
+    api.create_compacted("t", json!({})).await;
     api.write("t", &[("k", Some("job"))]).await;
     reject_next(1).await;
 
@@ -330,11 +327,11 @@ async fn retries_get_their_first_response_after_their_records_are_removed() {
     let dir = tempfile::tempdir().unwrap();
     let storage = dir.path().join("data");
     let mut node = Node::start_in(&storage, &[]).await;
-    let api = Api::of(&node);
-    api.create("t", json!({})).await;
-    api.create("u", json!({})).await;
+    let api = Caller::anonymous(&node);
+    api.create_compacted("t", json!({})).await;
+    api.create_compacted("u", json!({})).await;
     let producer = api.post("/v1/producers", json!({})).await.ok()["id"].take();
-    let send_all = async |api: &Api| {
+    let send_all = async |api: &Caller| {
         let records = json!([{"key": "k", "value": "old", "partition": 0}]);
         let producer = json!({"id": producer, "epoch": 0, "sequence": 0});
         let numbered = json!({"records": records, "producer": producer});
@@ -355,7 +352,7 @@ async fn retries_get_their_first_response_after_their_records_are_removed() {
 
     node.kill();
     let node = Node::start_in(&storage, &[]).await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     assert_eq!(send_all(&api).await, first);
     assert_eq!(api.records("t", 0).await, json!([[102, "k", "new"]]));
     assert_eq!(api.records("u", 0).await, json!([[0, "k", "old"]]));
@@ -364,10 +361,10 @@ async fn retries_get_their_first_response_after_their_records_are_removed() {
 #[tokio::test]
 async fn every_node_of_a_cluster_reads_past_gaps_and_finds_keys() {
     let mut cluster = Cluster::start().await;
-    write_sparse(&Api::of(&cluster.nodes[0]), 3).await;
+    write_sparse(&Caller::anonymous(&cluster.nodes[0]), 3).await;
     let expected = (Vec::from(LIVE), END.to_string());
     for node in &cluster.nodes {
-        let api = Api::of(node);
+        let api = Caller::anonymous(node);
         assert_eq!(page_through(&api, "").await, expected);
         wait_until("the local replica is compacted", || async {
             page_through(&api, "&replica=local").await == expected || {
@@ -377,22 +374,22 @@ async fn every_node_of_a_cluster_reads_past_gaps_and_finds_keys() {
         })
         .await;
         assert_eq!(batches(node, 2, 1).await, [(2, END, vec![302, 303])]);
-        assert_eq!(api.get("/v1/topics/t/keys/hot").await.text, "3");
+        assert_eq!(api.get("/v1/topics/t/keys/hot").await.body, "3");
         let deleted = api.get("/v1/topics/t/keys/deleted").await;
         deleted.failed(404, "record_not_found");
     }
 
-    let listed = Api::of(&cluster.nodes[0])
+    let listed = Caller::anonymous(&cluster.nodes[0])
         .get("/v1/topics/t/partitions")
         .await;
     let leader = &listed.ok()["partitions"][0]["leader"];
-    let leader = crate::support::trio::NAMES
+    let leader = crate::support::cluster::NAMES
         .iter()
         .position(|name| leader == name);
     cluster.nodes.remove(leader.unwrap()).terminate();
-    let api = Api::of(&cluster.nodes[0]);
+    let api = Caller::anonymous(&cluster.nodes[0]);
     wait_until("the new leader finds the key", || async {
-        api.get("/v1/topics/t/keys/middle").await.text == "2"
+        api.get("/v1/topics/t/keys/middle").await.body == "2"
     })
     .await;
 }

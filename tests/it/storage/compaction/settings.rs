@@ -3,8 +3,8 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::Api;
 use crate::support::Node;
+use crate::support::caller::Caller;
 
 const TOPIC: &str = "/v1/topics/t";
 
@@ -23,8 +23,8 @@ async fn cleanup_settings_behave_like_other_settings_and_survive_a_crash() {
     let dir = tempfile::tempdir().unwrap();
     let storage = dir.path().join("data");
     let mut node = Node::start_in(&storage, &[]).await;
-    let api = Api::of(&node);
-    let put = async |body: Value| api.json(Method::PUT, TOPIC, body).await;
+    let api = Caller::anonymous(&node);
+    let put = async |body: Value| api.put(TOPIC, body).await;
     let settings =
         json!({"cleanup": "Compact", "tombstone_retention_ms": "1h", "min_compaction_lag_ms": 5});
     let expected = json!(["compact", 3_600_000, 5, null]);
@@ -47,7 +47,7 @@ async fn cleanup_settings_behave_like_other_settings_and_survive_a_crash() {
 
     node.kill();
     let node = Node::start_in(&storage, &[]).await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     let list = api.get("/v1/topics?prefix=t").await.ok();
     assert_eq!(cleanup_of(&list["topics"][0]), expected);
 
@@ -63,8 +63,8 @@ async fn cleanup_settings_behave_like_other_settings_and_survive_a_crash() {
 #[tokio::test]
 async fn invalid_cleanup_settings_are_refused_and_change_nothing() {
     let node = Node::start().await;
-    let api = Api::of(&node);
-    api.create("t", json!({})).await;
+    let api = Caller::anonymous(&node);
+    api.create_compacted("t", json!({})).await;
     let before = api.get(TOPIC).await.ok();
     for (settings, cause) in [
         (json!({"cleanup": "shrink"}), "compact,delete"),
@@ -87,14 +87,14 @@ async fn invalid_cleanup_settings_are_refused_and_change_nothing() {
         ),
     ] {
         api.alter("t", settings.clone()).await.failed(400, cause);
-        let created = api.json(Method::PUT, "/v1/topics/new", settings).await;
+        let created = api.put("/v1/topics/new", settings).await;
         created.failed(400, cause);
     }
     api.alter("t", json!({"partitions": 2}))
         .await
         .failed(400, "cannot grow");
     let maximum = json!({"max_partitions": 4});
-    let growth = api.json(Method::PUT, "/v1/topics/t/autoscaling", maximum);
+    let growth = api.put("/v1/topics/t/autoscaling", maximum);
     growth.await.failed(400, "compacted");
     assert_eq!(api.get(TOPIC).await.ok(), before);
     assert_eq!(api.get("/v1/topics/new").await.status, 404);

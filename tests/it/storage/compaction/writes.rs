@@ -6,10 +6,11 @@ use pilgrimage::types::{Clock, SystemClock};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::{Api, JSON};
-use crate::console::cluster::Nodes;
+use super::JSON;
 use crate::records::long_bodies::{Begun, MIB};
 use crate::support::Node;
+use crate::support::caller::Caller;
+use crate::support::cluster::Cluster;
 
 const RECORDS: &str = "/v1/topics/t/records";
 const NEEDS_KEY: &str = "topic t is compacted, so every record needs a key";
@@ -29,8 +30,8 @@ fn batch(records: &[Record], codec: Codec) -> Vec<u8> {
 #[tokio::test]
 async fn every_write_path_refuses_a_record_without_a_key() {
     let node = Node::start().await;
-    let api = Api::of(&node);
-    api.create("t", json!({})).await;
+    let api = Caller::anonymous(&node);
+    api.create_compacted("t", json!({})).await;
     let list = json!([{"key": "a", "value": 1}, {"value": 2}]).to_string();
     let records = [Record::text("1").with_key("a"), Record::text("2")];
     let transaction = json!({"records": {"other": [{"value": 1}], "t": [{"value": 2}]}});
@@ -79,7 +80,7 @@ async fn every_write_path_refuses_a_record_without_a_key() {
 #[tokio::test]
 async fn a_retry_of_a_write_from_before_compaction_was_set_is_not_refused() {
     let node = Node::start().await;
-    let api = Api::of(&node);
+    let api = Caller::anonymous(&node);
     api.create("t", json!({"cleanup": "delete"})).await;
     let publish = async |key| {
         let headers = [("idempotency-key", key)];
@@ -94,9 +95,9 @@ async fn a_retry_of_a_write_from_before_compaction_was_set_is_not_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_refuses_a_long_list_with_a_record_without_a_key() {
-    let cluster = Nodes::start().await;
+    let cluster = Cluster::start().await;
     cluster.topic("t", 3).await;
-    let apis: Vec<_> = cluster.nodes.iter().map(Api::of).collect();
+    let apis: Vec<_> = cluster.nodes.iter().map(Caller::anonymous).collect();
     let record = |n: u32| json!({"key": n.to_string(), "value": "v".repeat(MIB / 8)});
     let list: Value = (0..12).map(record).chain([json!({"value": 1})]).collect();
 
