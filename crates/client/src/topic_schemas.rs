@@ -56,6 +56,25 @@ impl Client {
         call.repeatable(true).answer().await.map(drop)
     }
 
+    /// As [`set_topic_schema`](Self::set_topic_schema), and decides whether all keys are converted to one form, as
+    /// `latest_per_key` needs.
+    ///
+    /// # Errors
+    /// As [`set_topic_schema`](Self::set_topic_schema).
+    pub async fn set_topic_schema_with_key_form(
+        &self,
+        topic: &TopicName,
+        schema: &TopicSchema,
+        one_key_form: bool,
+    ) -> Result<(), ClientError> {
+        let (call, query) = (
+            self.request(Method::PUT, &path(topic)),
+            [("one_key_form", one_key_form)],
+        );
+        let call = call.with(|request| request.query(&query).json(schema));
+        call.repeatable(true).answer().await.map(drop)
+    }
+
     /// Stops checking the records of a topic.
     ///
     /// # Errors

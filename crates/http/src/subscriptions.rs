@@ -14,11 +14,12 @@ use super::codec::{query, settings};
 use super::conn::response_budget::Desk;
 use super::consume::groups::{PageParams, start};
 use super::consume::queues::{REDRIVEN, ROOM, RedriveResponse, counts_of, redrive_response};
+use super::consume::reminders::ReminderTopics;
 use super::error::ApiError;
 use super::extract::{OptionalJson, Params, json_body, path_param, within};
 use crate::AdmittedApp;
 use crate::schemas::ValuesHeader;
-use crate::warnings::Warning;
+use crate::warnings::{UNMARKED, Warning};
 use pilgrimage_api::v1::{
     DeadLetters, DeliveryAttempt, Problem, RedriveRequest, Redriven, RotateSecretRequest,
     Subscription, SubscriptionFields, SubscriptionList, SubscriptionListFields, SubscriptionPatch,
@@ -122,15 +123,24 @@ pub(super) async fn put_subscription(
 ) -> Result<(StatusCode, Warning, axum::Json<Subscription>), ApiError> {
     let body = json_body(request, &app.shared).await?.unwrap_or_default();
     let (mut patch, is_description) = settings::subscription(&body)?;
-    if is_description {
-        // A description shows the URL without its secret parts, which must not be lost by sending it back.
+    let mut current = None;
+    if is_description || patch.topics.is_some() {
         let (subscriptions, user) = (&app.subscriptions, caller.user());
         match subscriptions.describe_subscription(user, &name).await {
-            Ok(current) => patch.url = patch.url.filter(|url| url.expose() != current.url),
+            Ok(found) => current = Some(found),
             Err(SubscriptionError::Failed(Code::GroupNotFound, _)) => {}
             Err(error) => return Err(error.into()),
         }
     }
+    if let Some(current) = current.as_ref().filter(|_| is_description) {
+        // A description shows the URL without its secret parts, which must not be lost by sending it back.
+        patch.url = patch.url.filter(|url| url.expose() != current.url);
+    }
+    let before = current.map(|it| it.definition.settings);
+    let known = before.filter(|it| it.latest_per_key).map(|it| it.topics);
+    let topics = patch.topics.iter().flatten().flat_map(|it| it.parse());
+    let reminders =
+        ReminderTopics::authorize(&caller, known, topics.collect(), patch.latest_per_key).await?;
     let request = PutSubscription {
         name,
         start: patch
@@ -154,7 +164,10 @@ pub(super) async fn put_subscription(
     let of_change = status.change_warning.take();
     let stored = wire(status, secret);
     let of_sources = Warning::of_sources(&app, &stored.topics, stored.latest_per_key);
-    let texts = [of_sources.0, of_change].into_iter().flatten();
+    // A failure must not hide the secret, which no other response has.
+    let unmarked = reminders.mark(&app, &caller).await.err();
+    let unmarked = unmarked.map(|_| UNMARKED.to_owned());
+    let texts = [of_sources.0, of_change, unmarked].into_iter().flatten();
     let warning = Warning(texts.reduce(|all, next| format!("{all}; {next}")));
     Ok((code, warning, axum::Json(stored)))
 }

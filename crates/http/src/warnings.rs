@@ -21,6 +21,10 @@ pub(crate) const KEY_SUBJECT: &str = "encoded keys contain their schema id, so a
     moves keys to other partitions, which breaks their order";
 pub(crate) const KEY_VERSION: &str = "a topic encodes its keys with this subject: unless only spelling or annotations \
     differ, keys now move to other partitions, and no longer match their older records";
+pub(crate) const SEVERAL_KEY_FORMS: &str = "a consumer with latest_per_key has read this topic, and a tombstone \
+    cancels its reminder only if both keys have the same bytes; one_key_form=true converts all keys to one form";
+pub(crate) const UNMARKED: &str = "the topics may still accept a key in several forms, so that a tombstone misses its \
+    reminder: repeat the request";
 const LETTERS_REMAIN: &str =
     "dead letters remain: redrive again, and discard those that cannot be sent";
 

@@ -56,6 +56,9 @@ pub(super) struct BindArgs {
     /// The subject for keys.
     #[arg(long, group = "part", value_name = "SUBJECT")]
     key: Option<String>,
+    /// Whether all keys are converted to one form, as latest_per_key needs. Keys that do not fit it are refused.
+    #[arg(long, group = "part", value_name = "BOOL")]
+    one_key_form: Option<bool>,
 }
 
 #[derive(Debug, Args)]
@@ -134,7 +137,13 @@ pub(super) async fn bind(args: BindArgs, client: &Client, output: Output) -> Res
     if let Some(subject) = args.key {
         schema = schema.with_key(subject);
     }
-    client.set_topic_schema(&args.topic, &schema).await?;
+    match args.one_key_form {
+        Some(one_form) => {
+            let bound = client.set_topic_schema_with_key_form(&args.topic, &schema, one_form);
+            bound.await?;
+        }
+        None => client.set_topic_schema(&args.topic, &schema).await?,
+    }
     show_binding(&schema, output)
 }
 

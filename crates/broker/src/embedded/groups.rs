@@ -121,10 +121,12 @@ impl Broker {
         settings: Settings,
         start: From,
     ) -> Result<bool, GroupError> {
-        self.features
-            .queues
-            .put_queue(queue, settings, start, Some(true))
-            .await
+        let (queues, topics) = (&self.features.queues, settings.topics.clone());
+        let is_new = queues.put_queue(queue, settings, start, Some(true)).await?;
+        for topic in &topics {
+            queues.require_one_key_form(topic).await?;
+        }
+        Ok(is_new)
     }
 
     /// Releases a message. If this was its last delivery, its dead letter has the reason.

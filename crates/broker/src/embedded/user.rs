@@ -266,6 +266,7 @@ impl UserBroker {
             .acquire(queue, acquire)
             .await
             .map_err(AccessError::Broker)?;
+        self.user.authorize_group(queue).await?;
         self.user.authorize_messages(&messages).await?;
         Ok(messages)
     }

@@ -16,6 +16,7 @@ macro_rules! capabilities {
 }
 
 capabilities! {
+    6 TopicOwners       "Reminders that leave a topic's keys as they are, and compaction by force."
     3 AnyRoleNames      "ACLs for roles that no local user could have. An older node may drop them and miss a deny."
     3 AppendStream      "The stream of forwarded appends."
     3 ExtendedSchemas   "Schemas that release 6db1ad5 cannot read, and Avro `bytes` without a length."

@@ -1,12 +1,14 @@
 //! The schema of a topic: the subjects that its records must conform to.
 
 use axum::http::StatusCode;
+use serde::Deserialize;
+use utoipa::IntoParams;
 
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::error::ApiError;
-use crate::extract::{Json, Topic};
-use crate::warnings::{KEY_SUBJECT, Warning};
+use crate::extract::{Json, Params, Topic};
+use crate::warnings::{KEY_SUBJECT, SEVERAL_KEY_FORMS, Warning};
 use pilgrimage_api::v1::{Problem, TopicSchema};
 use pilgrimage_broker::TopicSchemaError;
 use pilgrimage_core::auth::Operation;
@@ -32,11 +34,20 @@ pub(crate) async fn get_topic_schema(
     Ok(axum::Json(app.enforcement.topic_schema(&topic).await?))
 }
 
+/// The options of a binding.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct BindParams {
+    /// Whether all keys are converted to one form, as `latest_per_key` needs; absent = unchanged.
+    one_key_form: Option<bool>,
+}
+
 /// Binds a topic's values, keys or both to subjects of the schema registry.
 ///
 /// From then on, every record that is produced to the topic is checked. Stored records are not.
 #[utoipa::path(put, path = "/v1/topics/{topic}/schema", tag = "Topics",
-    params(("topic" = String, Path, description = "Name of the topic")),
+    params(("topic" = String, Path, description = "Name of the topic"), BindParams),
     request_body(content = TopicSchema),
     responses(
         (status = 200, description = "Every node that is online enforces it", body = TopicSchema),
@@ -48,6 +59,7 @@ pub(crate) async fn put_topic_schema(
     app: AdmittedApp,
     Topic(topic): Topic,
     caller: Caller,
+    Params(params): Params<BindParams>,
     Json(schema): Json<TopicSchema>,
 ) -> Result<(Warning, axum::Json<TopicSchema>), ApiError> {
     if let Some(user) = caller.user() {
@@ -56,9 +68,19 @@ pub(crate) async fn put_topic_schema(
                 .await?;
         }
     }
-    app.enforcement.set_topic_schema(&topic, &schema).await?;
+    let enforcement = &app.enforcement;
+    match params.one_key_form {
+        Some(one_form) => {
+            let bound = enforcement.set_topic_schema_with_key_form(&topic, &schema, one_form);
+            bound.await?;
+        }
+        None => enforcement.set_topic_schema(&topic, &schema).await?,
+    }
     let is_uncompacted = app.topics.cleanup_policy(&topic) == Some(CleanupPolicy::Delete);
-    let warning = Warning::when(schema.key.is_some() && is_uncompacted, KEY_SUBJECT);
+    let warning = match enforcement.may_miss_reminders(&topic) {
+        true => Warning(Some(format!("{KEY_SUBJECT}; {SEVERAL_KEY_FORMS}"))),
+        false => Warning::when(schema.key.is_some() && is_uncompacted, KEY_SUBJECT),
+    };
     Ok((warning, axum::Json(schema)))
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use axum::BoxError;
 use axum::body::Body;
+use axum::extract::MatchedPath;
 use axum::http::{Request, Response, StatusCode};
 use axum::response::IntoResponse;
 use bytes::Bytes;
@@ -35,9 +36,9 @@ pub(super) async fn call<F: Future<Output = Response<Body>>>(
         // Not paced: the node would take that for a slow client.
         false => Watched::wrap(body, user, false),
     });
-    let response = match operation {
-        Operation::Read => Box::pin(while_allowed(user, handler(request))).await,
-        _ => handler(request).await,
+    let response = match operation == Operation::Read || is_redrive(&request) {
+        true => Box::pin(while_allowed(user, handler(request))).await,
+        false => handler(request).await,
     };
     // Otherwise a client that retries would never pay off its debt.
     if response.status() == StatusCode::TOO_MANY_REQUESTS {
@@ -54,7 +55,12 @@ pub(super) async fn call<F: Future<Output = Response<Body>>>(
     })
 }
 
-/// The response to a read, which may wait long for records.
+fn is_redrive(request: &Request<Body>) -> bool {
+    let route = request.extensions().get::<MatchedPath>();
+    route.is_some_and(|it| it.as_str().ends_with("/redrive"))
+}
+
+/// The response to a read or a redrive. Both may take long, and can be dropped at any point.
 async fn while_allowed(
     user: &Authenticated,
     response: impl Future<Output = Response<Body>>,

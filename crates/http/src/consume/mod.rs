@@ -8,4 +8,5 @@ pub(super) mod messages;
 pub(super) mod offsets;
 mod params;
 pub(super) mod queues;
+pub(super) mod reminders;
 pub(super) mod transactions;

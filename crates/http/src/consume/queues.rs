@@ -16,6 +16,7 @@ use super::actions::{Actions, actions};
 use super::groups::{PageParams, default_topic, known, start, visible};
 use super::offsets::{result, wanted};
 use super::params::AcquireParams;
+use super::reminders::ReminderTopics;
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::codec::decoded::{DecodeParams, decoded_list};
@@ -111,16 +112,17 @@ pub(crate) async fn put_queue(
         latest_per_key,
         ..
     } = settings::queue_patch(body.as_deref().unwrap_or(b"{}"))?;
-    let before = match app.queues.queue_settings(&queue).await {
+    let (before, was_latest) = match app.queues.queue_settings(&queue).await {
         Ok(settings) => {
             caller
                 .require(Operation::Alter, Resource::Group(queue.clone()))
                 .await?;
-            settings
+            (settings, app.queues.queue_details(&queue).await?.0)
         }
-        Err(error) if error.code() == Code::GroupNotFound => defaults(&queue)?,
+        Err(error) if error.code() == Code::GroupNotFound => (defaults(&queue)?, false),
         Err(error) => return Err(error.into()),
     };
+    let known = was_latest.then(|| before.topics.clone());
     let limit = before.max_deliveries;
     let mut settings = patched(before, &patch)?;
     // A queue of SQS has no dead-letter topic only because it has no limit. A limit alone must not drop messages.
@@ -135,6 +137,8 @@ pub(crate) async fn put_queue(
     if let Some(user) = caller.user() {
         user.authorize_queue(&settings).await?;
     }
+    let topics = settings.topics.clone();
+    let reminders = ReminderTopics::authorize(&caller, known, topics, latest_per_key).await?;
     let start = start(patch.start.as_deref(), &app)?;
     let status = match app
         .queues
@@ -144,6 +148,7 @@ pub(crate) async fn put_queue(
         true => StatusCode::CREATED,
         false => StatusCode::OK,
     };
+    reminders.mark(&app, &caller).await?;
     Ok((status, described(&app, &queue).await?))
 }
 

@@ -157,8 +157,17 @@ fn unacknowledged(call: &Call<'_>, topics: &[(String, Vec<Part>)]) -> Result<(),
     };
     let telemetry = &call.session.shared.telemetry;
     telemetry.errors(call.header.api, std::iter::once(failure.code));
-    let why = format!("a produce request with acks=0 failed: {}", failure.message);
+    let why = format!("a produce request with acks=0 failed: {}", logged(failure));
     Err(Closed::Refused(why))
+}
+
+/// What the node's log may say. Of `record N: RULE: DETAIL` it lacks the detail, which can quote the record.
+fn logged(failure: &Failure) -> &str {
+    let message = &failure.message;
+    match failure.record.and(message.match_indices(": ").nth(1)) {
+        Some((detail, _)) => &message[..detail],
+        None => message,
+    }
 }
 
 async fn acknowledge(
@@ -200,7 +209,7 @@ async fn acknowledge(
     if let Err(failure) = acknowledged.await {
         // librdkafka and older clients show only the code.
         if [ErrorCode::INVALID_RECORD, ErrorCode::MESSAGE_TOO_LARGE].contains(&failure.code) {
-            call.warn(&failure.message);
+            call.warn(logged(&failure));
         }
         let error = failure.record.map(|index| ProduceResponseRecordError {
             batch_index: index as i32,

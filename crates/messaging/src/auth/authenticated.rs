@@ -159,11 +159,16 @@ impl Authenticated {
         if let Err(error) = self.access.with_directory(check).await {
             return Err(self.audit_refusal(error));
         }
+        self.remember(operation, resource);
+        Ok(())
+    }
+
+    /// Notes a right that the request has used, for [`recheck`](Self::recheck).
+    pub(super) fn remember(&self, operation: Operation, resource: &Resource) {
         if let Some(granted) = &self.granted {
             let mut granted = granted.lock().unwrap_or_else(PoisonError::into_inner);
             granted.insert((operation, resource.clone()));
         }
-        Ok(())
     }
 
     fn audit_refusal(&self, error: AuthError) -> AuthError {

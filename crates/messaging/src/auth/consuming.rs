@@ -196,6 +196,24 @@ impl Authenticated {
         }
     }
 
+    /// Checks a topic that comes under `latest_per_key`. With a key subject, that needs one form for its keys, which
+    /// restricts what the topic accepts.
+    pub async fn authorize_reminders(&self, topic: &TopicName) -> Result<(), AuthError> {
+        let resource = Resource::Topic(topic.clone());
+        // Only a reader may learn that the topic has a key subject.
+        self.authorize(Operation::Read, &resource).await?;
+        if !self.access.queues.accepts_several_key_forms(topic) {
+            return Ok(());
+        }
+        match self.authorize(Operation::Alter, &resource).await {
+            Err(AuthError::Forbidden(detail)) => Err(AuthError::Forbidden(format!(
+                "{detail}, and latest_per_key needs one form for the keys of its key subject: its owner can allow that \
+                 with `pilgrimage schema bind {topic} --one-key-form true`"
+            ))),
+            checked => checked,
+        }
+    }
+
     /// Checks the topics that a queue with these settings reads, writes and creates.
     pub async fn authorize_queue(&self, settings: &Settings) -> Result<(), AuthError> {
         for topic in &settings.topics {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::limiter::BURST;
-use super::owner::{Owner, lacks_permission};
+use super::owner::{Owner, denied_letter_topic, lacks_permission};
 use super::{Access, AuditEvent, Authenticated};
 use pilgrimage_core::auth::{AuthError, Directory, Operation, Resource, Subject};
 use pilgrimage_core::group::Subscription;
@@ -187,6 +187,30 @@ impl<'a, A: Fn() -> String> Gate<'a, A> {
             Metering::Exempt => {}
         }
         Ok(current)
+    }
+
+    /// Checks a further right of an owner on the name of its work.
+    pub(crate) fn check_name(&self, operation: Operation) -> Result<(), AuthError> {
+        let Requester::Owner(_, name) = self.requester else {
+            return Ok(());
+        };
+        let current = self.requester.current(self.access)?;
+        let allowed = current.check(operation, &Resource::Group(name.clone()));
+        allowed.map_err(lacks_permission)
+    }
+
+    /// Checks that no ACL denies the owner to write its dead-letter topic, or to create it if it is missing.
+    pub fn check_letter_topic(&self, topic: &TopicName) -> Result<(), AuthError> {
+        let Current { directory, subject } = self.requester.current(self.access)?;
+        let (rights, resource) = (&directory.rights, Resource::Topic(topic.clone()));
+        let is_denied = match self.access.node.find_topic(topic) {
+            Some(_) => rights.denies(&subject, Operation::Write, &resource),
+            None => rights.denies_new_topic(&subject, topic.as_str()),
+        };
+        match is_denied {
+            true => Err(lacks_permission(denied_letter_topic(&subject, topic))),
+            false => Ok(()),
+        }
     }
 
     /// Counts a request that has passed [`check`](Self::check), and its bytes.

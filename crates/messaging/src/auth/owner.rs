@@ -85,6 +85,13 @@ pub(super) fn lacks_permission(error: AuthError) -> AuthError {
     AuthError::Forbidden(format!("its owner lacks a permission: {error}"))
 }
 
+pub(super) fn denied_letter_topic(subject: &Subject, topic: &TopicName) -> AuthError {
+    AuthError::Forbidden(format!(
+        "user {} may not create or write the dead-letter topic {topic}",
+        subject.name
+    ))
+}
+
 impl Authenticated {
     /// The caller as the owner of a subscription. That needs `read` on the name, and no ACL against the dead-letter
     /// topic.
@@ -98,10 +105,7 @@ impl Authenticated {
         rights.check(subject, Operation::Read, &Resource::Group(name.clone()))?;
         if let Some(topic) = dead_letter.filter(|it| rights.denies_new_topic(subject, it.as_str()))
         {
-            return Err(AuthError::Forbidden(format!(
-                "user {} may not create or write the dead-letter topic {topic}",
-                subject.name
-            )));
+            return Err(denied_letter_topic(subject, topic));
         }
         let user_created_at = self.created_at(&directory);
         let provider = self
@@ -143,10 +147,14 @@ impl Authenticated {
                 && owner.user_created_at == self.created_at(&directory)
                 && owner.is_trusted(self.access.oidc_options())
         });
-        match is_owner && directory.rights.allows(subject, Operation::Read, &resource) {
-            true => Ok(()),
-            false => directory.rights.check(subject, operation, &resource),
-        }
+        let rights = &directory.rights;
+        let needed = match is_owner && rights.allows(subject, Operation::Read, &resource) {
+            true => Operation::Read,
+            false => operation,
+        };
+        rights.check(subject, needed, &resource)?;
+        self.remember(needed, &resource);
+        Ok(())
     }
 
     /// Sets the detail of this request's audit event, once. It is recorded even if the client does not wait for the

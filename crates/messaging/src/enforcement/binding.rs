@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
+use super::key_forms::has_one_form;
 use super::{Enforcement, Part};
 use crate::schemas::key_schemas::{form_entry, key_schema};
 use crate::schemas::{REVISION, Stored, TOPIC_SCHEMA};
-use pilgrimage_core::types::{Code, TopicId, TopicName};
+use crate::topics::reminders::{mark_writes, misplaced_at};
+use pilgrimage_core::types::{Capability, Code, Timestamp, TopicId, TopicName};
 use pilgrimage_metadata::{Catalog, CatalogEntry};
 use pilgrimage_node::node::{CatalogError, TopicError};
 use pilgrimage_schema::Registry;
@@ -97,18 +99,56 @@ impl Enforcement {
         topic: &TopicName,
         schema: &TopicSchema,
     ) -> Result<(), TopicSchemaError> {
-        self.bind(topic, Some(schema)).await
+        self.bind(topic, Some(schema), None).await
+    }
+
+    /// As [`set_topic_schema`](Self::set_topic_schema), and decides whether the keys get one form for `latest_per_key`.
+    pub async fn set_topic_schema_with_key_form(
+        &self,
+        topic: &TopicName,
+        schema: &TopicSchema,
+        one_key_form: bool,
+    ) -> Result<(), TopicSchemaError> {
+        let compacts = self.node.existing_topic(topic).await?.cleanup.compacts();
+        let (code, why) = if !self.node.allows_by_now(Capability::TopicOwners).await {
+            let why = "needs cluster level 6: run `pilgrimage cluster finalize`";
+            (Code::Conflict, why)
+        } else if one_key_form && schema.key.is_none() {
+            (Code::InvalidSettings, "needs a key subject")
+        } else if compacts && !one_key_form {
+            let why = "cannot be false for a compacted topic";
+            (Code::InvalidSettings, why)
+        } else {
+            return self.bind(topic, Some(schema), Some(one_key_form)).await;
+        };
+        Err(TopicSchemaError::new(code, format!("one_key_form {why}")))
+    }
+
+    /// Whether the topic has a key subject, and does not convert its keys to one form.
+    pub(crate) fn accepts_several_key_forms(&self, topic: &TopicName) -> bool {
+        let catalog = self.node.store().catalog();
+        self.node.find_topic(topic).is_some_and(|topic| {
+            binding(&catalog, topic.entry.id).key.is_some() && !has_one_form(&catalog, &topic)
+        })
+    }
+
+    /// Whether that is so although a queue with `latest_per_key` has consumed the topic.
+    pub fn may_miss_reminders(&self, topic: &TopicName) -> bool {
+        let (catalog, found) = (self.node.store().catalog(), self.node.find_topic(topic));
+        found.is_some_and(|it| misplaced_at(&catalog, it.entry.id).is_some())
+            && self.accepts_several_key_forms(topic)
     }
 
     /// Stops checking the records of a topic.
     pub async fn delete_topic_schema(&self, topic: &TopicName) -> Result<(), TopicSchemaError> {
-        self.bind(topic, None).await
+        self.bind(topic, None, None).await
     }
 
     async fn bind(
         &self,
         topic: &TopicName,
         schema: Option<&TopicSchema>,
+        one_key_form: Option<bool>,
     ) -> Result<(), TopicSchemaError> {
         if topic.is_internal() {
             return Err(TopicError::Reserved(topic.clone()).into());
@@ -117,10 +157,13 @@ impl Enforcement {
         let writes = |catalog: &Catalog| -> Result<Vec<CatalogEntry>, TopicSchemaError> {
             let key = Catalog::topic_key(id, TOPIC_SCHEMA);
             let entry = schema.map(|schema| entry(catalog, schema)).transpose()?;
-            if catalog.get(&key) == entry.as_ref() {
-                return Ok(Vec::new());
+            let marks = one_key_form.map(|it| mark_writes(catalog, id, it, Timestamp(0)));
+            let mut writes = marks.unwrap_or_default();
+            if catalog.get(&key) == entry.as_ref() && writes.is_empty() {
+                return Ok(writes);
             }
             if let Some(wanted) = schema.and_then(|schema| subject(schema, Part::Key))
+                && one_key_form != Some(false)
                 && let Some((context, schema_id)) = key_schema(catalog, id)
                 && context != wanted.context()
             {
@@ -131,10 +174,12 @@ impl Enforcement {
                 return Err(TopicSchemaError::new(Code::InvalidSettings, message));
             }
             let revision = Some(Uuid::new_v4().to_string().into());
-            let mut writes = vec![(key, entry), (REVISION.to_owned(), revision)];
+            writes.extend([(key, entry), (REVISION.to_owned(), revision)]);
             // Without a key subject, keys of any form can be written.
             if schema.is_none_or(|schema| schema.key.is_none()) {
                 writes.extend([true, false].map(|compacted| (form_entry(id, compacted), None)));
+            } else if one_key_form == Some(false) {
+                writes.push((form_entry(id, true), None));
             }
             Ok(writes)
         };

@@ -68,7 +68,8 @@ impl Checked {
     }
 }
 
-/// The released enums cannot gain a variant, so the message travels in the one that has a text.
+/// The released enums cannot gain a variant, so the message travels in the one that has a text. Only the part after
+/// its first colon may quote the record, because the part before it is logged.
 pub(crate) fn refusal(index: usize, message: String) -> ProduceError {
     let source = InvalidRecord::Due { header: message };
     ProduceError::Record { index, source }

@@ -16,7 +16,7 @@ use super::lookup::{Resolver, Schemas};
 use super::{Enforcement, Part, headers_of};
 use crate::schemas::Stored;
 use crate::schemas::key_schemas::{form_entry, form_in};
-use crate::topics::reminders::reminders_entry;
+use crate::topics::reminders::has_one_key_form;
 use crate::{FetchError, ProduceError};
 use pilgrimage_api::v1::Addressed;
 use pilgrimage_core::record::{Batch, Format, Record, RecordRef};
@@ -180,8 +180,8 @@ impl Converter {
             _ => "encoded with",
         };
         let message = format!(
-            "the topic is compacted or has reminders, and stores all its keys {form} schema id {}, so that equal keys \
-             meet: {why}",
+            "the topic is compacted or has reminders (see one_key_form), and stores all its keys {form} schema id {}, \
+             so that equal keys meet: {why}",
             self.form.id
         );
         refusal(index, message)
@@ -204,7 +204,7 @@ fn newest_key(batches: &[Bytes]) -> Option<Key> {
 
 /// Whether all keys of the topic are converted to one form, because a record replaces the earlier ones of its key.
 pub(super) fn has_one_form(catalog: &Catalog, topic: &Topic) -> bool {
-    topic.cleanup.compacts() || catalog.get(&reminders_entry(topic.entry.id)).is_some()
+    topic.cleanup.compacts() || has_one_key_form(catalog, topic.entry.id)
 }
 
 /// The keys of a topic that has a key subject.

@@ -8,17 +8,19 @@ use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
+use super::task::REFUSED;
 use super::{MoveTask, MoveTasks};
 use crate::budget::Share;
-use crate::gate::{Gate, Metering};
+use crate::gate::{Ending, Gate, Metering};
 use crate::queues::letter_queue::{HandledLetters, message_in};
 use crate::topics::MoveStatus;
 use crate::{
-    Acquire, DEAD_LETTER_HEADERS, FinishedMessages, GroupError, Message, TransactionRequest,
+    Acquire, DEAD_LETTER_HEADERS, FinishedMessages, GroupError, Message, ProduceError,
+    TransactionRequest,
 };
 use pilgrimage_core::auth::{AuthError, Operation};
 use pilgrimage_core::queue::Action;
-use pilgrimage_core::record::Record;
+use pilgrimage_core::record::{InvalidRecord, Record};
 use pilgrimage_core::tuning::{self, RarePath, threshold};
 use pilgrimage_core::types::{Code, GroupName, Partition, TopicName};
 
@@ -58,7 +60,13 @@ impl Setback {
 
 impl From<GroupError> for Setback {
     fn from(error: GroupError) -> Self {
-        Self::of(error.code(), &error)
+        match error {
+            GroupError::Produce(ProduceError::Record {
+                source: InvalidRecord::Due { .. },
+                ..
+            }) => Self::Fatal(REFUSED.into()),
+            error => Self::of(error.code(), &error),
+        }
     }
 }
 
@@ -181,7 +189,10 @@ impl<'a> Mover<'a> {
     async fn step(&mut self) -> Result<(), Setback> {
         let (queues, source) = (&self.tasks.queues, &self.task.source.0);
         let (left, mut lookups) = (self.left(), Lookups::default());
-        if self.held.is_empty() && left != 0 {
+        if !self.held.is_empty() {
+            let topics = self.held.iter().map(|it| &it.topic);
+            self.permit(Operation::Read, topics, Metering::Exempt, 0)?;
+        } else if left != 0 {
             // Before the acquire, which counts as a receive.
             let topics = queues.queue_settings(source).await?.topics;
             self.permit(Operation::Read, &topics, Metering::Enforced, 0)?;
@@ -240,12 +251,14 @@ impl<'a> Mover<'a> {
     /// Finishes the held messages that a receive would skip for their age.
     async fn expire(&mut self) -> Result<(), GroupError> {
         let (tasks, task) = (self.tasks, &mut self.task);
-        let oldest = task
-            .retention_ms
-            .and_then(|ms| tasks.topics.sqs().expired_before(ms));
-        let is_expired = |it: &Message| {
-            it.topic.as_str() == task.source.0.as_str() && Some(it.record.timestamp) < oldest
+        let is_own = |it: &Message| it.topic.as_str() == task.source.0.as_str();
+        let own = self.held.iter().filter(|it| is_own(it));
+        let Some(oldest) = own.map(|it| it.record.timestamp).min() else {
+            return Ok(());
         };
+        let sqs = tasks.topics.sqs();
+        let expiry = sqs.confirmed_expiry(task.topic, oldest).await;
+        let is_expired = |it: &Message| is_own(it) && Some(it.record.timestamp) < expiry;
         let expired = Vec::from_iter(
             self.held
                 .iter()
@@ -397,7 +410,7 @@ impl<'a> Mover<'a> {
         Ok(topic)
     }
 
-    /// Checks the owner's present rights, and counts `bytes` against its quota.
+    /// Checks the owner's present rights to the queue and to these topics, and counts `bytes` against its quota.
     fn permit<'t>(
         &self,
         operation: Operation,
@@ -407,10 +420,18 @@ impl<'a> Mover<'a> {
     ) -> Result<(), AuthError> {
         let (owner, queue) = (self.task.owner.as_ref(), &self.task.source.0);
         let action = || format!("move task of queue {queue}");
-        if let Some(mut gate) = Gate::for_owner(&self.tasks.access, owner, queue, action) {
-            let current = gate.check(operation, topics, metering)?;
-            if bytes != 0 {
-                gate.count(&current, bytes);
+        let Some(mut gate) = Gate::for_owner(&self.tasks.access, owner, queue, action) else {
+            return Ok(());
+        };
+        let checked = gate.check_name(Operation::Alter);
+        match checked.and_then(|()| gate.check(operation, topics, metering)) {
+            Ok(current) if bytes != 0 => gate.count(&current, bytes),
+            Ok(_) => {}
+            Err(error) => {
+                if error.code() == Code::Forbidden {
+                    gate.finish(Ending::Denied, || Some(error.to_string()));
+                }
+                return Err(error);
             }
         }
         Ok(())

@@ -82,7 +82,7 @@ impl Queues {
         let lock_ms = acquire.lock.map(|lock| lock.as_millis() as u32);
         let (mut ends, mut progress) = (Vec::new(), Vec::new());
         let (looking, mut turn) = (self.looking.of(queue), None);
-        let mut early = true;
+        let (mut early, mut has_existed) = (true, false);
         loop {
             let reserve = Reserve {
                 queue: queue.clone(),
@@ -95,12 +95,17 @@ impl Queues {
             // Taking its messages does wait, and so does an empty response.
             let reserved = self.coordinators.consult_ahead(queue, reserve, early).await;
             let (reserved, standing) = match (reserved, &acquire.make) {
+                // The caller was authorised to use the queue, and not to create it again.
+                (Err(GroupError::Denied(Denial::NoQueue(_))), Some(_)) if has_existed => {
+                    return Ok(Default::default());
+                }
                 (Err(GroupError::Denied(Denial::NoQueue(_))), Some((settings, start))) => {
                     Box::pin(self.configure(queue, settings.clone(), *start, None, true)).await?;
                     continue;
                 }
                 (reserved, _) => reserved?,
             };
+            has_existed = true;
             // Somebody who asks for what is there now gets it, also if others are just at it.
             let is_over = |patience| until + patience <= Instant::now();
             let is_closing = self.node.is_closing();

@@ -5,15 +5,16 @@ use std::sync::Arc;
 use quick_cache::sync::Cache;
 
 use super::{Queues, refuse};
-use crate::topics::reminders::{misplaced_at, reminders_entry};
+use crate::topics::reminders::{has_one_key_form, mark_writes, misplaced_at, reminders_entry};
 use crate::{From, GroupError};
+use pilgrimage_core::auth::directory;
 use pilgrimage_core::queue::{Position, Settings};
 use pilgrimage_core::record::{StoredRecord, partition_for_key};
 use pilgrimage_core::types::{
     Capability, Code, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
 };
 use pilgrimage_metadata::Catalog;
-use pilgrimage_node::node::{CatalogError, Node, Topic};
+use pilgrimage_node::node::{CatalogError, Node, Topic, TopicError};
 
 /// How often the time of a topic's misplaced keys is stored, in milliseconds.
 const REPORT_INTERVAL_MS: i64 = 300_000;
@@ -38,7 +39,7 @@ impl ReminderTopics {
         }
     }
 
-    /// Marks a topic, so that its keys get one form. After a failure, the background scans try again.
+    /// Marks a topic that has no mark yet. After a failure, the background scans try again.
     pub(super) async fn mark(&self, topic: TopicId) {
         if misplaced_at(&self.node.store().catalog(), topic).is_none() {
             self.store(topic, Timestamp(0)).await;
@@ -80,9 +81,13 @@ impl ReminderTopics {
         }
         let key = reminders_entry(topic);
         let decide = |catalog: Arc<Catalog>| {
-            let is_newer = misplaced_at(&catalog, topic) < Some(misplaced);
-            let write = is_newer.then(|| (key.clone(), Some(misplaced.0.to_string().into())));
-            std::future::ready(Ok::<_, CatalogError>((Vec::from_iter(write), ())))
+            let one_form = match misplaced_at(&catalog, topic) {
+                Some(_) => has_one_key_form(&catalog, topic),
+                // In a cluster with users, the queue may be that of a mere reader.
+                None => catalog.get(directory::REVISION).is_none(),
+            };
+            let writes = mark_writes(&catalog, topic, one_form, misplaced);
+            std::future::ready(Ok::<_, CatalogError>((writes, ())))
         };
         if self.node.edit_catalog(&key, decide).await.is_err() {
             tracing::debug!(%topic, "cannot mark a topic with reminders");
@@ -96,6 +101,31 @@ pub(super) fn grown_at(topic: &Topic) -> Option<Timestamp> {
 }
 
 impl Queues {
+    /// Gives the keys of a topic with reminders one form, for a caller with `alter` on it.
+    pub async fn require_one_key_form(&self, topic: &TopicName) -> Result<(), TopicError> {
+        let Some(id) = self.node.known_topic(topic).await?.map(|it| it.entry.id) else {
+            return Ok(());
+        };
+        let catalog = self.node.store().catalog();
+        if has_one_key_form(&catalog, id) || !catalog.allows(Capability::FinalCancellations) {
+            return Ok(());
+        }
+        let decide = |catalog: Arc<Catalog>| {
+            let writes = mark_writes(&catalog, id, true, Timestamp(0));
+            std::future::ready(Ok::<_, CatalogError>((writes, ())))
+        };
+        match self.node.edit_catalog(&reminders_entry(id), decide).await {
+            Ok(()) => Ok(()),
+            Err(CatalogError::Apply(error)) => Err(TopicError::Apply(error)),
+            Err(error) => Err(TopicError::Metadata(error.to_string())),
+        }
+    }
+
+    /// Whether the topic has a key subject, and accepts a key in several forms. A tombstone could then miss its key.
+    pub(crate) fn accepts_several_key_forms(&self, topic: &TopicName) -> bool {
+        self.enforcement.accepts_several_key_forms(topic)
+    }
+
     /// The topics in which a queue with `latest_per_key` has found a key in the wrong partition within the last hour.
     pub fn topics_with_misplaced_keys(&self) -> Vec<TopicName> {
         let (view, since) = (self.node.view(), self.node.now().0 - FINDING_MS);

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Topics;
-use super::reminders::misplaced_at;
-use pilgrimage_core::types::{Capability, Timestamp, TopicId, TopicName};
+use super::reminders::has_one_key_form;
+use pilgrimage_core::types::{Capability, Timestamp, TimestampType, TopicId, TopicName};
 use pilgrimage_metadata::{Catalog, CatalogEntry, TopicEntry, data_keys};
 use pilgrimage_node::node::{CatalogError, Node, TopicError};
 
@@ -98,9 +98,9 @@ impl SqsStore<'_> {
         topic.as_str().ends_with(".fifo") && self.has_profile(topic)
     }
 
-    /// Whether a queue with `latest_per_key` consumes the topic, or has consumed it.
+    /// Whether the topic's owner has set it up for `latest_per_key`.
     pub fn has_reminders(self, topic: TopicId) -> bool {
-        misplaced_at(&self.0.store().catalog(), topic).is_some()
+        has_one_key_form(&self.0.store().catalog(), topic)
     }
 
     /// Whether a task is moving messages out of the queue with this topic, as far as this node knows.
@@ -123,6 +123,30 @@ impl SqsStore<'_> {
     /// The time before which records have outlived this retention; none while deletion by age is on hold.
     pub fn expired_before(self, retention_ms: u64) -> Option<Timestamp> {
         Some(self.0.clock().cutoff()?.ago(retention_ms))
+    }
+
+    /// The time before which the messages of this topic's queue have expired, if that includes one from `oldest`.
+    /// Another node may just have raised the retention, so nothing expires unless the quorum confirms it.
+    pub async fn confirmed_expiry(self, topic: TopicId, oldest: Timestamp) -> Option<Timestamp> {
+        self.expiry(topic, oldest)?;
+        let (_, is_confirmed) = Box::pin(self.0.confirmed_catalog()).await;
+        self.expiry(topic, oldest).filter(|_| is_confirmed)
+    }
+
+    fn expiry(self, topic: TopicId, oldest: Timestamp) -> Option<Timestamp> {
+        #[derive(Deserialize)]
+        struct Profile {
+            owns_topic: bool,
+        }
+
+        let view = self.0.view();
+        let settings = &view.topic_by_id(topic)?.settings;
+        let before = self.expired_before(settings.retention_ms?)?;
+        if before <= oldest || settings.timestamp_type != TimestampType::Append {
+            return None;
+        }
+        let profile: Profile = view.catalog.parsed(&SqsEntry::Profile.key(topic))?;
+        profile.owns_topic.then_some(before)
     }
 
     /// Catches up with changes through other nodes. Fails if the topic does not exist.

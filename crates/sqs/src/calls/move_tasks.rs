@@ -64,7 +64,6 @@ impl Call<'_> {
             topic: source.topic_id,
             destination,
             is_fifo: source.profile.is_fifo,
-            retention_ms: source.expiry_ms(),
             rate: start.rate,
             owner: self
                 .user

@@ -150,15 +150,20 @@ impl Call<'_> {
     /// Retention deletes whole segments, so this finishes the expired messages that are still in the log.
     async fn acquire(&self, queue: &Queue, mut acquire: Acquire) -> Result<(Vec<Message>, Share)> {
         let (queues, began, wait) = (&self.features.queues, Instant::now(), acquire.wait);
-        let retention = queue.expiry_ms();
+        let sqs = self.features.topics.sqs();
         loop {
             let (mut messages, memory) = queues
                 .acquire_with(&queue.name.queue, &acquire, queue.profile.is_fifo)
                 .await?;
-            let oldest = retention.and_then(|ms| self.features.topics.sqs().expired_before(ms));
-            let expired = messages.extract_if(.., |it| {
-                it.topic == queue.name.topic && Some(it.record.timestamp) < oldest
-            });
+            let is_own = |it: &Message| it.topic == queue.name.topic;
+            let times = messages.iter().filter(|it| is_own(it));
+            // The retention may have changed during a long poll.
+            let expiry = match times.map(|it| it.record.timestamp).min() {
+                Some(oldest) => sqs.confirmed_expiry(queue.topic_id, oldest).await,
+                None => None,
+            };
+            let expired =
+                messages.extract_if(.., |it| is_own(it) && Some(it.record.timestamp) < expiry);
             let expired = Vec::from_iter(expired.map(|it| it.token));
             if expired.is_empty() {
                 return Ok((messages, memory));

@@ -11,6 +11,8 @@ mod limits;
 mod loopholes;
 mod matrix;
 pub mod oidc;
+mod readers;
 mod secrets;
 mod subjects;
+mod tasks;
 mod tokens;

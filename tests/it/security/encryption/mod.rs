@@ -2,6 +2,7 @@
 
 mod cluster;
 mod embedded;
+mod error_texts;
 mod leaks;
 mod node;
 

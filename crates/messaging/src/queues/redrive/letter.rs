@@ -46,10 +46,13 @@ impl Redrive<'_> {
         let Some(letter) = self.open(partition, &stored).await? else {
             return Ok(false);
         };
+        // The setting can be turned on while a redrive runs, but never off.
+        let latest_per_key = self.latest_per_key
+            || (letter.message.key.is_some() && self.queues.queue_details(self.queue).await?.0);
         let sent = match &letter.message.key {
-            Some(key) if self.latest_per_key || letter.source.cleanup.compacts() => {
+            Some(key) if latest_per_key || letter.source.cleanup.compacts() => {
                 Box::pin(self.check_origin(&letter)).await?;
-                Box::pin(self.send_unless_replaced(&letter, key)).await
+                Box::pin(self.send_unless_replaced(&letter, key, latest_per_key)).await
             }
             _ => {
                 let copy = self.copy_of(&letter, None, Vec::new()).await?;

@@ -53,10 +53,11 @@ impl Redrive<'_> {
         &self,
         letter: &Letter,
         key: &[u8],
+        latest_per_key: bool,
     ) -> Result<bool, GroupError> {
         let (source, reader) = (&letter.source, &self.queues.reader);
         // An earlier queue of this name may have left the letter of a tombstone, which is no message for this one.
-        if self.latest_per_key && letter.message.value.is_none() {
+        if latest_per_key && letter.message.value.is_none() {
             metrics::counter!(QUEUE_DISCARDED).increment(1);
             return Ok(false);
         }
