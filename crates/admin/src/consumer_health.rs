@@ -12,6 +12,7 @@ use super::Admin;
 use pilgrimage_api::v1::ConsumerHealthList;
 use pilgrimage_core::health::{ConsumerHealth, ConsumerKind, ConsumerWaits, Monitor};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Capability, GroupName};
 use pilgrimage_node::node::rpc::ask;
 
@@ -52,7 +53,7 @@ pub(crate) async fn run(weak: Weak<Admin>) {
         let mut began = Instant::now();
         loop {
             sleep((20 * began.elapsed()).clamp(INTERVAL_MIN, INTERVAL)).await;
-            let _ = timeout_at(began + INTERVAL, requested.notified()).await;
+            let _ = timeout_at(began + tuning::interval(INTERVAL), requested.notified()).await;
             began = Instant::now();
             let Some(admin) = weak.upgrade() else { return };
             let (mut samples, subscriptions) =

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::run::{Run, rounds};
 use crate::support::cluster::{Cluster, NAMES, NODES, Seat, loopback};
 use crate::support::fake_clock::{FakeClock, clock_findings, retention_runs, stamp_error_s};
-use crate::support::wait_until;
+use crate::support::{INTERVAL, wait_until};
 
 /// On loopback, each with a clock that its file sets.
 pub(super) fn seats(dir: &Path, monotonic: bool) -> Vec<Seat> {
@@ -27,7 +27,7 @@ pub(super) fn set(dir: &Path, node: usize, offset: &str) {
 }
 
 /// Long enough for the node to have looked at its clock, and for retention to have come by.
-const LOOKED_AT: Duration = Duration::from_secs(7);
+const LOOKED_AT: Duration = INTERVAL.saturating_mul(3);
 
 async fn jumps(what: &'static str, monotonic: bool, offset: impl Fn(usize) -> String) {
     let dir = tempfile::tempdir().unwrap();

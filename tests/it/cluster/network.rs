@@ -42,6 +42,7 @@ pub(super) async fn cluster_with(adjust: fn(&mut Seat)) -> Cluster {
         }
     };
     let mut seats: Vec<_> = (0..NODES).map(machine).collect();
+    seats.iter_mut().for_each(Seat::detect_failures_quickly);
     seats.iter_mut().for_each(adjust);
     Cluster::seated(dir, seats).await
 }

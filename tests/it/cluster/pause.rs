@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::PARTITIONS;
 use super::history::Dice;
 use super::run::{Run, rounds};
-use crate::support::cluster::{Cluster, NODES};
+use crate::support::cluster::{Cluster, NODES, Seat};
 
 /// Some are over before anybody notices, some after the node was replaced; the longest come only
 /// in long runs.
@@ -15,7 +15,8 @@ const PAUSES: &[u64] = &[300, 2_500, 800, 100, 1_500, 6_000, 400, 20_000];
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_stops_and_goes_on_keeps_and_says_nothing_wrong() {
     let what = "SIGSTOP of leaders, controllers, followers";
-    let mut run = Run::start(what, Cluster::start().await).await;
+    let cluster = Cluster::adjusted(Seat::detect_failures_quickly).await;
+    let mut run = Run::start(what, cluster).await;
     for round in 0..rounds(3) {
         let time = Duration::from_millis(PAUSES[round % PAUSES.len()]);
         let (controller, leader) = (
@@ -38,7 +39,8 @@ async fn a_node_that_stops_and_goes_on_keeps_and_says_nothing_wrong() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_stops_while_another_is_killed_has_everything_that_was_acknowledged() {
     let what = "SIGSTOP of one node, kill -9 of another";
-    let mut run = Run::start(what, Cluster::start().await).await;
+    let cluster = Cluster::adjusted(Seat::detect_failures_quickly).await;
+    let mut run = Run::start(what, cluster).await;
     let mut dice = Dice::new(rounds(2) as u64);
     for round in 0..rounds(2) {
         let paused = dice.roll(NODES);

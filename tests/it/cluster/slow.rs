@@ -101,14 +101,12 @@ async fn a_slow_disk_is_held_out_and_stands_in_during_a_restart_and_no_write_fai
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root"]
 async fn a_hung_disk_is_held_out_and_its_node_lets_its_clients_go() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut seats = loopback(dir.path());
     let kafka = |seat: &Seat| format!("{}:9092", seat.host);
-    for seat in &mut seats {
-        let listen = kafka(seat);
-        seat.environment.push(("PILGRIMAGE_KAFKA_LISTEN", listen));
-    }
-    let mut run = Run::start("a hung disk", Cluster::seated(dir, seats).await).await;
+    let cluster = Cluster::adjusted(|seat| {
+        seat.detect_failures_quickly();
+        seat.flags = vec!["--kafka-listen".into(), kafka(seat)];
+    });
+    let mut run = Run::start("a hung disk", cluster.await).await;
     let hung = run.cluster.controller().await;
     let led = run.cluster.led(&run.topic, hung).await;
     run.strike(led.clone(), |_| {});
@@ -156,6 +154,7 @@ async fn a_node_that_is_starved_of_cpu_is_held_out() {
 async fn a_node_is_held_out_if_it_is_much_further_away_than_the_round_trip() {
     let dir = tempfile::tempdir().unwrap();
     let (mut seats, mut relays) = (loopback(dir.path()), JoinSet::new());
+    seats.iter_mut().for_each(Seat::detect_failures_quickly);
     let (delays, delay) = watch::channel(Duration::ZERO);
     let listener = TcpListener::bind((seats[2].host.as_str(), 0))
         .await

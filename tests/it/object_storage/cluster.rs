@@ -8,10 +8,10 @@ use serde_json::json;
 use super::api::{OBJECT, VALUE_BYTES, assert_records, read_path};
 use super::site::{Member, Site};
 use crate::support::api::list;
-use crate::support::{eventually, require};
+use crate::support::{INTERVAL, eventually, require};
 
 /// Several upload intervals, and more than the interval at which retention runs.
-const IDLE: Duration = Duration::from_secs(6);
+const IDLE: Duration = INTERVAL.saturating_mul(4);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn new_replicas_copy_only_the_tail_and_then_the_idle_cluster_makes_no_request() {

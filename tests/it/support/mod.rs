@@ -26,6 +26,13 @@ pub const BINARY: &str = env!("CARGO_BIN_EXE_pilgrimage");
 /// How long a condition may take before the test fails: generous, since machines are shared.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
+/// The longest interval of a test node's background tasks, such as retention.
+pub const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Twice the default, so that a node may stall for about two seconds before it is fenced. The end of a process is
+/// noticed at once with any value. A higher one slows the failover from a silent node, and the restart of a whole cluster.
+const ROUND_TRIP_MS: &str = "400";
+
 /// Bounds of the interval between polls. It grows with the wait, since a poll may start a process
 /// or send several requests, and tests share the cores.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -235,7 +242,7 @@ impl Drop for Node {
     }
 }
 
-/// The binary, with its state kept inside `dir`.
+/// The binary, with its state kept inside `dir`. Its nodes tolerate a busy machine, and use [`INTERVAL`].
 pub fn command(dir: &Path) -> Command {
     isolated(Command::new(BINARY), dir)
 }
@@ -249,6 +256,11 @@ fn isolated(mut command: Command, dir: &Path) -> Command {
         }
     }
     command.env("PILGRIMAGE_STATE_DIR", dir.join("state"));
+    command.env("PILGRIMAGE_ROUND_TRIP_MS", ROUND_TRIP_MS);
+    command.env(
+        "TEST_TUNING",
+        format!("interval_ms={}", INTERVAL.as_millis()),
+    );
     command
 }
 

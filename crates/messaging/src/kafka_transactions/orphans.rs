@@ -11,6 +11,7 @@ use super::KafkaTransactions;
 use super::requests::{DecideOrphan, EndOffsets};
 use pilgrimage_core::record::{Decision, TransactionKey};
 use pilgrimage_core::transaction::OpenTransaction;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::GroupName;
 use pilgrimage_node::coordinator::Held;
 use pilgrimage_node::partition::PartitionHandle;
@@ -36,7 +37,7 @@ pub(crate) async fn run(transactions: Weak<KafkaTransactions>) {
     let checks = async {
         let mut seen = BTreeSet::new();
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(tuning::interval(INTERVAL)).await;
             let Some(this) = transactions.upgrade() else {
                 return;
             };

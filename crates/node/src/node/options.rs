@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use pilgrimage_cluster::ClusterSecret;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{AddressRange, BrokerId, HostPattern, RoundTrip, TopicSettings};
 use pilgrimage_metadata::MasterKeys;
 use pilgrimage_tier::ObjectStoreOptions;
@@ -48,7 +49,7 @@ impl Options {
             keeps_min_insync: false,
             auto_create_topics: true,
             waits: watch::Sender::default(),
-            maintenance: Duration::from_secs(5),
+            maintenance: tuning::interval(Duration::from_secs(5)),
             scrub: Scrub::default(),
             cluster: ClusterOptions::default(),
         }

@@ -20,6 +20,7 @@ use super::repair::{DamageState, Discovery};
 use crate::node::Scrub;
 use crate::node::rpc::{PartitionKey, ask};
 use crate::partition::PartitionHandle;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{NodeId, Offset, Timestamp, TopicPartition};
 use pilgrimage_storage::{Digest, ReadError, RecordDigest};
 
@@ -106,7 +107,7 @@ impl Scrubber {
             if !is_done {
                 self.note(Duration::ZERO).await;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(tuning::interval(LOOK)).await;
         }
     }
 

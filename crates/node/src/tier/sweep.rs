@@ -8,6 +8,7 @@ use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
 use super::{Scope, Tiering, UPLOADS};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::TopicId;
 use pilgrimage_metadata::View;
 use pilgrimage_metadata::tier::CLAIM;
@@ -62,7 +63,7 @@ impl Tiering {
         let mut progress = Progress::default();
         loop {
             let watching = self.note_topics(&mut progress.topics);
-            let _ = tokio::time::timeout(POLL_INTERVAL, watching).await;
+            let _ = tokio::time::timeout(tuning::interval(POLL_INTERVAL), watching).await;
             let view = self.node.view();
             if !(self.node.store().is_leader() && view.catalog.has_object_store()) {
                 progress = Progress::default();
@@ -83,7 +84,7 @@ impl Tiering {
                 || !progress.dropped(&now).is_empty();
             if is_due && let Err(error) = self.sweep(&mut progress, surveys).await {
                 tracing::warn!(%error, "cannot sweep the object store");
-                tokio::time::sleep(POLL_INTERVAL).await;
+                tokio::time::sleep(tuning::interval(POLL_INTERVAL)).await;
             }
         }
     }

@@ -3,6 +3,8 @@
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 
+use pilgrimage::types::RoundTrip;
+
 use super::NAMES;
 use crate::support::BINARY;
 use crate::support::server::ADMIN_PASSWORD;
@@ -44,6 +46,12 @@ impl Seat {
 
     pub fn peer(&self) -> String {
         format!("{}:{PEERS}", self.host)
+    }
+
+    /// Restores the default round trip, for a test that is about failure detection.
+    pub fn detect_failures_quickly(&mut self) {
+        let default = RoundTrip::default().get().as_millis().to_string();
+        self.environment.push(("PILGRIMAGE_ROUND_TRIP_MS", default));
     }
 
     pub fn require_auth(&mut self) {
