@@ -85,6 +85,9 @@ enum Action {
         /// First offset to keep.
         #[arg(long, value_name = "OFFSET")]
         before: u64,
+        /// Do not wait for dead letters that are still being copied. They are lost.
+        #[arg(long)]
+        force: bool,
     },
     /// Bring partitions that lost every complete replica (data_lost) back online, without the lost records.
     Recover {
@@ -340,10 +343,13 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
             name,
             partition,
             before,
+            force,
         } => {
-            let trimmed = client
-                .trim(&name, Partition(partition), Offset(before))
-                .await?;
+            let (partition, before) = (Partition(partition), Offset(before));
+            let trimmed = match force {
+                true => client.force_trim(&name, partition, before).await?,
+                false => client.trim(&name, partition, before).await?,
+            };
             output.one(&trimmed, || {
                 format!(
                     "{name}/{partition} now starts at offset {}",

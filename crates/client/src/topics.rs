@@ -198,4 +198,27 @@ impl Client {
         .json()
         .await
     }
+
+    /// As [`trim`](Self::trim), without waiting for dead letters that are still being copied. They are lost.
+    ///
+    /// # Errors
+    /// As [`trim`](Self::trim).
+    pub async fn force_trim(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        before: Offset,
+    ) -> Result<Trimmed, ClientError> {
+        self.request(
+            Method::DELETE,
+            &format!("{}/partitions/{partition}/records", path(topic)),
+        )
+        .with(|request| {
+            request
+                .query(&[("before", before.0)])
+                .query(&[("force", true)])
+        })
+        .json()
+        .await
+    }
 }

@@ -33,7 +33,7 @@ impl PartitionLog {
         self.trim_to(before.min(self.reader().last_stable_offset()))
     }
 
-    /// A follower's [`trim`](Self::trim) up to its leader's log start. Those records are committed and their
+    /// A [`trim`](Self::trim) up to a start that a leader has decided. Those records are committed and their
     /// transactions have ended, even if this replica has not learned that yet.
     #[doc(hidden)]
     pub fn trim_as_follower(&mut self, leader_start: Offset) -> Result<Offset, StorageError> {

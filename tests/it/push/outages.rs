@@ -43,6 +43,20 @@ async fn assert_probes(caller: &Caller, receiver: &Receiver) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn records_that_are_trimmed_during_an_outage_are_not_sent_after_it() {
+    let node = Node::start().await;
+    let caller = Caller::anonymous(&node);
+    let (_receiver, code) = outage(&caller).await;
+    let trim = "/v1/topics/t/partitions/0/records?before=40";
+    caller.delete(trim).await.success();
+    caller.drained("t").await;
+    code.store(200, Ordering::Relaxed);
+    caller.append("t", numbered(40..41)).await;
+    caller.subscription_with("t", "/delivered", json!(1)).await;
+    assert_eq!(caller.drained("t").await["delivered"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_outage_outlasts_a_pause_and_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = Node::start_in(&dir.path().join("data"), &[]).await;

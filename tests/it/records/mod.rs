@@ -12,3 +12,4 @@ mod query_options;
 mod real_input;
 mod start_times;
 mod trace_context;
+mod trims;

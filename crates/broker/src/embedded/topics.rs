@@ -62,6 +62,22 @@ impl Broker {
         self.features.topics.trim(topic, partition, before).await
     }
 
+    /// As [`trim`](Self::trim), without waiting for dead letters that are still being copied. They are lost.
+    ///
+    /// # Errors
+    /// See [`TopicError`].
+    pub async fn force_trim(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        before: Offset,
+    ) -> Result<Offset, TopicError> {
+        self.features
+            .topics
+            .force_trim(topic, partition, before)
+            .await
+    }
+
     /// Base URL of the node that leads the partition, if that is another one that clients can reach; and its epoch.
     pub fn leader_elsewhere(
         &self,

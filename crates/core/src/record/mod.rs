@@ -42,7 +42,7 @@ pub use partitioner::{murmur2, partition_for_key};
 pub use payload::{RecordRef, Records};
 pub use redriven::{DEAD_LETTER_QUEUE, RedrivenCopy, without_redriven};
 pub use rewrite::Span;
-pub use seamless::seamless;
+pub use seamless::{cut_at, seamless};
 pub use trace::{TRACEPARENT, TRACESTATE, TraceContext};
 pub use transaction_tag::{Decision, TransactionKey, TransactionTag};
 

@@ -1,8 +1,8 @@
-//! Batches of a compacted log in the form that every client accepts: each starts where the one before ended.
+//! Batches of a compacted or trimmed log in the form that every client accepts: each starts where the one before ended.
 
 use bytes::Bytes;
 
-use super::{Batch, Header, Span, split_batches};
+use super::{Batch, BatchError, Header, Span, split_batches};
 use crate::types::{FetchPosition, Offset};
 
 /// Stretches `batches` over the holes that empty batches have left between them, so that they cover the offsets from
@@ -27,6 +27,26 @@ pub fn seamless(batches: Bytes, from: Offset, end: FetchPosition) -> Option<Byte
         start = next.offset;
     }
     Some(out.into())
+}
+
+/// Rewrites the first batch without its records below `start`, if `start` lies within it.
+///
+/// # Errors
+/// That batch is corrupt.
+pub fn cut_at(batches: Bytes, start: Offset) -> Result<Bytes, BatchError> {
+    let mut rest = batches.clone();
+    let first = Batch::take(&mut rest)?;
+    if start <= first.header.base_offset || first.header.end_offset() <= start {
+        return Ok(batches);
+    }
+    let unpacked = first.unpack()?;
+    let records: Result<Vec<_>, _> = unpacked.records().skip_to(start).collect();
+    let mut span = Span::new(&first.header, start);
+    span.add(&first.header, &records?);
+    let level = span.was_compressed().then_some(1);
+    Ok([&span.build(level, None)?.bytes()[..], &rest]
+        .concat()
+        .into())
 }
 
 fn starts_at(header: &Header, offset: Offset) -> bool {
@@ -97,6 +117,16 @@ mod tests {
         ] {
             let counted = count_records(&log, Offset(from), max);
             assert_eq!(counted, (count, Offset(next)), "{from} {max}");
+        }
+    }
+
+    #[test]
+    fn a_cut_leaves_out_the_records_below_it() {
+        let live = [2, 5, 6, 60];
+        let stored = log(&[0..10, 10..70], &live);
+        for start in [0, 3, 6, 9] {
+            let cut = cut_at(stored.clone(), Offset(start)).unwrap();
+            assert_eq!(cut, log(&[start..10, 10..70], &live), "{start}");
         }
     }
 

@@ -60,6 +60,17 @@ pub(super) struct Progress {
     log_start: Offset,
 }
 
+/// How far a trim has spread.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TrimmedOn {
+    /// An in-sync follower still has the records.
+    Leader,
+    /// Only replicas outside the ISR may still have them.
+    InSyncReplicas,
+    /// No replica has them.
+    AllReplicas,
+}
+
 /// An in-sync set that the controller may have put in place already.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Pending {
@@ -229,12 +240,19 @@ impl Leader {
         self.log_start = self.log_start.max(log_start);
     }
 
-    /// Whether every in-sync follower has deleted the records below `before` (C4).
+    /// Which replicas have deleted the records below `before` (C4).
     #[doc(hidden)]
-    pub fn is_trim_replicated(&self, before: Offset) -> bool {
+    pub fn trimmed_on(&self, before: Offset) -> TrimmedOn {
         let start = |node| self.followers.get(&node).map(|it| it.log_start);
-        let mut followers = self.maximal_isr().filter(|node| *node != self.own);
-        followers.all(|node| before <= start(node).unwrap_or(Offset::ZERO))
+        let has_trimmed = |node| node == self.own || before <= start(node).unwrap_or(Offset::ZERO);
+        let mut replicas = self.view.record.replicas.iter().map(|it| it.node);
+        if !self.maximal_isr().all(has_trimmed) {
+            TrimmedOn::Leader
+        } else if !replicas.all(has_trimmed) {
+            TrimmedOn::InSyncReplicas
+        } else {
+            TrimmedOn::AllReplicas
+        }
     }
 
     /// Everything below `durable_end` is on stable storage.

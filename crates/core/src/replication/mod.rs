@@ -29,4 +29,4 @@ pub use epochs::EpochCache;
 pub use fetch::{Fetch, FetchAnswer, LogPosition};
 pub use follower::{Follower, Step, TruncationRefused};
 pub use heir::heir;
-pub use leader::{Effect, Leader, PartitionView, Timing};
+pub use leader::{Effect, Leader, PartitionView, Timing, TrimmedOn};

@@ -57,4 +57,6 @@ capabilities! {
     5 SlowNodes         "Nodes exchange their delays and apply holds."
     5 SqsRedrive        "Move tasks, allow policies, purged deduplication ids, and the requests for late deletes and letters."
     5 UncleanEpochs     "A transactional id stores the unclean elections of its partitions."
+
+    6 FinalTrims        "The start offsets that trims commit in the metadata."
 }

@@ -306,6 +306,9 @@ fn info(features: &Features, partition: PartitionStatus) -> PartitionInfo {
 pub(crate) struct TrimParams {
     /// Records below this offset are deleted.
     before: u64,
+    /// Do not wait for dead letters that are still being copied. They are lost.
+    #[serde(default)]
+    force: bool,
 }
 
 /// Deletes the records of a partition below an offset.
@@ -326,10 +329,11 @@ pub(crate) async fn trim_partition(
     PathPartition(partition): PathPartition,
     Params(params): Params<TrimParams>,
 ) -> Result<axum::Json<Trimmed>, ApiError> {
-    let log_start = app
-        .topics
-        .trim(&name, partition, Offset(params.before))
-        .await?;
+    let before = Offset(params.before);
+    let log_start = match params.force {
+        true => app.topics.force_trim(&name, partition, before).await?,
+        false => app.topics.trim(&name, partition, before).await?,
+    };
     Ok(axum::Json(Trimmed {
         log_start: log_start.0,
     }))

@@ -380,7 +380,7 @@ impl Batches {
     }
 }
 
-/// Batches as they stand in the log, except at the gaps of a compacted one. The first may begin below the offset that was asked for. The
+/// Batches as they stand in the log, except at the gaps of a compacted one and at a trim. The first may begin below the offset that was asked for. The
 /// answer says where the next read begins, unless it is longer than one chunk: then the last batch does.
 pub(crate) async fn batches(
     app: AdmittedApp,

@@ -9,7 +9,7 @@ use crate::configs::{Overrides, TopicConfigs};
 use crate::error::Failure;
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{
-    CleanupPolicy, NodeId, Offset, Partition, TopicConfig, TopicConfigPatch, TopicPatch,
+    CleanupPolicy, GroupName, NodeId, Offset, Partition, TopicConfig, TopicConfigPatch, TopicPatch,
 };
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
@@ -201,7 +201,7 @@ pub(super) async fn delete_records(
     call: &Call<'_>,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
-    let mut response = DeleteRecordsResponse::default();
+    let (mut response, mut trimmed) = (DeleteRecordsResponse::default(), Vec::new());
     for wanted in request.topics {
         let mut partitions = Vec::with_capacity(wanted.partitions.len());
         for at in &wanted.partitions {
@@ -216,10 +216,14 @@ pub(super) async fn delete_records(
             });
         }
         let name = wanted.name;
+        if partitions.iter().any(|it| it.error_code == ErrorCode::NONE) {
+            trimmed.extend(topic_name(&name).ok());
+        }
         response
             .topics
             .push(DeleteRecordsResponseTopic { name, partitions });
     }
+    call.features.topics.save_trims(&trimmed).await;
     response
 }
 
@@ -254,7 +258,15 @@ async fn trim(
             }
         };
         let partition = Partition(at.partition_index.cast_unsigned());
-        Ok(call.features.topics.trim(&name, partition, before).await?)
+        // The call has no way to force a trim, so only a queue that the caller could delete may prevent it.
+        let is_own = |queue: &GroupName| {
+            let name = queue.subscription().map_or(Ok(queue.clone()), str::parse);
+            name.is_ok_and(|name| call.may(Operation::Delete, &Resource::Group(name)))
+        };
+        let topics = &call.features.topics;
+        Ok(topics
+            .trim_sparing(&name, partition, before, is_own)
+            .await?)
     };
     let right = call.right_to_trim(&Resource::Topic(name.clone()));
     call.change(right, &name, trim).await

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::trimmed::without_trimmed;
 use super::{Fetched, From, Reader};
 use crate::FetchError;
 use pilgrimage_core::types::{FetchPosition, Offset, Partition, ReadReplica, TopicName};
@@ -61,7 +62,8 @@ impl Source {
         self.partition
     }
 
-    /// This node's copy, if that is to be read, follows, and is in sync as far as this node has heard.
+    /// This node's replica, if that is to be read, follows, is in sync and has applied every trim, as far as this
+    /// node has heard.
     fn follower(&self) -> Option<PartitionHandle> {
         if self.replica == ReadReplica::Leader {
             return None;
@@ -70,7 +72,11 @@ impl Source {
         let place = topic.place(self.partition).ok()?;
         let (record, own) = (&place.record, self.reader.node.id());
         let follows = record.isr.contains(&own) && record.leader.is_some_and(|id| id != own);
-        place.hosted.clone().filter(|_| follows)
+        let replica = place.hosted.clone().filter(|_| follows)?;
+        // Until its process is registered, a node has only the metadata of its last run.
+        replica.role().leader?;
+        let start = replica.learn_start(&self.reader.node.store().catalog());
+        (start <= replica.reader().log_start()).then_some(replica)
     }
 
     /// Sees to it that what is read from now on is no older than `seen`, up to where the reader has had the
@@ -185,7 +191,12 @@ impl Source {
                     high_watermark: end,
                 });
             }
-            match copy.read(from.offset, max_bytes).await {
+            reader.learn_missed_trims(&copy).await;
+            let read = match copy.read(from.offset, max_bytes).await {
+                Ok(batches) => without_trimmed(&copy, from.offset, batches).await,
+                failed => failed,
+            };
+            match read {
                 Ok(batches) => return Ok(reader.fetched(batches, from, end)),
                 Err(error) => reader.replicas.read_failed(&copy, from.offset, &error),
             }

@@ -7,6 +7,7 @@ pub(super) mod peer;
 pub(super) mod positions;
 mod records;
 pub(super) mod remote_watch;
+mod trimmed;
 
 pub use follower::Source;
 pub use keys::LookupError;
@@ -25,6 +26,7 @@ use self::keys::KeyIndexes;
 use self::peer::{Bounds, Fetch, FetchedAt, Resolve};
 use self::positions::Desks;
 use self::remote_watch::Watches;
+use self::trimmed::{CatchUps, without_trimmed};
 use super::FetchError;
 use super::topics::SETTLING;
 use crate::budget::ReadBudget;
@@ -58,7 +60,7 @@ pub enum From {
 /// Whole batches, as they stand in the log.
 #[derive(Debug, Clone)]
 pub struct Fetched {
-    /// The batches; the first may begin below the offset asked for. Empty at the end of what readers
+    /// The batches; the first may begin below the offset asked for, but has no deleted record. Empty at the end of what readers
     /// may see. In a compacted log a batch may have fewer records than offsets, or none: continue at `next`.
     pub batches: Bytes,
     /// Where the next fetch begins.
@@ -75,6 +77,7 @@ pub struct Reader {
     watches: Watches,
     positions: Desks,
     key_indexes: KeyIndexes,
+    catch_ups: CatchUps,
     pub(crate) budget: ReadBudget,
 }
 
@@ -94,6 +97,7 @@ impl Reader {
             watches,
             positions,
             key_indexes: KeyIndexes::new(node.memory()),
+            catch_ups: CatchUps::default(),
             budget: budget.clone(),
         })
     }
@@ -303,8 +307,16 @@ impl Reader {
         position: FetchPosition,
         max_bytes: usize,
     ) -> Result<Result<Fetched, FetchError>, NotLeader> {
-        let read = self.read_here(handle, position, max_bytes).await?;
-        Ok(read.map(|(batches, end)| self.fetched(batches, position, end)))
+        let (batches, end) = match self.read_here(handle, position, max_bytes).await? {
+            Ok(read) => read,
+            Err(error) => return Ok(Err(error)),
+        };
+        Ok(
+            match without_trimmed(handle, position.offset, batches).await {
+                Ok(batches) => Ok(self.fetched(batches, position, end)),
+                Err(error) => Err(self.unread(handle, position.offset, error)),
+            },
+        )
     }
 
     /// The batches of a fetch and the end of what readers may see, not yet counted as given out.
@@ -355,6 +367,7 @@ impl Reader {
             }
             return Ok(Ok((Bytes::new(), from)));
         }
+        self.learn_missed_trims(handle).await;
         let batches = match handle.read(from, max_bytes).await {
             Ok(batches) => batches,
             // The partition went to another node: that one has the records.

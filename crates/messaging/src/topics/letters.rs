@@ -145,12 +145,12 @@ impl Topics {
     }
 
     /// Waits until no queue has an uncopied letter in the extent. A coordinator that is down cannot prevent a
-    /// deletion, which may be what frees its disk.
+    /// deletion, which may be what frees its disk. Returns the refusals of the queues that did not finish in time.
     pub(super) async fn await_letters(
         &self,
         topic: TopicId,
         extent: Extent,
-    ) -> Result<(), TopicError> {
+    ) -> Vec<(GroupName, InvalidSettings)> {
         let request = FindUncopied {
             topic,
             extent,
@@ -159,11 +159,14 @@ impl Topics {
         let mut wait = CopyWait::new();
         loop {
             let (queues, _) = self.find_uncopied(request.clone()).await;
-            let Some(refusal) = queues.iter().find_map(|(name, it)| it.check(name).err()) else {
-                return Ok(());
-            };
-            if !wait.retries(&refusal).await {
-                return Err(refusal.into());
+            let refusals = queues.into_iter().filter_map(|(name, uncopied)| {
+                let refusal = uncopied.check(&name).err()?;
+                Some((name, refusal))
+            });
+            let refusals = Vec::from_iter(refusals);
+            match refusals.first() {
+                Some((_, refusal)) if wait.retries(refusal).await => {}
+                _ => return refusals,
             }
         }
     }
@@ -186,10 +189,12 @@ impl Topics {
             return Ok(());
         }
         self.report_bounds(name, &queues).await;
-        match force {
-            true => Ok(()),
-            false => self.await_letters(topic, Extent::Topic(topic)).await,
+        if force {
+            return Ok(());
         }
+        let refusals = self.await_letters(topic, Extent::Topic(topic)).await;
+        let first = refusals.into_iter().next();
+        first.map_or(Ok(()), |(_, refusal)| Err(refusal.into()))
     }
 
     /// Tells queues how many of a topic's messages they have not seen. A failure only makes their counts inexact.

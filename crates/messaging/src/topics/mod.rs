@@ -1,30 +1,30 @@
-//! Describing and trimming topics.
+//! Describes topics and their partitions.
 
 mod changes;
 mod health;
 pub(crate) mod letters;
 pub(crate) mod reminders;
 mod sqs;
+mod trim;
 
 pub use sqs::{MoveStatus, SqsEntry, SqsStore};
+pub(crate) use trim::Trim;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::coordinators::Coordinators;
-use pilgrimage_core::queue::Extent;
 use pilgrimage_core::types::{
     CleanupPolicy, CleanupSettings, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord,
     Timestamp, TopicConfig, TopicId, TopicName, TopicSettings,
 };
-use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
+use pilgrimage_node::node::rpc::ask;
 use pilgrimage_node::node::{Node, Topic, TopicError};
-use pilgrimage_node::partition::{MaintainError, PartitionHandle, ReplicaProgress, State};
+use pilgrimage_node::partition::{ReplicaProgress, State};
 use pilgrimage_node::tier::Tiering;
 use pilgrimage_storage::LogStats;
 
@@ -76,27 +76,6 @@ impl PartitionStatus {
         let replica = self.replicas.iter().find(|replica| replica.node == node)?;
         Some(self.log_end.0.saturating_sub(replica.log_end?.0))
     }
-}
-
-/// Delete the records below `before`.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Trim {
-    pub(super) key: PartitionKey,
-    pub(super) before: Offset,
-}
-
-ask!(
-    Trim,
-    "/partition/trim",
-    Bulk,
-    Result<Result<Offset, TrimError>, NotLeader>
-);
-
-/// Why a partition was not trimmed.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) enum TrimError {
-    BeyondEnd(Offset),
-    Maintain(MaintainError),
 }
 
 /// How the partitions of these topics stand that the node leads.
@@ -369,66 +348,6 @@ impl Topics {
         heard
     }
 
-    /// Deletes the records of a partition below `before`; returns the first offset that is left.
-    pub async fn trim(
-        &self,
-        topic: &TopicName,
-        partition: Partition,
-        before: Offset,
-    ) -> Result<Offset, TopicError> {
-        let found = self.node.existing_topic(topic).await?;
-        let extent = Extent::Offsets(found.entry.id, partition, 0..before.0);
-        Box::pin(self.await_letters(found.entry.id, extent)).await?;
-        let trimmed = self.node.at_leader(
-            &found,
-            partition,
-            |key| Trim { key, before },
-            &[],
-            |handle| async move { Ok((self.trim_here(&handle, before).await?, Bytes::new())) },
-        );
-        match trimmed.await?.0 {
-            Ok(start) => Ok(start),
-            Err(TrimError::Maintain(error)) => Err(error.into()),
-            Err(TrimError::BeyondEnd(end)) => Err(TopicError::BeyondEnd {
-                partition: found.name_of(partition),
-                before,
-                end,
-            }),
-        }
-    }
-
-    /// As [`trim`](Self::trim), of a partition that is led here.
-    async fn trim_here(
-        &self,
-        handle: &PartitionHandle,
-        before: Offset,
-    ) -> Result<Result<Offset, TrimError>, NotLeader> {
-        // Nobody deletes what nobody could read.
-        let last = Offset(before.0.saturating_sub(1));
-        let end = self.coordinators.stable_end(handle, last).await;
-        let end = end.map_err(|_| NotLeader::default())?;
-        if end < before {
-            return Ok(Err(TrimError::BeyondEnd(end)));
-        }
-        let start = match self.tiering.trim(handle, before).await {
-            Ok(start) => start,
-            // Whoever leads it now deletes them: what was deleted here does no harm.
-            Err(MaintainError::NotLeader(_) | MaintainError::Closed(_)) => {
-                return Err(NotLeader::default());
-            }
-            Err(error) => return Ok(Err(TrimError::Maintain(error))),
-        };
-        // A follower that took over would otherwise bring the records back (C4).
-        let deadline = Instant::now() + TRIM_TIMEOUT;
-        loop {
-            let is_replicated = handle.is_trim_replicated(before).await;
-            if is_replicated.ok_or_else(NotLeader::default)? || deadline <= Instant::now() {
-                return Ok(Ok(start));
-            }
-            tokio::time::sleep(TRIM_POLL_INTERVAL).await;
-        }
-    }
-
     /// Base URL of the node that leads the partition, if that is another one that clients can reach; and its epoch.
     pub fn leader_elsewhere(
         &self,
@@ -442,17 +361,8 @@ impl Topics {
         let node = view.node(leader).filter(|node| node.id != self.node.id())?;
         (!node.http.is_empty()).then(|| (node.http.clone(), record.leader_epoch))
     }
-
-    /// Serves [`Trim`].
-    pub(super) async fn serve_trim(&self, ask: Trim) -> <Trim as Ask>::Answer {
-        let (_, handle) = self.node.led_partition(ask.key)?;
-        self.trim_here(&handle, ask.before).await
-    }
 }
 
-/// How long a trim waits for in-sync followers. It then succeeds, because it may be what frees a disk.
-const TRIM_TIMEOUT: Duration = Duration::from_secs(5);
-const TRIM_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long it is waited for a new leader to know that it is one, and what is committed.
 pub(super) const SETTLING: Duration = Duration::from_millis(500);
 /// How long it is waited between two questions to leaders.

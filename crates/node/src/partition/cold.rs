@@ -165,10 +165,11 @@ impl PartitionHandle {
         // In this order: the pointer moves before the log does.
         let local = self.reader().log_start();
         let store = self.shared.cold.get().filter(|_| local != Offset::ZERO);
-        match store.and_then(|store| store.pointer(self.dir())) {
+        let stored = match store.and_then(|store| store.pointer(self.dir())) {
             Some(pointer) if pointer.upload.manifest.is_some() => pointer.start.min(local),
             _ => local,
-        }
+        };
+        stored.max(self.shared.committed_start())
     }
 
     /// Whether `offset` must be read from the store even if the disk has it. The evicted records of a topic that was once

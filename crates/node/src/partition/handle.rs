@@ -13,7 +13,9 @@ use super::tail::Tails;
 use super::{AppendError, ColdStore, MaintainError};
 use pilgrimage_core::producer::Original;
 use pilgrimage_core::record::{Header, PartOf, Producer};
-use pilgrimage_core::replication::{AlterAnswer, Fetch, FetchAnswer, LogPosition, PartitionView};
+use pilgrimage_core::replication::{
+    AlterAnswer, Fetch, FetchAnswer, LogPosition, PartitionView, TrimmedOn,
+};
 use pilgrimage_core::types::{
     Acks, Cutoff, Incarnation, LeaderEpoch, NodeId, Offset, Timestamp, TopicPartition,
 };
@@ -189,7 +191,7 @@ pub(super) enum Message {
     /// Whether no append waits for a commit.
     IsDrained(oneshot::Sender<bool>),
     /// There is no response unless this replica leads.
-    IsTrimReplicated(Offset, oneshot::Sender<bool>),
+    TrimmedOn(Offset, oneshot::Sender<TrimmedOn>),
     /// Readers see more, though nothing was committed.
     Shown,
     SetOptions(LogOptions),
@@ -233,6 +235,8 @@ pub(super) struct Shared {
     pub(super) reader: LogReader,
     pub(super) state: watch::Receiver<State>,
     pub(super) hot: AtomicU64,
+    /// The start offset in the metadata, as far as this replica has learned it (C4).
+    pub(super) committed_start: AtomicU64,
     pub(super) recent: Recent,
     pub(super) tail: Tails,
     pub(super) slow: super::slow::Slow,
@@ -389,6 +393,7 @@ impl PartitionHandle {
     /// # Errors
     /// See [`ReadError`].
     pub async fn read(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ReadError> {
+        self.check_not_trimmed(from)?;
         if self.prefers_store(from) {
             return Box::pin(self.read_cold(from, max_bytes)).await;
         }
@@ -488,14 +493,6 @@ impl PartitionHandle {
     /// See [`MaintainError`].
     pub async fn trim(&self, before: Offset) -> Result<Offset, MaintainError> {
         self.ask(|reply| Message::Trim { before, reply }).await
-    }
-
-    /// Whether every in-sync follower has deleted the records below `before`. None unless this replica leads.
-    #[doc(hidden)]
-    pub async fn is_trim_replicated(&self, before: Offset) -> Option<bool> {
-        let (reply, response) = oneshot::channel();
-        self.tell(Message::IsTrimReplicated(before, reply));
-        response.await.ok()
     }
 
     /// Returns once the idempotency keys of this log are among the node's

@@ -92,6 +92,8 @@ pub(super) enum Job {
     Truncate { to: Offset },
     /// Everything goes, and the log begins here with what the leader remembers of producers.
     Restart { start: Offset, producers: Bytes },
+    /// The records below the committed start go, before the replica leads (PROTOCOL C4).
+    ApplyStart { start: Offset },
     /// What was copied or inherited becomes durable.
     Sync,
     /// Trimming, retention, recompression, settings.
@@ -143,6 +145,11 @@ pub(super) enum Outcome {
     },
     /// The log was cut, or emptied and begun anew.
     Cut {
+        restarted: bool,
+        result: Result<(), String>,
+    },
+    /// The log was trimmed, or emptied because it ended below the start.
+    StartApplied {
         restarted: bool,
         result: Result<(), String>,
     },
@@ -200,6 +207,20 @@ impl Job {
                     .reset_to(start, &producers)
                     .map_err(|error| chain(&error)),
             },
+            Self::ApplyStart { start } => {
+                // After an unclean election, new records must not take the offsets of trimmed ones.
+                let restarted = log.log_end() < start;
+                let applied = match restarted {
+                    true => log.reset_to(start, &[]),
+                    false => sync(&mut log, &around.stats)
+                        .and_then(|_| log.trim_as_follower(start))
+                        .map(drop),
+                };
+                Outcome::StartApplied {
+                    restarted,
+                    result: applied.map_err(|error| chain(&error)),
+                }
+            }
             Self::Sync => Outcome::Synced(match sync(&mut log, &around.stats) {
                 Ok(_) => Ok(()),
                 Err(error) => Err(chain(&error)),

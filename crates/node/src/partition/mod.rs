@@ -29,6 +29,7 @@ mod tail;
 mod task;
 #[cfg(test)]
 mod tests;
+mod trim;
 mod uncommitted;
 
 pub use append::{Enqueued, Reservation};
@@ -43,10 +44,11 @@ pub use lead::Proposal;
 pub use sought::{ALLOWS, ASKS, FORBIDS};
 pub(crate) use task::spawn_with;
 pub use task::{Hosted, spawn};
+pub(crate) use trim::StartEntry;
 
 use serde::{Deserialize, Serialize};
 
-use pilgrimage_core::types::{Offset, TopicPartition};
+use pilgrimage_core::types::{Code, Offset, TopicPartition};
 use pilgrimage_storage::StorageError;
 
 /// Why an append was turned away, or its outcome is unknown.
@@ -228,14 +230,45 @@ const NO_SPACE: &str =
 /// The same while a log's records must stay in place.
 const KEPT: &str = "it is being backed up or uploaded; compact it afterwards";
 
+/// The same for a trim that a replica would miss. The type is released and sent between nodes, so it cannot grow.
+const REPLICA_AWAY: &str = "a replica is offline or out of sync, and below cluster level 6 it could bring the records \
+    back; retry when all replicas are in sync, or upgrade all nodes and run `pilgrimage cluster finalize`";
+
+/// The same for a trim whose outcome is unknown.
+const UNCONFIRMED: &str =
+    "the trim was not confirmed in time, so the records may remain or come back; retry it";
+
 impl MaintainError {
-    pub(crate) fn kept(partition: &TopicPartition) -> Self {
-        let (partition, reason) = (partition.clone(), KEPT.into());
+    /// The refusal of a trim that could not be made final.
+    #[doc(hidden)]
+    pub fn replica_away(partition: &TopicPartition) -> Self {
+        let (partition, reason) = (partition.clone(), REPLICA_AWAY.into());
         Self::Storage { partition, reason }
     }
 
-    pub(crate) fn is_kept(&self) -> bool {
-        matches!(self, Self::Storage { reason, .. } if reason == KEPT)
+    /// A trim that has begun, and is not known to be final.
+    #[doc(hidden)]
+    pub fn unconfirmed(partition: &TopicPartition) -> Self {
+        let (partition, reason) = (partition.clone(), UNCONFIRMED.into());
+        Self::Storage { partition, reason }
+    }
+
+    pub(crate) fn code(&self) -> Code {
+        match self {
+            Self::Storage { reason, .. } => match reason.as_str() {
+                NO_SPACE => Code::InsufficientStorage,
+                KEPT => Code::Overloaded,
+                REPLICA_AWAY => Code::Conflict,
+                UNCONFIRMED => Code::AckTimeout,
+                _ => Code::Internal,
+            },
+            Self::Closed(_) | Self::NotLeader(_) => Code::Internal,
+        }
+    }
+
+    pub(crate) fn kept(partition: &TopicPartition) -> Self {
+        let (partition, reason) = (partition.clone(), KEPT.into());
+        Self::Storage { partition, reason }
     }
 
     pub(crate) fn storage(partition: &TopicPartition, error: &StorageError) -> Self {
@@ -246,10 +279,6 @@ impl MaintainError {
                 false => chain(error),
             },
         }
-    }
-
-    pub(crate) fn is_full(&self) -> bool {
-        matches!(self, Self::Storage { reason, .. } if reason == NO_SPACE)
     }
 }
 

@@ -16,6 +16,7 @@ impl PartitionHandle {
         from: Offset,
         max_bytes: usize,
     ) -> Result<Bytes, ReadError> {
+        self.check_not_trimmed(from)?;
         if !self.prefers_store(from) {
             let reader = self.reader().clone();
             let read =

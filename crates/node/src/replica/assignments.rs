@@ -110,6 +110,7 @@ impl Assignments {
             if force || !self.held.is_empty() {
                 handle.hold_out(self.held.clone());
             }
+            handle.learn_start(&view.catalog);
             handle.assume(Assignment {
                 node: self.node,
                 incarnation: self.incarnation,

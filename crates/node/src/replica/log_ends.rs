@@ -14,8 +14,10 @@ use crate::node::rpc::{PartitionKey, ask};
 use pilgrimage_core::record::Header;
 use pilgrimage_core::replication::control::{self, Extent};
 use pilgrimage_core::replication::heir;
+use pilgrimage_core::replication::restore::awaits_election;
 use pilgrimage_core::types::{
-    Durability, Incarnation, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord, TopicId,
+    Capability, Durability, Incarnation, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord,
+    TopicId,
 };
 use pilgrimage_metadata::{Command, Heirs};
 use pilgrimage_storage::ReadError;
@@ -143,6 +145,18 @@ impl Replicas {
         record: &PartitionRecord,
     ) -> BTreeMap<NodeId, Extent> {
         let key = PartitionKey { topic, partition };
+        // C4: a trim of a former leader must not commit once new records may take its offsets.
+        if record.leader.is_none()
+            && !awaits_election(record)
+            && self.node.allows(Capability::FinalTrims)
+        {
+            let fenced = self
+                .node
+                .commit_start(key, record.leader_epoch, Offset::ZERO);
+            if !matches!(fenced.await, Ok(true)) {
+                return BTreeMap::new();
+            }
+        }
         let question = AskExtent {
             key,
             epoch: record.leader_epoch,
@@ -183,8 +197,14 @@ impl Replicas {
         }
         let reader = handle.reader();
         let end = reader.log_end();
+        // C4: as the leader, it would continue at the committed start at the earliest.
+        let start = handle.learn_start(&self.node.store().catalog());
         let Some(last) = end.0.checked_sub(1) else {
-            return Some(Extent::default());
+            return Some(Extent {
+                end: start,
+                shared: start,
+                ..Extent::default()
+            });
         };
         let last_epoch = match handle.read_replica(Offset(last), 1, false).await {
             Ok(read) => Header::parse(&read.batches).ok()?.leader_epoch,
@@ -200,14 +220,14 @@ impl Replicas {
         };
         // Who has led since its last record may have committed something else in the place of its end.
         let is_alone = question.epoch.0 <= last_epoch.0.saturating_add(1);
+        let shared = match is_alone {
+            true => end,
+            false => end.min(reader.high_watermark()),
+        };
         Some(Extent {
             last_epoch,
-            end,
-            shared: if is_alone {
-                end
-            } else {
-                end.min(reader.high_watermark())
-            },
+            end: end.max(start),
+            shared: shared.max(start),
         })
     }
 }

@@ -16,6 +16,7 @@ mod scrub;
 mod seeding;
 #[doc(hidden)]
 pub mod testing;
+mod trims;
 
 pub use compaction::CompactReplica;
 pub use compaction::FirstUncopied;

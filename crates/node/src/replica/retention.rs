@@ -45,6 +45,8 @@ pub(super) async fn run(replicas: Arc<Replicas>) {
             // A tiered topic commits its start before it deletes (PROTOCOL O3).
             let is_tiered = catalog.tier_of(topic.entry.id).tiered;
             for partition in topic.hosted().filter(|p| p.reader().stats().bytes != 0) {
+                // The request of a trim may have ended between its commit and the deletion.
+                partition.learn_start(&catalog);
                 let keep = match is_tiered {
                     true => Offset::ZERO,
                     false => replicas.needed_from(PartitionKey::of(partition)),

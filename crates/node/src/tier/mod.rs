@@ -76,6 +76,8 @@ pub struct Tiering {
     large_objects: Semaphore,
     /// One round at a time, of those that this node runs.
     rounds: Semaphore,
+    /// One restore point at a time, of those that trims write.
+    trim_saves: Semaphore,
     /// The digest of the metadata in the last restore point that this node wrote.
     saved: AtomicU64,
     /// Wakes the task for retention and uploads before its next tick.
@@ -109,6 +111,7 @@ impl Tiering {
             uploads: Semaphore::new(node.memory().concurrency(1 << 20, UPLOADS)),
             large_objects: Semaphore::new(node.memory().concurrency(16 << 20, LARGE_OBJECTS)),
             rounds: Semaphore::new(1),
+            trim_saves: Semaphore::new(1),
             saved: AtomicU64::new(0),
             wake: Notify::new(),
             holds: Holds::default(),

@@ -21,6 +21,8 @@ use pilgrimage_tier::StoreError;
 
 /// After a failed upload, others wait so long. Rounds try in any case.
 const BACKOFF: Duration = Duration::from_secs(15);
+/// How long a trim waits for its restore point.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Tiering {
     pub(super) async fn run_upkeep(self: Arc<Self>) {
@@ -100,7 +102,9 @@ impl Tiering {
         let cutoff = self.node.clock().cutoff();
         let keep = self.replicas.needed_from(PartitionKey::of(handle));
         let (expired, evicted) = self.expired_on_disk(led, &pointer, cutoff, keep).await?;
-        let mut start = pointer.start;
+        // A trim may have ended between its two commits.
+        let trimmed = handle.learn_start(&self.node.store().catalog());
+        let mut start = pointer.start.max(trimmed);
         if let Some(expired) = expired {
             start = start.max(expired);
         } else if start < log_start.min(keep) {
@@ -227,5 +231,18 @@ impl Tiering {
         handle.trim(before).await?;
         self.wake.notify_one();
         Ok(handle.start())
+    }
+
+    /// Writes a restore point, so that a restore does not undo the trims so far. A trim must work without the store,
+    /// so a failure is left to the next round, which retries and reports it.
+    #[boxed]
+    pub async fn save_trims(&self) {
+        let save = async {
+            let _permit = self.trim_saves.acquire().await;
+            self.save(false).await
+        };
+        if !matches!(tokio::time::timeout(SAVE_TIMEOUT, save).await, Ok(Ok(_))) {
+            tracing::warn!("the object store does not have the last trim yet");
+        }
     }
 }

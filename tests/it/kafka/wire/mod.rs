@@ -22,6 +22,7 @@ pub(crate) mod security;
 mod starts;
 mod tiering;
 mod transactions;
+mod trims;
 mod uncommitted;
 
 use std::fs::File;

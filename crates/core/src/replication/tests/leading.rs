@@ -1,6 +1,7 @@
 //! What is committed, and who is in sync.
 
 use super::*;
+use crate::replication::TrimmedOn;
 
 fn view(record: PartitionRecord, min_insync: u32) -> PartitionView {
     let nodes = record.replicas.iter().map(|replica| replica.node);
@@ -251,6 +252,7 @@ fn c4_a_replica_joins_only_without_the_deleted_records() {
     alone.leader_epoch = LeaderEpoch(1);
     let mut leader = lead(view(alone, 1), at(5, 5, 5));
     leader.trimmed(Offset(3));
+    assert_eq!(leader.trimmed_on(Offset(3)), TrimmedOn::InSyncReplicas);
     assert_eq!(ask(&mut leader, &fetch(B, 5, 5), 1).1, []);
     assert_eq!(done(|e| leader.tick(500, e)), []);
     let trimmed = Fetch {
@@ -259,8 +261,8 @@ fn c4_a_replica_joins_only_without_the_deleted_records() {
     };
     let request = proposed(&ask(&mut leader, &trimmed, 501).1);
     assert_eq!(request.new_isr.len(), 2);
-    assert!(leader.is_trim_replicated(Offset(3)));
-    assert!(!leader.is_trim_replicated(Offset(4)));
+    assert_eq!(leader.trimmed_on(Offset(3)), TrimmedOn::AllReplicas);
+    assert_eq!(leader.trimmed_on(Offset(4)), TrimmedOn::Leader);
 }
 
 #[test]

@@ -128,9 +128,9 @@ impl Task {
                 let is_committing = matches!(&self.role, Role::Lead(lead) if lead.is_committing());
                 let _ = reply.send(!is_committing);
             }
-            Message::IsTrimReplicated(before, reply) => {
+            Message::TrimmedOn(before, reply) => {
                 if let Role::Lead(lead) = &self.role {
-                    let _ = reply.send(lead.core.is_trim_replicated(before));
+                    let _ = reply.send(lead.core.trimmed_on(before));
                 }
             }
             Message::Shown => self.announce(),
@@ -231,6 +231,14 @@ impl Task {
                 partition: self.shared.name.clone(),
             }));
         }
+    }
+
+    /// C4: the start that a replica must apply before it takes up its leadership, because it missed a trim.
+    pub(super) fn missed_start(&self, log: &PartitionLog) -> Option<Offset> {
+        let assignment = self.assignment.as_ref()?;
+        let start = self.shared.committed_start();
+        let leads = assignment.view.record.leader == Some(assignment.node);
+        (leads && log.log_start() < start).then_some(start)
     }
 
     /// Takes up what the metadata says. The log is at hand.

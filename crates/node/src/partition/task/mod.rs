@@ -88,6 +88,7 @@ pub(crate) fn spawn_with(
         reader: log.reader(),
         state: state_seen,
         hot: AtomicU64::new(log.log_end().0),
+        committed_start: AtomicU64::new(0),
         recent: Default::default(),
         tail: Default::default(),
         slow: Default::default(),
@@ -286,7 +287,16 @@ impl Task {
 
     /// Gives the log its next job, or keeps it at home.
     fn proceed(&mut self, mut log: Box<PartitionLog>) -> Option<Box<PartitionLog>> {
-        self.take_up(&mut log);
+        match self.missed_start(&log) {
+            None => self.take_up(&mut log),
+            // A replica that cannot delete the records must not lead.
+            Some(_) if self.resign_at.is_some() => {}
+            Some(start) => {
+                self.role = Role::None;
+                self.start(Job::ApplyStart { start }, log);
+                return None;
+            }
+        }
         let own = self.own();
         let upkeep_is_due = COMMITS <= self.commits && !self.upkeep.is_empty();
         let mut committed = None;
@@ -459,6 +469,12 @@ impl Task {
                     }
                 }
                 self.failed(&log, cut);
+            }
+            Outcome::StartApplied { restarted, result } => {
+                if restarted {
+                    self.epochs.clear();
+                }
+                result.unwrap_or_else(|reason| self.offline(&reason));
             }
             Outcome::Synced(synced) => {
                 self.durable(durable_end, own.as_ref());

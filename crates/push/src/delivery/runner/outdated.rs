@@ -1,4 +1,5 @@
-//! Ends the records that a runner holds but should no longer send: replaced ones, and those past `give_up_after`.
+//! Ends the records that a runner holds but should no longer send: replaced or trimmed ones, and those past
+//! `give_up_after`.
 
 use std::time::Duration;
 
@@ -67,14 +68,20 @@ impl Runner {
     }
 
     pub(super) fn give_up_timer(&self) -> Option<Instant> {
-        self.definition.settings.give_up_after_ms?;
         (0 < self.lineup.untried() + self.lineup.held()).then_some(self.give_up_at)
     }
 
     pub(super) fn give_up(&mut self, now: Instant) {
         if self.give_up_timer().is_some_and(|at| at <= now) {
             self.give_up_at = now + GIVE_UP_INTERVAL;
-            self.end_waiting(self.overdue());
+            let (node, overdue) = (self.subscriptions.node.clone(), self.overdue());
+            self.end_waiting(|it| {
+                match it.record.offset < node.committed_start(&it.topic, it.partition) {
+                    // The queue finds the record gone, and counts it.
+                    true => Some(Action::Release { delay_ms: Some(0) }),
+                    false => overdue(it),
+                }
+            });
         }
     }
 

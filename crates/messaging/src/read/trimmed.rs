@@ -1,0 +1,70 @@
+//! Keeps trimmed records out of reads: those of a batch that a trim has cut, and those on a stale replica.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::Reader;
+use pilgrimage_core::record::{Header, cut_at};
+use pilgrimage_core::types::{Capability, Offset};
+use pilgrimage_node::partition::PartitionHandle;
+use pilgrimage_storage::ReadError;
+
+/// How long reads do not wait for the metadata again after a wait in vain.
+const CATCH_UP_BACKOFF: Duration = Duration::from_secs(5);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// When a read last failed to get a read index.
+#[derive(Default)]
+pub(super) struct CatchUps(Mutex<Option<Instant>>);
+
+impl CatchUps {
+    fn failed_at(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Reader {
+    /// A node that was paused or cut off may have missed a trim, so it applies the latest metadata before it reads.
+    /// Without a quorum it serves what it has.
+    pub(super) async fn learn_missed_trims(&self, handle: &PartitionHandle) {
+        if !self.node.contact().is_current() && self.node.allows(Capability::FinalTrims) {
+            Box::pin(self.catch_up(handle)).await;
+        }
+    }
+
+    async fn catch_up(&self, handle: &PartitionHandle) {
+        let view = self.node.view();
+        let record = view.partition(handle.reader().topic_id(), handle.name().partition);
+        let is_alone = record.is_some_and(|record| record.replicas.len() == 1);
+        let failed_at = *self.catch_ups.failed_at();
+        if !is_alone && failed_at.is_none_or(|at| CATCH_UP_BACKOFF < at.elapsed()) {
+            let round = async { self.node.next_round().await.await };
+            if tokio::time::timeout(CATCH_UP_TIMEOUT, round).await != Ok(Ok(())) {
+                *self.catch_ups.failed_at() = Some(Instant::now());
+            }
+        }
+        handle.learn_start(&self.node.store().catalog());
+    }
+}
+
+/// The batches of a read at `from`, without the records below the partition's start.
+pub(super) async fn without_trimmed(
+    handle: &PartitionHandle,
+    from: Offset,
+    batches: Bytes,
+) -> Result<Bytes, ReadError> {
+    let base = Header::parse(&batches).map_or(from, |first| first.base_offset);
+    if from <= base {
+        return Ok(batches);
+    }
+    let start = handle.start().min(from);
+    if start <= base {
+        return Ok(batches);
+    }
+    let cut = tokio::task::spawn_blocking(move || cut_at(batches, start)).await;
+    cut.or(Err(ReadError::Closed))?
+        .or(Err(ReadError::Corrupt { offset: base }))
+}
