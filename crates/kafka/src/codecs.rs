@@ -24,6 +24,12 @@ impl Codecs {
         };
     }
 
+    /// The codecs for a topic whose `compression.type` is `codec`, which may be all that its consumers can load.
+    pub(crate) fn within(self, codec: Compression) -> Self {
+        let same = self.0.iter().find(|it| **it == codec);
+        Self(same.map(std::slice::from_ref).unwrap_or_default())
+    }
+
     pub(crate) fn contains(self, codec: Compression) -> bool {
         self.0.contains(&codec)
     }

@@ -2,7 +2,7 @@
 
 mod overrides;
 
-pub(crate) use overrides::{Overrides, Tolerance, TopicConfigs, forbids_compression};
+pub(crate) use overrides::{Overrides, Tolerance, TopicConfigs, topic_codec};
 
 use std::str::FromStr;
 

@@ -12,9 +12,9 @@ use super::{
 };
 use crate::error::Failure;
 use crate::limits::CONFIG_BYTES;
-use pilgrimage_core::types::{Timestamp, TopicConfig, TopicConfigPatch};
-use pilgrimage_kafka_wire::ErrorCode;
+use pilgrimage_core::types::{Compression, Timestamp, TopicConfig, TopicConfigPatch};
 use pilgrimage_kafka_wire::messages::IncrementalAlterConfigsRequestConfig as Operation;
+use pilgrimage_kafka_wire::{Compression as Codec, ErrorCode};
 
 /// Values by config name. They are stored as a JSON object.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -71,11 +71,18 @@ impl Overrides {
     }
 }
 
-/// Whether a topic has `compression.type=uncompressed`.
-pub(crate) fn forbids_compression(stored: Option<Arc<str>>) -> bool {
-    let Overrides(set) = Overrides::decode(stored.filter(|it| it.contains("uncompressed")));
-    set.get("compression.type")
-        .is_some_and(|it| it == "uncompressed")
+/// The codec of a topic's `compression.type`, as clients see it described. None for `producer`.
+pub(crate) fn topic_codec(setting: Compression, stored: Option<Arc<str>>) -> Option<Codec> {
+    const NAME: &str = "compression.type";
+    let Overrides(set) = Overrides::decode(stored.filter(|it| it.contains(NAME)));
+    match (setting, set.get(NAME).map(String::as_str)) {
+        (Compression::Producer, Some("uncompressed")) => Some(Codec::None),
+        (Compression::Producer, _) => None,
+        (Compression::Zstd, Some("gzip")) => Some(Codec::Gzip),
+        (Compression::Zstd, Some("snappy")) => Some(Codec::Snappy),
+        (Compression::Zstd, Some("lz4")) => Some(Codec::Lz4),
+        (Compression::Zstd, _) => Some(Codec::Zstd),
+    }
 }
 
 /// How many milliseconds a record's timestamp may lie before and after its arrival.

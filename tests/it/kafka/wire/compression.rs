@@ -213,6 +213,28 @@ async fn a_client_gets_only_the_codecs_that_it_is_known_to_have() {
 }
 
 #[tokio::test]
+async fn a_topic_with_a_codec_is_fetched_with_no_other() {
+    let server = Server::start().await;
+    server.http.topic("t", &[]).await;
+    let mut kafka = client(&server, SARAMA).await;
+    fill(&mut kafka, "t", true).await;
+    let all = messages(&kafka.fetch("t", 0).await);
+    let mut compressed = async |name| {
+        let set = edit("t", &[("compression.type", 0, Some(name))]);
+        kafka.call(&set).await;
+        let fetched = kafka.fetch("t", 0).await;
+        assert_eq!(messages(&fetched), all, "{name}");
+        let mut codecs = codecs(&fetched);
+        codecs.retain(|it| *it != Compression::None);
+        codecs
+    };
+    for (name, codec) in ["gzip", "snappy", "lz4", "zstd"].into_iter().zip(CODECS) {
+        assert_eq!(compressed(name).await, [codec]);
+    }
+    assert_eq!(compressed("producer").await, CODECS);
+}
+
+#[tokio::test]
 async fn reads_keep_to_their_limits_and_return_no_deleted_record() {
     use Compression::{Lz4, None, Snappy, Zstd};
     let server = Server::start().await;

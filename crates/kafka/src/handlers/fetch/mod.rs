@@ -16,7 +16,7 @@ use self::session::FetchSession;
 use super::{Call, Reply};
 use crate::admit::BRIEF_DELAY;
 use crate::codecs::Codecs;
-use crate::configs::forbids_compression;
+use crate::configs::topic_codec;
 use crate::epochs;
 use crate::error::Failure;
 use crate::frames::Closed;
@@ -320,15 +320,15 @@ impl Cursor {
         // Compaction may have removed the marker at the log's end, which clients need to commit up to there.
         let lacks_marker = self.end == next && self.partition.log().may_have_purged_markers();
         // A compressed batch cannot be stretched over a gap behind it, so the client must take an empty one.
-        let takes_compressed = self.takes_empty_batch
-            && kafka::has_payloads(&fetched.batches)
-            && !forbids_compression(self.partition.kafka_configs());
+        let codecs = if self.takes_empty_batch && kafka::has_payloads(&fetched.batches) {
+            let setting = self.partition.topic().entry().settings.compression;
+            topic_codec(setting, self.partition.kafka_configs())
+                .map_or(self.codecs, |codec| self.codecs.within(codec))
+        } else {
+            Codecs::default()
+        };
         let excerpt = Excerpt {
-            codecs: if takes_compressed {
-                self.codecs
-            } else {
-                Codecs::default()
-            },
+            codecs,
             partition_max_bytes: self.max_bytes,
             response_max_bytes: self.response_max_bytes,
             batches: fetched.batches,
