@@ -278,10 +278,14 @@ struct SigningKey {
 pub struct KeySet(Vec<SigningKey>);
 
 impl KeySet {
-    /// The usable keys of a JWKS document. Symmetric keys are not: the document is public.
-    pub fn parse(document: &Value) -> Self {
-        let keys = document["keys"].as_array().into_iter().flatten();
-        let keys = keys.filter_map(|written| {
+    /// The usable keys of a JWKS document. Symmetric keys are not: the document is public. None if it is no key
+    /// set (RFC 7517), such as an error in JSON.
+    pub fn parse(document: &Value) -> Option<Self> {
+        let keys = document["keys"].as_array()?;
+        if !keys.is_empty() && !keys.iter().any(|key| key["kty"].is_string()) {
+            return None;
+        }
+        let keys = keys.iter().filter_map(|written| {
             let jwk = Jwk::deserialize(written).ok()?;
             let key = DecodingKey::from_jwk(&jwk).ok()?;
             let signs = matches!(
@@ -296,7 +300,7 @@ impl KeySet {
                 fingerprint: Sha256::digest(fields.join(",")).into(),
             })
         });
-        Self(keys.collect())
+        Some(Self(keys.collect()))
     }
 
     /// Whether the key that the header names is among these.
@@ -503,6 +507,19 @@ mod tests {
     fn a_symmetric_key_of_a_provider_is_never_used() {
         let keys =
             KeySet::parse(&json!({"keys": [{"kty": "oct", "k": "c2VjcmV0", "kid": "a"}, 1]}));
-        assert!(!keys.knows(&Header::new(Algorithm::HS384)));
+        assert!(!keys.unwrap().knows(&Header::new(Algorithm::HS384)));
+    }
+
+    #[test]
+    fn only_a_key_set_can_withdraw_keys() {
+        assert!(KeySet::parse(&json!({"keys": []})).is_some());
+        for document in [
+            json!({"error": "temporarily_unavailable"}),
+            json!({"keys": null}),
+            json!({"keys": [{"error": "timeout"}]}),
+            json!([]),
+        ] {
+            assert!(KeySet::parse(&document).is_none(), "{document}");
+        }
     }
 }

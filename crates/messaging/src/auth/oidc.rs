@@ -208,17 +208,20 @@ impl Provider {
                 "the provider calls itself {named:?}, not {issuer:?}"
             ));
         }
-        let keys = discovery["jwks_uri"]
+        let url = discovery["jwks_uri"]
             .as_str()
             .ok_or("its configuration has no jwks_uri")?;
-        Ok((KeySet::parse(&self.get(keys).await?), discovery))
+        let keys = KeySet::parse(&self.get(url).await?);
+        let keys = keys.ok_or_else(|| format!("{url} is not a JSON Web Key Set"))?;
+        Ok((keys, discovery))
     }
 
     async fn get(&self, url: &str) -> Result<Value, String> {
         let sent = self.http.get(trusted(url)?).send().await;
-        let response = sent
-            .and_then(reqwest::Response::error_for_status)
-            .map_err(|error| causes(&error))?;
+        let response = sent.map_err(|error| causes(&error))?;
+        if !response.status().is_success() {
+            return Err(format!("{url} responded with {}", response.status()));
+        }
         read_json(url, response).await
     }
 }
