@@ -304,6 +304,10 @@ impl LogOwner for Owner {
         self.clock.now()
     }
 
+    fn topic(&self) -> &str {
+        self.partition.name().topic.as_str()
+    }
+
     fn is_stopping(&self) -> bool {
         self.stop.is_cancelled()
     }

@@ -7,6 +7,7 @@
 
 mod horizon;
 mod key_index;
+mod letter;
 mod queue_records;
 mod state;
 
@@ -55,6 +56,9 @@ pub struct CompactionRules {
 /// What a run needs from the owner of the log.
 pub trait LogOwner {
     fn now(&self) -> Timestamp;
+
+    /// The name of the log's topic.
+    fn topic(&self) -> &str;
 
     fn is_stopping(&self) -> bool;
 
@@ -259,7 +263,7 @@ impl Compaction {
         let (mut index, mut end) = (KeyIndex::new(rules.index_bytes), from);
         let mut copied = CopiedKeys::default();
         for sealed in self.segments(from..self.stable) {
-            let is_complete = self.scan(&sealed, from, owner, |_, batch| {
+            let is_complete = self.scan(&sealed, from, owner, |stored, batch| {
                 if rules.appended_until < batch.header.append_time.min(sealed.last_append) {
                     return Ok(false);
                 }
@@ -268,7 +272,7 @@ impl Compaction {
                     records.retain(|record| from <= record.offset);
                     index.prefetch(records.iter().filter_map(|record| record.key));
                     let full = records.iter().find(|record| {
-                        let kind = Kind::of(&batch.header, record);
+                        let kind = Kind::of(owner.topic(), &stored.header, record);
                         record.key.is_some_and(|key| match kind {
                             Kind::State => !index.insert(key, record.offset),
                             Kind::Copy => !copied.insert(key),
@@ -297,6 +301,7 @@ impl Compaction {
             return Ok(false);
         }
         let mut survivors = Survivors {
+            topic: owner.topic().to_owned(),
             index,
             copied,
             end,
@@ -457,6 +462,7 @@ impl Compaction {
 
 /// The records and marks that one pass keeps.
 struct Survivors {
+    topic: String,
     index: KeyIndex,
     copied: CopiedKeys,
     /// The end of the indexed records. Later ones are left alone.
@@ -476,7 +482,7 @@ impl Survivors {
         let Some(key) = record.key.filter(|_| offset < self.end) else {
             return true;
         };
-        let kind = Kind::of(batch, record);
+        let kind = Kind::of(&self.topic, batch, record);
         let is_superseded = match kind {
             Kind::State => self.index.supersedes(key, offset),
             Kind::Letter => self.index.has_later(key, offset),

@@ -3,7 +3,8 @@
 
 use std::collections::HashMap;
 
-use pilgrimage_core::record::{DEAD_LETTER_QUEUE, Header, RecordRef, RedrivenCopy, hash_key};
+use super::letter::is_letter;
+use pilgrimage_core::record::{Header, RecordRef, RedrivenCopy, hash_key};
 
 /// Memory for the keys of the copies that one pass compacts, and what each key takes besides its bytes.
 const COPIED_KEYS_BYTES: usize = 4 * 1024 * 1024;
@@ -21,10 +22,11 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    pub(super) fn of(batch: &Header, record: &RecordRef<'_>) -> Self {
+    /// `batch` is the header as the log of `topic` stores it.
+    pub(super) fn of(topic: &str, batch: &Header, record: &RecordRef<'_>) -> Self {
         if RedrivenCopy::of(batch, record).is_some_and(|copy| copy.replaces.is_none()) {
             Self::Copy
-        } else if record.headers().any(|(name, _)| name == DEAD_LETTER_QUEUE) {
+        } else if is_letter(topic, batch, record) {
             Self::Letter
         } else {
             Self::State

@@ -148,3 +148,34 @@ async fn letters_that_share_a_key_survive_the_compaction_of_their_topic() {
     let letters = api.get("/v1/queues/mails/dead-letters").await.success();
     assert_eq!(letters.values(), [""; 0]);
 }
+
+#[tokio::test]
+async fn the_headers_of_a_letter_do_not_exempt_a_clients_record() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    let all = pilgrimage::broker::DEAD_LETTER_HEADERS.map(|name| match name {
+        "dead-letter-topic" => format!(r#""{name}": "{TOPIC}""#),
+        _ => format!(r#""{name}": "0""#),
+    });
+    // With an idempotency key, a record is alone in a batch like that of a letter.
+    for (topic, headers, has_key) in [
+        ("one-header", &all[..1], true),
+        ("republished", &all[..], false),
+        (TOPIC, &all[..], true),
+    ] {
+        let (path, headers) = (format!("/v1/topics/{topic}/records"), headers.join(", "));
+        for value in ["old", "new"] {
+            let body = format!(r#"[{{"key": "k", "value": "{value}", "headers": {{{headers}}}}}]"#);
+            let mut request = api.request(Method::POST, &path).body(body);
+            if has_key {
+                request = request.header("idempotency-key", value);
+            }
+            let request = request.header("content-type", "application/json");
+            Reply::to(request).await.success();
+        }
+        enable_compaction(&api, topic).await;
+        compact(&api, topic).await;
+        let stored = api.get(&format!("{path}?from=earliest")).await;
+        assert_eq!(stored.values(), ["new"], "{topic}");
+    }
+}

@@ -28,6 +28,10 @@ type Entry = (u64, u32, Record);
 struct Owner<'a>(RefCell<&'a mut PartitionLog>, Timestamp);
 
 impl LogOwner for Owner<'_> {
+    fn topic(&self) -> &str {
+        "orders"
+    }
+
     fn now(&self) -> Timestamp {
         self.1
     }
