@@ -16,6 +16,11 @@ export class ApiError extends Error {
     /** Whether the logged-in user lacks a permission. */
     this.denied = false;
   }
+
+  /** Whether a node has said that something does not exist. The 404 of a proxy has no code of ours. */
+  get notFound() {
+    return this.status === 404 && !["unknown", "unreachable"].includes(this.code);
+  }
 }
 
 async function problemOf(response) {

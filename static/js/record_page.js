@@ -33,7 +33,7 @@ export async function recordPage(root, signal, topic, [partition, offset]) {
   } catch (cause) {
     if (signal.aborted) return;
     const error = /** @type {import("./api.js").ApiError} */ (cause);
-    if ([404, 410, 416].includes(error.status)) missing(error.message);
+    if (error.notFound || [410, 416].includes(error.status)) missing(error.message);
     else root.replaceChildren(failure("The record could not be read", error, back));
   }
 }

@@ -16,7 +16,7 @@ function intervalText(/** @type {number} */ ms) {
 }
 
 /** @type {(path: string) => Promise<boolean>} */
-const exists = (path) => json("GET", path).then(() => true, (error) => (error.status === 404 ? false : Promise.reject(error)));
+const exists = (path) => json("GET", path).then(() => true, (error) => (error.notFound ? false : Promise.reject(error)));
 
 /**
  * @param {(name: string) => void} onSaved

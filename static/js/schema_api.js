@@ -7,7 +7,7 @@ import { json } from "./api.js";
  * @typedef {{ schema: string, schemaType?: string, references?: Reference[], metadata?: unknown, ruleSet?: unknown }} Definition
  * @typedef {Definition & { subject: string, version: number, id: number, guid: string }} Version
  * @typedef {{ key?: { subject: string }, value?: { subject: string } }} Binding
- * @typedef {Error & { status?: number, code?: string | number, denied?: boolean, title?: string, control?: HTMLElement }} Failure
+ * @typedef {Error & { status?: number, code?: string | number, denied?: boolean, notFound?: boolean, title?: string, control?: HTMLElement }} Failure
  */
 
 /** The registry's error code for a subject that does not exist. */

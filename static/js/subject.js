@@ -107,7 +107,7 @@ export async function subject(root, signal, name, number) {
     if (signal.aborted) return;
     const error = /** @type {registry.Failure} */ (thrown);
     const back = h("a", { class: "button plain", href: "#/schemas" }, "Back to schemas");
-    body.replaceChildren(error.status === 404
+    body.replaceChildren(error.notFound
       ? notice("empty", `There is no such ${error.code === registry.SUBJECT_NOT_FOUND ? "subject" : "version"}`, error.message, back)
       : failure("The subject could not be read", error, back));
     return;

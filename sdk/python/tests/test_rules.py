@@ -2,7 +2,7 @@
 
 import json
 
-from pilgrimage import Client, UnavailableError
+from pilgrimage import Client, PilgrimageError, UnavailableError
 from pilgrimage._batching import Batch, Buffer, Entry
 from pilgrimage._errors import from_problem, from_status
 from pilgrimage._partitioner import partition_of
@@ -30,6 +30,11 @@ def test_the_retry_after_of_a_proxys_error_page_does_not_use_up_the_retries():
     assert [pause(from_status("", 503, "<html>"), retry_after) for retry_after in (1, 30, 3600)] == [1, 2, 2]
     assert pause(from_status("", 429, "<html>"), 30) == 30
     assert pause(from_problem("", {"status": 503, "code": "not_ready", "detail": "", "outcome": "refused", "retryable": True}), 30) == 30
+
+
+def test_the_404_of_a_proxy_does_not_say_that_something_is_gone():
+    error = from_status("", 404, "<html>")
+    assert (type(error), error.code, error.status) == (PilgrimageError, "unexpected_response", 404)
 
 
 def buffer_of(partitions):

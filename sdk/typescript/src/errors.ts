@@ -107,7 +107,9 @@ export function responseError(what: string, status: number, body: string): Pilgr
     // Reported below, with the start of the body.
   }
   if (typeof problem?.code !== "string" || typeof problem.outcome !== "string") {
-    return new Kind(`${what}: unexpected response with status ${status}: ${body.slice(0, 200)}`, {
+    // Only a node can say that something does not exist.
+    const Unexpected = Kind === NotFoundError ? PilgrimageError : Kind;
+    return new Unexpected(`${what}: unexpected response with status ${status}: ${body.slice(0, 200)}`, {
       code: "unexpected_response",
       status,
       outcome: status >= 400 && status < 500 ? "refused" : "unknown",

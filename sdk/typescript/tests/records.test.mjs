@@ -88,6 +88,12 @@ describe("records, topics and errors", () => {
     assert.deepEqual(await values(client, "failover"), [1]);
   });
 
+  test("the 404 of a proxy does not say that something is gone", async (t) => {
+    const url = await serve(t, (_request, _body, response) => response.writeHead(404).end("<html>"));
+    const error = await new Client(url).topics.delete("topic").catch((error) => error);
+    assert.deepEqual([error instanceof NotFoundError, error.code, error.status], [false, "unexpected_response", 404]);
+  });
+
   test("Retry-After is respected, and a refusal does not hide an earlier unknown outcome", async (t) => {
     const times = [];
     const url = await serve(t, (_request, _body, response) => {

@@ -76,5 +76,8 @@ def from_status(what: str, status: int, body: str) -> PilgrimageError:
     """The error for a response that is no problem document, such as that of a proxy."""
     retryable = status in (408, 429) or status >= 500
     kind = UnavailableError if retryable else _BY_STATUS.get(status, PilgrimageError)
+    if kind is NotFoundError:
+        # Only a node can say that something does not exist.
+        kind = PilgrimageError
     outcome: Outcome = "refused" if 400 <= status < 500 else "unknown"
     return kind(f"{what}: unexpected response, status {status}: {body[:200]}", status=status, outcome=outcome, retryable=retryable)
