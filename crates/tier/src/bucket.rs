@@ -27,6 +27,8 @@ const BULK_TIMEOUT: Duration = Duration::from_secs(30);
 const DELETES: usize = 1000;
 /// The largest object that is read whole.
 const MAX_BYTES: u64 = 1 << 30;
+/// The start of the magic bytes of every object that is read whole.
+const MAGIC: &[u8] = b"PL";
 
 /// Where new objects go: a bucket, or a backup.
 #[async_trait]
@@ -37,7 +39,7 @@ pub trait Sink: Send + Sync {
 #[derive(Debug, Clone)]
 pub struct Bucket {
     store: Arc<dyn ObjectStore>,
-    /// For servers that lack `DeleteObjects`.
+    /// For servers that lack or refuse `DeleteObjects`.
     without_bulk_delete: Option<Arc<dyn ObjectStore>>,
     uses_instance_role: bool,
     up: Arc<Link>,
@@ -103,17 +105,16 @@ impl Bucket {
                 .await
             {
                 // With 409, S3 asks for a retry: the concurrent write may yet fail.
-                Err(error @ Error::AlreadyExists { .. }) if !has_status(&error, 409) => Ok(()),
-                Err(error) if is_unsupported(&error) => match store.head(location).await {
-                    Err(Error::NotFound { .. }) => {
-                        store.put(location, bytes.into()).await.map(drop)
-                    }
-                    found => found.map(drop),
-                },
-                put => put.map(drop),
+                Err(error @ Error::AlreadyExists { .. }) if !has_status(&error, 409) => Ok(true),
+                Err(error) if is_unsupported(&error) => Ok(false),
+                put => put.map(|_| true),
             }
         };
-        self.write(path, len as u64, create).await
+        let is_supported = self.write(path, len as u64, create).await?;
+        if is_supported || self.listed_size(path).await?.is_some() {
+            return Ok(());
+        }
+        Sink::put(self, path, vec![bytes]).await
     }
 
     async fn write<T>(
@@ -121,26 +122,39 @@ impl Bucket {
         path: &str,
         len: u64,
         put: impl Future<Output = Result<T, Error>>,
-    ) -> Result<(), StoreError> {
-        count("put", self.outcome(path, self.up.transfer(len, put).await))?;
+    ) -> Result<T, StoreError> {
+        let done = count("put", self.outcome(path, self.up.transfer(len, put).await))?;
         metrics::counter!(OBJECT_STORE_BYTES, "direction" => "up").increment(len);
-        Ok(())
+        Ok(done)
     }
 
+    /// Reads an object or a range of it. A response that a gateway may have sent counts only if a listing agrees.
     pub(crate) async fn get(
         &self,
         path: &str,
         range: Option<Range<u64>>,
     ) -> Result<Bytes, StoreError> {
+        let is_whole = range.is_none();
         let get = async {
             let (location, options) = (path.into(), GetOptions::new().with_range(range));
             let found = self.store.get_opts(&location, options);
-            let found = self.within(TIMEOUT, path, found).await?;
+            let found = tokio::time::timeout(TIMEOUT, found).await;
+            if matches!(&found, Ok(Err(error)) if is_bare_not_found(error))
+                && self.listed_size(path).await?.is_none()
+            {
+                return Err(StoreError::Missing(path.to_owned()));
+            }
+            let found = self.outcome(path, found.or(Err(TIMEOUT)))?;
             let len = found.range.end - found.range.start;
             if MAX_BYTES < len {
                 return Err(StoreError::Corrupt(path.to_owned()));
             }
-            self.outcome(path, self.down.transfer(len, found.bytes()).await)
+            let bytes = self.outcome(path, self.down.transfer(len, found.bytes()).await)?;
+            if is_whole && !bytes.starts_with(MAGIC) && self.listed_size(path).await? != Some(len) {
+                let why = format!("its response is not the object {path}");
+                return Err(StoreError::Unavailable(why));
+            }
+            Ok(bytes)
         };
         let bytes = count("get", get.await)?;
         metrics::counter!(OBJECT_STORE_BYTES, "direction" => "down").increment(bytes.len() as u64);
@@ -163,16 +177,30 @@ impl Bucket {
         }
     }
 
-    /// An object's size; none if it is missing.
-    pub(crate) async fn size(&self, path: &str) -> Result<Option<u64>, StoreError> {
-        let location = path.into();
-        match count(
-            "get",
-            self.within(TIMEOUT, path, self.store.head(&location)).await,
-        ) {
-            Err(StoreError::Missing(_)) => Ok(None),
-            found => Ok(Some(found?.size)),
-        }
+    /// Whether the object exists with a size that `fits`. A response to HEAD has no body that shows who sent it, so
+    /// only a listing can deny that.
+    pub(crate) async fn has(
+        &self,
+        path: &str,
+        fits: impl Fn(u64) -> bool,
+    ) -> Result<bool, StoreError> {
+        let head = async {
+            match self.store.head(&path.into()).await {
+                Err(Error::NotFound { .. }) => Ok(None),
+                found => found.map(|found| Some(found.size)),
+            }
+        };
+        let size = count("get", self.within(TIMEOUT, path, head).await)?;
+        Ok(size.is_some_and(&fits) || self.listed_size(path).await?.is_some_and(&fits))
+    }
+
+    /// An object's size in the listing of its folder; none if it is missing.
+    async fn listed_size(&self, path: &str) -> Result<Option<u64>, StoreError> {
+        let (folder, _) = path.rsplit_once('/').unwrap_or_default();
+        let mut found = None;
+        let note = |listed: &str, size| found = found.or((listed == path).then_some(size));
+        self.list(folder, note).await?;
+        Ok(found)
     }
 
     /// Calls `each` with the path and size of every object below `prefix`, in no particular order.
@@ -203,7 +231,12 @@ impl Bucket {
                     delete_all(&self.store, paths).await,
                     &self.without_bulk_delete,
                 ) {
-                    (Err(error), Some(store)) if is_unsupported(&error) => {
+                    // Some servers and gateways refuse every POST.
+                    (Err(error), Some(store))
+                        if is_unsupported(&error)
+                            || has_status(&error, 403)
+                            || has_status(&error, 404) =>
+                    {
                         delete_all(store, paths).await
                     }
                     (deleted, _) => deleted,
@@ -254,6 +287,7 @@ impl Sink for Bucket {
         let len = payload.content_length() as u64;
         self.write(path, len, self.store.put(&location, payload))
             .await
+            .map(drop)
     }
 }
 
@@ -261,8 +295,10 @@ async fn delete_all(store: &Arc<dyn ObjectStore>, paths: &[String]) -> Result<()
     let all: Vec<_> = paths.iter().map(|path| Ok(Path::from(&**path))).collect();
     let mut results = store.delete_stream(stream::iter(all).boxed());
     while let Some(result) = results.next().await {
-        if !matches!(result, Err(Error::NotFound { .. })) {
-            result?;
+        match result {
+            // S3 deletes a missing object without an error. A directory does not, nor do some other servers.
+            Err(error @ Error::NotFound { .. }) if !has_code(&error, "NoSuchBucket") => {}
+            result => drop(result?),
         }
     }
     Ok(())
@@ -272,6 +308,15 @@ fn has_status(error: &Error, status: u16) -> bool {
     error
         .to_string()
         .contains(&format!("status code: {status}"))
+}
+
+fn has_code(error: &Error, code: &str) -> bool {
+    error.to_string().contains(&format!("<Code>{code}<"))
+}
+
+/// Whether it is a 404 that does not say that the key is missing, such as the page of a gateway without a route.
+fn is_bare_not_found(error: &Error) -> bool {
+    has_status(error, 404) && !has_code(error, "NoSuchKey")
 }
 
 /// Whether the server lacks a header or an operation that the request used. A 501 arrives here as 405.
@@ -340,6 +385,9 @@ fn classify(path: &str, error: &Error) -> StoreError {
         );
     }
     match error {
+        _ if is_bare_not_found(error) => StoreError::Unavailable(
+            said.unwrap_or("it responded with 404, but not with NoSuchKey".into()),
+        ),
         Error::NotFound { .. } => StoreError::Missing(path.to_owned()),
         // The object is shorter than its manifest says.
         _ if has_status(416)

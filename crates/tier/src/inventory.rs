@@ -6,7 +6,7 @@ use std::ops::Range;
 use futures_util::{StreamExt, stream};
 
 use crate::manifest::Manifest;
-use crate::{RemoteLog, StoreError, names};
+use crate::{RemoteLog, StoreError, absence, names};
 use pilgrimage_core::types::Offset;
 
 /// Requests for single objects that run at once.
@@ -125,6 +125,11 @@ impl RemoteLog<'_> {
 
     /// The objects for the records from `start` on that the store lacks, or has with another size.
     pub async fn missing(&self, start: Offset) -> Result<Vec<Listed>, StoreError> {
+        let lacks_any = |found: &Result<Vec<Listed>, _>| matches!(found, Ok(it) if !it.is_empty());
+        absence::confirm(self.reader.bucket(), || self.unlisted(start), lacks_any).await
+    }
+
+    async fn unlisted(&self, start: Offset) -> Result<Vec<Listed>, StoreError> {
         let mut all = self.inventory(start..self.upload.end).await?;
         if all.0.is_empty() {
             return Ok(Vec::new());
@@ -145,9 +150,11 @@ impl RemoteLog<'_> {
     pub async fn check_stored(&self, offsets: Range<Offset>) -> Result<(), StoreError> {
         let all = self.inventory(offsets).await?.0.into_values();
         let checks = stream::iter(all).map(|listed| async move {
-            match self.reader.bucket().size(&listed.path).await? {
-                Some(size) if listed.fits(size) => Ok(()),
-                _ => Err(StoreError::Missing(listed.path)),
+            let bucket = self.reader.bucket();
+            let look = || bucket.has(&listed.path, |size| listed.fits(size));
+            match absence::confirm(bucket, look, |found| *found == Ok(false)).await? {
+                true => Ok(()),
+                false => Err(StoreError::Missing(listed.path)),
             }
         });
         let mut checks = checks.buffer_unordered(HEADS);

@@ -5,6 +5,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
+mod absence;
 mod bucket;
 pub mod claim;
 pub mod envelope;
@@ -19,6 +20,7 @@ mod read_ahead;
 mod reader;
 mod remote_log;
 mod repair;
+mod response;
 pub mod restore_points;
 mod retry;
 mod s3;

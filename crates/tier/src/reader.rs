@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use crate::bucket::Download;
 use crate::manifest::Manifest;
 use crate::read_ahead::{MIN_BLOCKS, RUN_BLOCKS, ReadAhead};
-use crate::{Bucket, StoreError, claim, envelope};
+use crate::{Bucket, StoreError, absence, envelope};
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::telemetry::OBJECT_STORE_CACHE_BYTES;
 
@@ -260,15 +260,7 @@ impl Reader {
 
     async fn fetch(&self, path: &str, piece: Option<Piece>) -> Result<Item, StoreError> {
         let range = piece.as_ref().map(|piece| piece.range.clone());
-        let bytes = match self.bucket.get(path, range).await {
-            // An unmounted directory lacks every object.
-            Err(StoreError::Missing(_)) if !claim::is_used(&self.bucket).await? => {
-                return Err(StoreError::Unavailable(
-                    "it is empty, or not mounted".into(),
-                ));
-            }
-            fetched => fetched?,
-        };
+        let bytes = absence::get(&self.bucket, path, range).await?;
         match piece {
             None => Ok(Item::List(Arc::new(Manifest {
                 stored_bytes: bytes.len() as u64,

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::{RemoteLog, StoreError};
+use crate::{RemoteLog, StoreError, absence};
 use pilgrimage_core::record::{BatchBuilder, Codec, Header, Producer, Record, split_batches};
 use pilgrimage_core::telemetry::OBJECT_STORE_CORRUPT;
 use pilgrimage_core::types::{LeaderEpoch, Offset, Timestamp};
@@ -139,7 +139,7 @@ impl<'a> Seeding<'a> {
             base = seed.offset;
             if let Some(name) = &seed.producers {
                 let path = log.dir.path(name);
-                producers = log.reader.bucket().get(&path, None).await?;
+                producers = absence::get(log.reader.bucket(), &path, None).await?;
                 if crc32c::crc32c(&producers) != seed.crc {
                     return Err(StoreError::Corrupt(path));
                 }
