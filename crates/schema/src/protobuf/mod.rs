@@ -10,6 +10,7 @@ mod descriptor;
 mod diff;
 mod encode;
 mod link;
+mod map_entries;
 mod names;
 mod options;
 mod print;
@@ -25,6 +26,8 @@ mod wire;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use prost_reflect::prost::Message as _;
 
+pub(crate) use self::map_entries::with_map_entries;
+pub(crate) use self::source::is_descriptor;
 use self::{link::Linker, options::Options, types::Types};
 use crate::{Import, Violation};
 

@@ -26,6 +26,11 @@ pub(super) fn parse(text: &str) -> Result<File, String> {
     }
 }
 
+/// Whether a schema is a descriptor, and not `.proto` text.
+pub(crate) fn is_descriptor(text: &str) -> bool {
+    from_base64(text).is_some()
+}
+
 /// No declaration is valid base64, since each has a `;` or a `{`.
 fn from_base64(text: &str) -> Option<File> {
     let bytes = BASE64_STANDARD

@@ -149,7 +149,7 @@ impl<'a> Registry<'a> {
 
     /// Compiles a stored schema. Also returns the size of all the text that went into it.
     pub fn load(self, context: &str, id: u32) -> Result<(Compiled, usize), RegistryError> {
-        let (mut compiled, bytes) = self.compile(context, &self.definition(context, id)?)?;
+        let (mut compiled, bytes) = self.compile(context, &self.stored_form(context, id)?)?;
         let guid = self.guid(context, id).unwrap_or_default();
         if let Compiled::Avro(schema) = &mut compiled
             && self.0.value(&key!("bare", guid)).is_none()

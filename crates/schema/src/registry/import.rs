@@ -53,7 +53,7 @@ impl<'a> Registry<'a> {
         }
         let mut holders = self.ids_of_guid(guid);
         if holders.any(|(context, id)| {
-            (self.definition(context, id)).is_ok_and(|other| other != candidate.definition)
+            (self.stored_form(context, id)).is_ok_and(|other| other != candidate.definition)
         }) {
             return differs(format!("The GUID {guid} belongs to another schema"));
         }

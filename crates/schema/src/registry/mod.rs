@@ -11,6 +11,7 @@
 //! | `imported`, context, id | the GUID that the schema had in another registry |
 //! | `guid`, either GUID, context, id | empty |
 //! | `bare`, GUID | empty; no record of this Avro `bytes` schema has a length |
+//! | `folded`, GUID | empty; the message indexes of this Protobuf schema's writer skip the entry types of maps |
 //! | `text`, context, id | the schema's text |
 //! | `definition`, context, id | the rest of its definition, as JSON |
 //! | `shape`, hash of the normalized or the resolved schema, context, id | empty |
@@ -40,7 +41,10 @@ pub use self::edit::Write;
 pub use self::import::parse_guid;
 pub use self::register::Load;
 pub use self::register::Requested;
-use super::{RegistryError, SchemaDefinition, SchemaVersion, SubjectName, VersionId, limits};
+use super::{
+    RegistryError, SchemaDefinition, SchemaType, SchemaVersion, SubjectName, VersionId, limits,
+    protobuf,
+};
 
 /// Makes a key, or the prefix of all keys that start with these parts.
 macro_rules! key {
@@ -235,7 +239,23 @@ impl<'a> Registry<'a> {
         stored.ok_or_else(schema_not_found)
     }
 
+    /// A schema as clients get it.
     pub fn definition(self, context: &str, id: u32) -> Result<SchemaDefinition, RegistryError> {
+        let guid = self.guid(context, id).unwrap_or_default();
+        Ok(self.returned(guid, self.stored_form(context, id)?))
+    }
+
+    /// Turns the stored form of a schema into text whose message indexes are those of its writers.
+    fn returned(self, guid: &str, mut definition: SchemaDefinition) -> SchemaDefinition {
+        if definition.schema_type == SchemaType::Protobuf
+            && self.0.value(&key!("folded", guid)).is_none()
+        {
+            definition.schema = protobuf::with_map_entries(&definition.schema).into_owned();
+        }
+        definition
+    }
+
+    fn stored_form(self, context: &str, id: u32) -> Result<SchemaDefinition, RegistryError> {
         Ok(SchemaDefinition {
             schema: self.text(context, id).unwrap_or_default().to_owned(),
             ..self.stored(context, id)?.definition

@@ -10,7 +10,7 @@ use super::edit::{Edit, Write};
 use super::{Padded, Registry, StoredDefinition, Version, key, tail, version_not_found};
 use crate::{
     CompatibilityLevel as Level, CompatibilityReport, Compiled, RegistryError, RegistryMode,
-    SchemaDefinition, SchemaVersion, SubjectName, VersionId, limits,
+    SchemaDefinition, SchemaType, SchemaVersion, SubjectName, VersionId, limits, protobuf,
 };
 
 /// The greatest id or version: clients hold them in 32 signed bits.
@@ -192,13 +192,19 @@ impl Registry<'_> {
             return Err(not_permitted(message.into()));
         }
         let mut edit = self.add(&version, &candidate);
+        let definition = if self.begins_folded(request, &candidate) {
+            edit.put(key!("folded", candidate.guid), "");
+            candidate.definition
+        } else {
+            self.returned(&candidate.guid.to_string(), candidate.definition)
+        };
         // The id may be that of another spelling, which is the one that stays.
         let mut registered = self.describe(&version).unwrap_or_else(|_| SchemaVersion {
             subject: subject.to_string(),
             version: version.number,
             id: version.id,
             guid: candidate.guid.to_string(),
-            definition: candidate.definition,
+            definition,
             deleted: false,
         });
         if let Some(guid) = guid {
@@ -206,6 +212,17 @@ impl Registry<'_> {
             registered.guid = guid.to_string();
         }
         Ok((edit.finish(self)?, registered))
+    }
+
+    /// Whether this is the first registration of a Protobuf schema, by a writer whose message indexes skip the entry
+    /// types of maps. Confluent's Java serializer does so if it normalizes. The other serializers send descriptors.
+    fn begins_folded(self, request: &Requested, candidate: &Candidate) -> bool {
+        let stored = &candidate.definition;
+        request.normalize
+            && stored.schema_type == SchemaType::Protobuf
+            && protobuf::with_map_entries(&stored.schema) != stored.schema
+            && !protobuf::is_descriptor(&request.definition.schema)
+            && self.tails(key!("guid", candidate.guid)).next().is_none()
     }
 
     /// The live version that makes a new one unnecessary. An import keeps spellings apart, as their ids are.
