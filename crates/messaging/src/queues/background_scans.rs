@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use super::Queues;
 use crate::coordinators::question;
 use pilgrimage_core::queue::Position;
-use pilgrimage_core::tuning;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId};
 use pilgrimage_node::coordinator::Held;
 
@@ -44,7 +43,7 @@ pub(crate) async fn run(weak: Weak<Queues>) {
         let mut has_more = false;
         loop {
             if !has_more {
-                tokio::time::sleep(tuning::interval(INTERVAL)).await;
+                tokio::time::sleep(INTERVAL).await;
             }
             let Some(queues) = weak.upgrade() else { return };
             has_more = scan_each(&queues).await;
