@@ -7,10 +7,11 @@ from model.rules import require
 from operations.draining import drain_queue
 from operations.groups import poll
 from operations.letters import discard_letters, finish_move, read_letters, redrive
+from operations.members import GROUP, MEMBERS, leave_group, poll_as_member
 from operations.reads import READERS, look_up, read
-from operations.subscription import alter_subscription
+from operations.subscriptions import alter_subscription
 from operations.transactions import end_transaction
-from world import PERCENTS, SUBSCRIPTION, World
+from world import PERCENTS, SUBSCRIPTIONS, World
 
 
 def audit(world: World) -> None:
@@ -22,8 +23,8 @@ def audit(world: World) -> None:
         finish_move(world, queue)
     world.update_model()
     check_logs(world)
-    if SUBSCRIPTION in world.queues:
-        alter_subscription(world, {"give_up_after": "never"})
+    for queue in world.queues.keys() & SUBSCRIPTIONS:
+        alter_subscription(world, queue, {"give_up_after": "never"})
     for queue in world.queues.values():
         eventually(lambda queue=queue: drain_queue(world, queue))
         redrive(world, queue.name)
@@ -70,13 +71,16 @@ def discard_orphans(world: World, queue: Queue) -> None:
 
 def check_exits(world: World, queue: Queue) -> None:
     """The counts also include offsets that held no message, so the model knows only a lower bound."""
-    if queue.name != SUBSCRIPTION and world.http.get("/v1/cluster/level")["level"] >= 5:
+    if queue.name not in SUBSCRIPTIONS and world.http.get("/v1/cluster/level")["level"] >= 5:
         exits, left = world.http.get(world.path(queue.name))["exits"], queue.entered - queue.accepted
         expect(sum(exits.values()) >= len(left), "messages left a queue uncounted", queue.name, exits, len(left), left)
 
 
 def drain_group(world: World, group: Consumer) -> None:
-    while poll(world, group.name):
+    if group.name == GROUP:
+        for member in world.pages.keys() - MEMBERS[:1]:
+            leave_group(world, member)
+    while poll_as_member(world, MEMBERS[0])[1] if group.name == GROUP else poll(world, group.name):
         pass
     world.update_model()
     expect(not (lag := world.http.get(f"/v1/groups/{group.name}/lag")["lag"]), "a group's lag does not reach 0", group.name, lag)

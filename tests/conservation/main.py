@@ -2,14 +2,17 @@
 
 import argparse
 import random
+import re
 import signal
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
 from harness import BINARY, ROOT
 from model.rules import Rule
+from operations.registry import OPERATIONS
 from player import play, shrink
 from sequence import Step, generate, parse
 
@@ -22,6 +25,7 @@ def parse_options() -> argparse.Namespace:
     source.add_argument("--replay", type=Path, nargs="+", metavar="FILE", help="play the steps that a failure printed")
     parser.add_argument("--shrink", type=float, default=300, metavar="SECONDS", help="time for shortening each failure (default: 300)")
     parser.add_argument("--keep-going", action="store_true", help="continue after a failure")
+    parser.add_argument("--complete", action="store_true", help="fail unless all operations and rare paths have run that need the seeds' number of nodes")
     return parser.parse_args()
 
 
@@ -35,7 +39,14 @@ def chosen_sequences(options: argparse.Namespace) -> Iterator[tuple[str, list[St
     if options.replay:
         return ((str(file), parse(file.read_text())) for file in options.replay)
     seeds = options.seeds or fresh_seeds(options.minutes)
-    return ((f"seed {seed}", generate(seed, nodes=1, length=200) if seed % 4 else generate(seed, nodes=3, length=100)) for seed in seeds)
+    return ((f"seed {seed}", generate(seed)) for seed in seeds)
+
+
+def required(sizes: set[int]) -> list[str]:
+    """What runs on clusters of these sizes must reach. One node must reach whatever needs no more."""
+    operations = [name for name, it in OPERATIONS.items() if it.needs.get("nodes", 1) in sizes]
+    variants = (ROOT / "crates/core/src/tuning.rs").read_text().split("pub enum RarePath {")[1].split("}")[0]
+    return operations + (re.findall(r"^ +(\w+),$", variants, re.MULTILINE) if 1 in sizes else [])
 
 
 def main() -> None:
@@ -48,10 +59,11 @@ def main() -> None:
     if unchecked := [it for it in exceptions if not any(it.startswith(rule.value) for rule in Rule)]:
         sys.exit(f"guarantees.md states exceptions that the model has no rule for: {unchecked}")
 
-    has_failed = False
+    has_failed, reached, sizes = False, Counter(), set()
     for name, steps in chosen_sequences(options):
         began = time.monotonic()
-        if not (failure := play(steps)):
+        sizes.add(steps[0].arguments.get("nodes", 1))
+        if not (failure := play(steps, reached)):
             print(f"{name}: passed {len(steps) - 1} steps in {time.monotonic() - began:.0f} s")
             continue
         has_failed = True
@@ -62,6 +74,11 @@ def main() -> None:
         print(f"Replay: PILGRIMAGE_BIN={BINARY} tests/conservation/run --replay {failure.directory}/steps")
         if not options.keep_going:
             break
+    counts = sorted((reached[it], it) for it in required(sizes))
+    if options.complete and not has_failed:
+        print("Reached:", ", ".join(f"{name} {count}" for count, name in counts))
+        if missing := [name for count, name in counts if not count]:
+            sys.exit(f"these never ran: {', '.join(missing)}")
     sys.exit(has_failed)
 
 

@@ -4,8 +4,9 @@ import shutil
 import tempfile
 import time
 import traceback
+from collections import Counter
 from collections.abc import Callable
-from contextlib import chdir
+from contextlib import chdir, nullcontext
 from pathlib import Path
 from typing import NamedTuple
 
@@ -17,6 +18,8 @@ from operations.registry import OPERATIONS
 from sequence import Step
 from world import Skip, World
 
+SKIPPED = "skipped"
+
 
 class Failure(NamedTuple):
     kind: str
@@ -27,7 +30,8 @@ class Failure(NamedTuple):
     directory: Path
 
 
-def play(steps: list[Step]) -> Failure | None:
+def play(steps: list[Step], reached: Counter[str]) -> Failure | None:
+    """Counts in `reached` the operations that were not skipped, and the rare paths."""
     directory, played = Path(tempfile.mkdtemp(prefix="conservation-")), steps[:1]
     with chdir(directory), cleanup, open("steps", "w", buffering=1) as trace:
         try:
@@ -37,8 +41,10 @@ def play(steps: list[Step]) -> Failure | None:
                 played.append(step)
                 print(f"{step}  # {time.strftime('%T', time.gmtime())} ", end="", file=trace, flush=True)
                 result = take(world, step)
+                reached[step.name] += result is not SKIPPED
                 print("" if result is None else " ".join(str(result).split()), file=trace)
             audit(world)
+            reached.update(world.cluster.rare_paths())
         except Violation as violation:
             return Failure(violation.kind, str(violation), played, directory)
         except Exception as error:
@@ -50,9 +56,10 @@ def play(steps: list[Step]) -> Failure | None:
 def take(world: World, step: Step) -> object:
     operation, writer = OPERATIONS[step.name], world.writer
     try:
-        result = operation.run(world, **step.arguments)
+        with world.unchanged_if_refused() if operation.refusals else nullcontext():
+            result = operation.run(world, **step.arguments)
     except Skip:
-        result = "skipped"
+        result = SKIPPED
     except Refused as refusal:
         if refusal.code not in operation.refusals:
             raise
@@ -67,13 +74,13 @@ def take(world: World, step: Step) -> object:
 def shrink(failure: Failure, seconds: float) -> Failure:
     """Removes whole operations and then steps, by delta debugging.
 
-    Hypothesis's own shrinker needs thousands of runs and a deterministic failure. Here a run takes seconds, and many failures are races.
+    It has a time limit, because a run takes seconds, and many failures are races.
     """
     deadline = time.monotonic() + seconds
 
     def still_fails(kept: list[Step]) -> bool:
         nonlocal failure
-        found = time.monotonic() < deadline and play([*steps[:2], *kept])
+        found = time.monotonic() < deadline and play([*steps[:2], *kept], Counter())
         if not found:
             return False
         if is_same := found.kind == failure.kind:

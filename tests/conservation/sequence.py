@@ -4,12 +4,14 @@ A sequence does not depend on any response, so a seed gives the same steps on ev
 """
 
 import ast
+from random import Random
 from typing import Any, NamedTuple
 
-import hypothesis
-from hypothesis import strategies as st
 from operations.registry import OPERATIONS
+from world import SUBSCRIPTIONS
 
+# Of the nodes' background work. The seed also shrinks their thresholds.
+INTERVAL_MS = 250
 # Every seed has these operations, and about half of the others.
 ESSENTIAL = ["write_http", "work", "catch_up"]
 # These leave work in flight. Half of the time, the next step interferes with it, on the same queue or topic.
@@ -17,6 +19,10 @@ INTERFERENCE = {
     "work": ["alter_queue", "change_topics", "create_queue", "create_topic", "compact", "reset_queue", "set_redrive_policy", "trim"],
     "write_during_next_step": ["alter_cleanup", "compact", "grow", "move_leader", "offload", "reassign", "redrive", "restart_all", "restore_backup", "stop_node"],
     "move_letters": ["create_sqs_queue", "delete_letters", "move_coordinators", "redrive", "restore_backup", "restore_bucket", "set_redrive_policy", "stop_node"],
+    "remind": ["cancel", "change_filter", "change_filter", "compact", "leave_and_return", "move_coordinators", "restore_backup", "trim"],
+    "cancel": ["change_topics", "leave_and_return", "reset_queue"],
+    "trim": ["poll", "read", "work"],
+    "poll_as_member": ["create_topic", "grow", "poll_as_member", "reset_group"],
     "reassign": ["elect_preferred", "write_http", "write_in_transaction", "write_kafka"],
 }
 # The first steps, with the arguments that are not drawn.
@@ -27,7 +33,7 @@ OPENING = [
     ("create_queue", {"queue": "audit"}),
     ("create_sqs_queue", {"queue": "jobs"}),
     ("create_sqs_queue", {"queue": "jobs.fifo"}),
-    ("create_subscription", {}),
+    *(("create_subscription", {"queue": it}) for it in SUBSCRIPTIONS),
 ]
 
 
@@ -44,44 +50,28 @@ def parse(text: str) -> list[Step]:
     return [Step(call.func.id, {it.arg: ast.literal_eval(it.value) for it in call.keywords}) for call in calls]
 
 
-@st.composite
-def sequences(draw: st.DrawFn, nodes: int, length: int) -> list[Step]:
+def generate(seed: int) -> list[Step]:
     """The first step is the set-up. Leaving out operations and values lets the others reach deeper states."""
-    # Hypothesis makes this example differ from the simplest one in its first draw, which is therefore the same for all seeds.
-    draw(st.booleans())
-    setup = {"nodes": nodes, "store": draw(st.booleans()), "encrypted": draw(st.booleans())}
+    draw, (nodes, length) = Random(seed).choice, (1, 200) if seed % 4 else (3, 100)
+    setup = {"nodes": nodes, "store": draw([False, True]), "encrypted": draw([False, True]), "tuning": f"seed={seed},interval_ms={INTERVAL_MS}"}
     possible = [name for name, it in sorted(OPERATIONS.items()) if it.needs.items() <= setup.items()]
-    weighted = [name for name in possible for _ in range(OPERATIONS[name].weight * draw(st.sampled_from([1] if name in ESSENTIAL else [0, 0, 1, 1, 2])))]
+    weighted = [name for name in possible for _ in range(OPERATIONS[name].weight * draw([1] if name in ESSENTIAL else [0, 0, 1, 1, 2]))]
     choices = {
-        name: {argument: [it for it in values if draw(st.integers(0, 3))] or values for argument, values in OPERATIONS[name].choices.items()}
+        name: {argument: [it for it in values if draw(range(4))] or values for argument, values in OPERATIONS[name].choices.items()}
         for name in possible
     }
 
     def step(name: str, fixed: dict[str, Any]) -> Step:
-        return Step(name, {argument: draw(st.sampled_from(values)) for argument, values in choices[name].items()} | fixed)
+        return Step(name, {argument: draw(values) for argument, values in choices[name].items()} | fixed)
 
     steps = [Step("set_up", setup), *(step(*it) for it in OPENING)]
     while len(steps) <= length:
         last = steps[-1]
         interfering = [it for it in weighted if it in INTERFERENCE.get(last.name, []) and last.arguments.get("action") != "accept"]
-        if interfering and draw(st.booleans()):
-            name = draw(st.sampled_from(interfering))
+        if interfering and draw([False, True]):
+            name = draw(interfering)
             same = {it: last.arguments[it] for it in ("queue", "topic") if last.arguments.get(it) in OPERATIONS[name].choices.get(it, [])}
             steps.append(step(name, same))
         else:
-            steps.append(step(draw(st.sampled_from(weighted)), {}))
+            steps.append(step(draw(weighted), {}))
     return steps
-
-
-def generate(seed: int, nodes: int, length: int) -> list[Step]:
-    drawn = []
-
-    # The first example is always the simplest one.
-    @hypothesis.seed(seed)
-    @hypothesis.settings(max_examples=2, database=None, deadline=None, phases=["generate"], suppress_health_check=list(hypothesis.HealthCheck))
-    @hypothesis.given(sequences(nodes, length))
-    def collect(steps: list[Step]) -> None:
-        drawn.append(steps)
-
-    collect()
-    return drawn[1]

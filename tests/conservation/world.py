@@ -1,13 +1,14 @@
 """The state of one run: the nodes, their clients and the model."""
 
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from itertools import count
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from drivers.cluster import Cluster
+from drivers.descriptions import describe
 from drivers.endpoint import Endpoint
-from drivers.http import Http
+from drivers.http import Http, Refused
 from drivers.kafka import Kafka
 from drivers.sqs import Sqs
 from drivers.waiting import eventually, expect
@@ -16,13 +17,14 @@ from model.consumer import Consumer, Start
 from model.letters import Letters
 from model.log import Log
 from model.queue import Queue
-from model.records import Record
+from model.records import Position, Record
+from model.rules import require
 
 T = TypeVar("T")
 
 # SQS creates these queues with their topics. The queue `orders` has its topic's name, so SQS reaches it too.
 SQS_QUEUES = ["jobs", "jobs.fifo"]
-SUBSCRIPTION = "hook"
+SUBSCRIPTIONS = ["hook", "pager", "archive"]
 # Repetitions are weights. Most steps use one topic, so that features meet.
 TOPICS = ["orders"] * 10 + SQS_QUEUES
 QUEUES = ["orders", "audit"] * 4 + SQS_QUEUES
@@ -48,10 +50,10 @@ def start_text(start: Start) -> str:
 
 
 class World:
-    def __init__(self, nodes: int = 1, store: bool = False, encrypted: bool = False) -> None:
+    def __init__(self, nodes: int = 1, store: bool = False, encrypted: bool = False, tuning: str = "") -> None:
         self.endpoint = Endpoint()
         cleanup.callback(self.endpoint.close)
-        self.cluster = Cluster(nodes, store, encrypted)
+        self.cluster = Cluster(nodes, store, encrypted, tuning)
         self.http = Http(self.cluster.urls)
         self.sqs = Sqs(self.http)
         self.kafka = Kafka([node.advertised_kafka for node in self.cluster.nodes])
@@ -60,6 +62,8 @@ class World:
         self.ids = count(1)
         self.logs: dict[str, Log] = {}
         self.groups: dict[str, Consumer] = {}
+        # The last page of each member of a group, and the records on it.
+        self.pages: dict[str, tuple[Any, list[tuple[Record, Position]]]] = {}
         self.queues: dict[str, Queue] = {}
         self.letters = {name: Letters(self.logs, name) for name in QUEUES}
         # The records of each open Kafka transaction, and whether the markers of an ended one may be outstanding.
@@ -88,7 +92,7 @@ class World:
 
     @staticmethod
     def path(queue: str) -> str:
-        return f"/v1/{'subscriptions' if queue == SUBSCRIPTION else 'queues'}/{queue}"
+        return f"/v1/{'subscriptions' if queue in SUBSCRIPTIONS else 'queues'}/{queue}"
 
     def start(self, topic: str, choice: str | int) -> Start:
         """Turns one of `STARTS` into a start position. A number picks a record's timestamp."""
@@ -114,13 +118,34 @@ class World:
             eventually(attempt)
             self.awaits_markers = False
 
+    def descriptions(self) -> dict[tuple[str, str], Any]:
+        self.cluster.await_metadata()
+        return describe(self.http, [it for it in self.queues if it not in SUBSCRIPTIONS])
+
+    def require_unchanged(self, before: dict[tuple[str, str], Any], refusal: object) -> None:
+        after = self.descriptions()
+        changed = {it: (before.get(it), after.get(it)) for it in before | after if before.get(it) != after.get(it)}
+        require(not changed, "a refused call changed a description", refusal, changed)
+
+    @contextmanager
+    def unchanged_if_refused(self) -> Iterator[None]:
+        """An attempt with an unknown outcome may have had its effect, although its retry is refused."""
+        before, unknown = self.descriptions(), self.http.unknown_outcomes
+        try:
+            yield
+        except Refused as refusal:
+            if self.http.unknown_outcomes == unknown:
+                self.require_unchanged(before, refusal)
+            raise
+
     def update_model(self) -> None:
         """Runs after every step."""
         for part in [*self.logs.values(), *self.consumers()]:
             part.apply_rules()
         for _ in range(len(self.endpoint.pushes)):
-            push, subscription = self.endpoint.pushes.popleft(), self.queues[SUBSCRIPTION]
-            self.letters[SUBSCRIPTION].origins.setdefault(self.logs[push.seen.topic].identify(push.seen), set()).add(push.seen.position)
+            push = self.endpoint.pushes.popleft()
+            subscription, record = self.queues[push.subscription], self.logs[push.seen.topic].identify(push.seen)
+            self.letters[push.subscription].origins.setdefault(record, set()).add(push.seen.position)
             # A deleted subscription had another URL.
             if push.url.startswith(subscription.settings["url"]):
-                subscription.pushed(push.seen, push.is_accepted, push.sent_at, time.time())
+                subscription.pushed(push.seen, push.is_accepted, push.sent_at, push.received_at)

@@ -1,11 +1,12 @@
 """One or three nodes in the current directory."""
 
+import re
 import shutil
 import signal
 import threading
 from pathlib import Path
 
-from harness import BINARY, TIMEOUT, Process, free_address, run
+from harness import BINARY, ENVIRONMENT, TIMEOUT, Process, free_address, run
 from model.rules import require
 
 from drivers.http import Http
@@ -22,7 +23,8 @@ class Node:
 
 
 class Cluster:
-    def __init__(self, size: int, has_store: bool, is_encrypted: bool) -> None:
+    def __init__(self, size: int, has_store: bool, is_encrypted: bool, tuning: str) -> None:
+        ENVIRONMENT["TEST_TUNING"] = tuning
         self.relay = Relay()
         self.nodes = [Node(name, self.relay) for name in ("one", "two", "three")[:size]]
         self.has_store, self.master_keys = has_store, int(is_encrypted)
@@ -88,6 +90,15 @@ class Cluster:
             newest = max(applied())
             eventually(lambda: expect(min(applied()) >= newest, "a node's metadata stays behind"))
 
+    def await_leader_change(self, topic: str, partition: int, former: Node) -> None:
+        """Waits until the partition has another leader, or none."""
+
+        def attempt() -> None:
+            state = Http(self.urls).once("GET", f"/v1/topics/{topic}/partitions")["partitions"][partition]
+            expect(state.get("leader") != former.name, "a dead node stays the leader", state)
+
+        eventually(attempt)
+
     def stop(self, nodes: list[Node], gracefully: bool) -> bool:
         """Returns whether all exited with 0."""
         self.end_starvation()
@@ -117,6 +128,10 @@ class Cluster:
             (thread, ended), self.starver = self.starver, None
             ended.set()
             thread.join()
+
+    def rare_paths(self) -> list[str]:
+        """Each process of each node has logged the rare paths that it reached."""
+        return [path for node in self.nodes for path in re.findall(r"reached the rare path (\w+)", Path(f"{node.name}.log").read_text(errors="replace"))]
 
     def erase_disks(self) -> None:
         for node in self.nodes:

@@ -1,6 +1,7 @@
-"""The HTTP endpoint to which the subscription pushes."""
+"""The HTTP endpoint to which subscriptions push. A URL's path starts with the name of its subscription."""
 
 import json
+import time
 from collections import deque
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -13,10 +14,12 @@ from drivers.http import from_json
 
 
 class Push(NamedTuple):
+    subscription: str
     url: str
     seen: Seen
     is_accepted: bool
     sent_at: int
+    received_at: float
 
 
 class Endpoint(ThreadingHTTPServer):
@@ -25,7 +28,8 @@ class Endpoint(ThreadingHTTPServer):
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self.server_port}"
-        self.status = 204
+        # By subscription, where it is not 204.
+        self.statuses: dict[str, int] = {}
         self.pushes: deque[Push] = deque()
         Thread(target=self.serve_forever, daemon=True).start()
 
@@ -43,10 +47,11 @@ class Handler(BaseHTTPRequestHandler):
             super().handle()
 
     def do_POST(self) -> None:
-        length, status = int(self.headers.get("content-length", 0)), self.server.status
+        name, url = self.path.split("/")[1], self.server.url + self.path
+        length, status = int(self.headers.get("content-length", 0)), self.server.statuses.get(name, 204)
         if len(body := self.rfile.read(length)) == length:
             for seen in self.records(body.decode()):
-                self.server.pushes.append(Push(self.server.url + self.path, seen, status == 204, int(self.headers["webhook-timestamp"])))
+                self.server.pushes.append(Push(name, url, seen, status == 204, int(self.headers["webhook-timestamp"]), time.time()))
             self.send_response_only(status)
             self.end_headers()
 

@@ -2,7 +2,6 @@
 
 import gzip
 import json
-import sys
 from collections.abc import Callable
 from itertools import count
 from typing import Any
@@ -12,12 +11,9 @@ from harness import TIMEOUT
 from model.records import Position, Record, Seen
 from model.rules import Violation
 
+from drivers import batches
+from drivers.batches import zstd
 from drivers.waiting import NotYet, eventually
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 COMPRESSORS: dict[str, Callable[[bytes], bytes]] = {"identity": bytes, "gzip": gzip.compress, "zstd": zstd.compress}
 
@@ -51,8 +47,8 @@ class Http:
         urls = self.urls()
         return urls[next(self.turns) % len(urls)]
 
-    def once(self, method: str, path: str, body: object = None, key: str | None = None) -> Any:
-        headers, content = {"accept-encoding": self.encoding} | ({"idempotency-key": key} if key else {}), None
+    def once(self, method: str, path: str, body: object = None, key: str | None = None, accept: str = "*/*") -> Any:
+        headers, content = {"accept": accept, "accept-encoding": self.encoding} | ({"idempotency-key": key} if key else {}), None
         if body is not None:
             headers |= {"content-type": "application/json", "content-encoding": self.encoding}
             content = COMPRESSORS[self.encoding](json.dumps(body, ensure_ascii=False).encode())
@@ -63,6 +59,8 @@ class Http:
         except urllib3.exceptions.HTTPError as error:
             self.unknown_outcomes += 1
             raise NotYet("a node does not respond", f"{method} {path}: {error}") from None
+        if response.status < 300 and accept == batches.MEDIA_TYPE:
+            return response.data
         text = response.data.decode()
         result = json.loads(text) if text and "json" in response.headers.get("content-type", "") else text
         if response.status < 300:
@@ -111,3 +109,19 @@ class Http:
                 return read
             read += [from_json(topic, it) for it in page["records"]]
             position = page["next"]
+
+    def read_batches(self, topic: str, partition: int) -> list[Seen]:
+        """Reads a whole partition in binary. A later page may begin with records that an earlier one had, but the first must hide nothing."""
+        read, start = [], "earliest"
+        while True:
+            try:
+                data = self.once("GET", f"/v1/topics/{topic}/partitions/{partition}/records?from={start}&limit=200", accept=batches.MEDIA_TYPE)
+            except Refused as error:
+                if error.code != "offset_trimmed" or start == "earliest":
+                    raise
+                return self.read_batches(topic, partition)
+            if not data:
+                return read
+            found, end = batches.decode(topic, data)
+            read += [it for it in found if start == "earliest" or it.position.offset >= start]
+            start = end

@@ -146,8 +146,15 @@ class Kafka:
         return found if found >= 0 else retry(lambda: offset(OffsetSpec.latest()))
 
     def broker_ids(self) -> list[int]:
-        admin = AdminClient(self.settings)
-        return sorted(retry(lambda: admin.list_topics(timeout=10)).brokers)
+        """In the order of the nodes, which must all be running."""
+        admin, addresses = AdminClient(self.settings), self.settings["bootstrap.servers"].split(",")
+
+        def attempt() -> list[int]:
+            ids = {f"{it.host}:{it.port}": it.id for it in admin.list_topics(timeout=10).brokers.values()}
+            expect(ids.keys() >= set(addresses), "a running node is no broker", ids)
+            return [ids[it] for it in addresses]
+
+        return retry(attempt)
 
     def elect_preferred(self, topic: str, partitions: int) -> list[str]:
         """Returns the errors of the partitions that kept their leader."""

@@ -76,6 +76,8 @@ class Consumer:
     def receive(self, seen: Seen, asked_at: float, now: float) -> Record:
         require(seen.topic in self.topics, "a consumer got a record of another topic", self.name, seen)
         record = self.logs[seen.topic].observe(seen, now)
+        is_original = not record.redriven or (seen.position and seen.position == record.position)
+        require(not (record.is_removed and is_original), "a consumer got a deleted record", self.name, record)
         self.check_delivery(record, seen.position, asked_at)
         return record
 

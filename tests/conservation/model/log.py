@@ -128,6 +128,12 @@ class Log:
             if any(it.is_committed and it.shares_partition(record) and not it.redriven and not self.may_be_hidden(it) for it in self.newer(record))
         ]
 
+    def uncompacted(self, read: list[Seen]) -> list[Record]:
+        """The records of one partition that compaction has yet to remove. Call this with no transaction open."""
+        records = [self.identify(seen) for seen in read if "redriven-for" not in seen.headers]
+        latest = {it.key: it for it in records}
+        return [it for it in records if it.key and latest[it.key] is not it]
+
     def check_all_located(self) -> None:
         """Call this after reading every partition with no transaction open."""
         lost = [it for it in self if it.is_committed and not (it.position or it.removable or it.redriven)]

@@ -8,8 +8,10 @@ from model.log import Log
 from model.records import Position, Record, Seen
 from model.rules import Rule, require
 
-# Seconds by which cluster time may differ from the machine's clock.
+# Seconds by which a node's view of a lock or a push may differ from the test's.
 CLOCK_TOLERANCE = 5
+# The same for a due time. All nodes read the machine's clock, and the shortest delay is a second.
+DELAY_TOLERANCE = 0.25
 
 
 @dataclass
@@ -41,16 +43,20 @@ class Queue(Consumer):
     def keeps_unfinished(self) -> bool:
         return self.settings.get("keep_unfinished", True)
 
+    def admits(self, record: Record) -> bool:
+        """Whether the record may have become a message."""
+        return True
+
     def forget_positions(self, topic: str) -> None:
         super().forget_positions(topic)
         self.leases = [it for it in self.leases if it.record.topic != topic]
         self.cancelled = {it for it in self.cancelled if it.topic != topic}
 
-    def reset(self, topic: str, start: Start, now: float) -> None:
-        """Delivers every record from `start` on again, except for the cancelled ones."""
+    def start_at(self, topic: str, start: Start, now: float) -> None:
+        """After a reset, or when a topic returns, it delivers every record from `start` on again, except for the cancelled ones."""
         cancelled = self.cancelled
         certain = {(record, at): since for (record, at), since in self.finished.items() if record in cancelled and at == record.position}
-        self.start_at(topic, start, now)
+        super().start_at(topic, start, now)
         self.cancelled = cancelled
         self.handled |= cancelled
         self.finished |= certain
@@ -89,7 +95,7 @@ class Queue(Consumer):
         return self.leases[-1]
 
     def check_due(self, record: Record, asked_at: float, now: float) -> None:
-        require(record.sent_at + record.delay - CLOCK_TOLERANCE < now, "a delayed message came early", self.name, record)
+        require(record.sent_at + record.delay - DELAY_TOLERANCE < now, "a delayed message came early", self.name, record)
         if self.settings.get("latest_per_key") and record.key:
             require(record.size is not None, "a cancellation was delivered", self.name, record)
         require(not (newer := self.replacements(record, asked_at)), "a replaced or cancelled message was delivered", self.name, record, newer)
@@ -117,26 +123,3 @@ class Queue(Consumer):
                 self.finished[record, lease.position] = now
             return bool(self.settings["dead_letter"]) and self.owes(record)
         return False
-
-
-class Subscription(Queue):
-    """Delivers at least once, so an accepted record may come again."""
-
-    def __init__(self, name: str, logs: dict[str, Log], settings: dict[str, Any], now: float) -> None:
-        super().__init__(name, logs, settings | {"dead_letter": f"{name}.push-dead-letters"})
-        self.created_at = now
-
-    def apply_rules(self) -> None:
-        super().apply_rules()
-        if key := self.settings.get("filter", {}).get("key"):
-            self.excuse((it for it in self.records() if it.key != key), Rule.FILTER)
-        if text := self.settings.get("filter", {}).get("text"):
-            self.excuse((it for it in self.records() if text not in (it.value or "")), Rule.FILTER)
-
-    def pushed(self, seen: Seen, is_accepted: bool, sent_at: float, now: float) -> None:
-        record = self.logs[seen.topic].identify(seen)
-        self.check_delivery(record, seen.position, sent_at - CLOCK_TOLERANCE)
-        is_copy = record.position and record.position != seen.position
-        self.check_due(record, max(sent_at - CLOCK_TOLERANCE, self.created_at, min(record.redriven.values()) if is_copy else 0), now)
-        if is_accepted:
-            self.handled.add(record)

@@ -36,6 +36,8 @@ class Record:
     size: int | None
     delay: int
     sent_at: float
+    # A header of the user's own, with a name that nodes use too.
+    header: str | None = None
     outcome: Outcome = Outcome.UNKNOWN
     committed_at: float = inf
     # SQS reports neither, so they can be unknown until a read.
@@ -54,7 +56,7 @@ class Record:
 
     @property
     def headers(self) -> dict[str, str]:
-        return {"id": str(self.id)} | ({"deliver-after": f"{self.delay}s"} if self.delay else {})
+        return {"id": str(self.id)} | ({"deliver-after": f"{self.delay}s"} if self.delay else {}) | ({self.header: "own"} if self.header else {})
 
     @property
     def is_committed(self) -> bool:

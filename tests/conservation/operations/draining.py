@@ -4,11 +4,11 @@ import time
 
 from drivers.waiting import eventually, expect
 from model.queue import Queue
-from world import LONG_DELAY, SUBSCRIPTION, Skip, World
+from world import LONG_DELAY, SUBSCRIPTIONS, Skip, World
 
 from operations.letters import OWNERS, read_letters
 from operations.registry import operation
-from operations.subscription import control_subscription
+from operations.subscriptions import control_subscription
 from operations.workers import cancel_record, finish_held, work
 
 
@@ -32,15 +32,16 @@ def catch_up(world: World, queue: str) -> None:
 
 def drain_queue(world: World, queue: Queue) -> None:
     path = world.path(queue.name)
-    if queue.name == SUBSCRIPTION:
-        world.endpoint.status = 204
+    if queue.name in SUBSCRIPTIONS:
+        world.endpoint.statuses[queue.name] = 204
         if world.http.get(path)["state"] == "paused":
-            control_subscription(world, "resume")
+            control_subscription(world, queue.name, "resume")
     else:
         finish_held(world, queue.name, "accept")
         while work(world, queue.name, 1000, "accept"):
             pass
-    for record in queue.records():
+    # A record that the filter has excluded must leave the counts by itself.
+    for record in filter(queue.admits, queue.records()):
         if record.delay == LONG_DELAY and record.is_committed and record.position and (record, record.position) not in queue.finished:
             # A replaced reminder must leave the counts by itself, unless its replacement was removed before the queue read it.
             if all(it.removable for it in queue.replacements(record, time.time())):

@@ -8,10 +8,10 @@ from model.consumer import Consumer
 from model.records import Seen
 from world import STARTS, Skip, World, start_text
 
+from operations.members import GROUP, TOPIC
 from operations.registry import operation
 
 GROUPS = ["http", "kafka"]
-TOPIC = "orders"
 
 
 @operation(4, group=GROUPS, limit=[3, 20, 1000], commits=[True, True, False])
@@ -48,7 +48,7 @@ def poll_kafka(world: World, group: str, limit: int, commits: bool) -> tuple[lis
     return found[:limit], commits
 
 
-@operation(2, refusals=["group_not_found"], group=GROUPS, to=STARTS)
+@operation(2, refusals=["group_not_found"], group=[*GROUPS, GROUP], to=STARTS)
 def reset_group(world: World, group: str, to: str | int) -> None:
     if group not in world.groups:
         raise Skip

@@ -3,14 +3,16 @@
 import time
 
 from drivers.http import Refused
-from drivers.waiting import NotYet
+from drivers.waiting import NotYet, eventually, expect
 from model.letters import Letter
 from model.rules import require
-from world import PERCENTS, QUEUES, SUBSCRIPTION, World, pick
+from world import PERCENTS, QUEUES, SUBSCRIPTIONS, World, pick
 
 from operations.registry import operation
+from operations.workers import work
+from operations.writes import write_http
 
-OWNERS = [*QUEUES, SUBSCRIPTION, SUBSCRIPTION]
+OWNERS = [*QUEUES, *SUBSCRIPTIONS]
 
 
 @operation(1, queue=OWNERS)
@@ -23,6 +25,21 @@ def read_letters(world: World, queue: str) -> object:
         found = world.http.read(topic, 0) if world.http.find("GET", f"/v1/topics/{topic}") else []
         letters.observe(topic, [it for it in found if it.headers["dead-letter-queue"] == letters.owner], model)
     return len(letters.stored)
+
+
+def make_letters(world: World, queue: str, count: int) -> object:
+    """Writes records, rejects as many messages, and waits for their letters."""
+    letters = world.letters[queue]
+    write_http(world, topic=max(world.queue(queue).topics), count=count, keys=30)
+    world.update_model()
+    rejected = work(world, queue, count, "reject")
+
+    def attempt() -> None:
+        read_letters(world, queue)
+        expect(not letters.due, "dead messages left no letter", queue, letters.due)
+
+    eventually(attempt)
+    return rejected
 
 
 def finish_move(world: World, queue: str) -> None:
@@ -74,6 +91,8 @@ def redrive(world: World, queue: str, which: int | None = None) -> object:
 @operation(1, queue=OWNERS, which=PERCENTS)
 def discard(world: World, queue: str, which: int) -> None:
     finish_move(world, queue)
+    if queue not in SUBSCRIPTIONS:
+        make_letters(world, queue, 2)
     read_letters(world, queue)
     letter = pick([it for it in world.letters[queue].listed(world.queue(queue)) if it.is_pending], which)
     discard_letters(world, queue, [letter])

@@ -8,18 +8,21 @@ from contextlib import suppress
 
 from drivers.http import Refused, from_json
 from drivers.sqs import arn
-from drivers.waiting import eventually, expect
 from world import SQS_QUEUES, Skip, World
 
-from operations.letters import finish_move, read_letters
+from operations.letters import finish_move, make_letters, read_letters
 from operations.nodes import restart_all
 from operations.registry import operation
-from operations.workers import LOCK, work
-from operations.writes import write_http
+from operations.workers import LOCK
 
 
 @operation(2, queue=SQS_QUEUES, count=[1, 5])
 def delete_letters(world: World, queue: str, count: int) -> object:
+    make_letters(world, queue, count)
+    return take_letters(world, queue, count)
+
+
+def take_letters(world: World, queue: str, count: int) -> object:
     """Uses HTTP, which unlike SQS tells each letter's position."""
     model, letters, path = world.queue(queue), world.letters[queue], world.path(f"failed-{queue}")
     messages = world.http.call("POST", f"{path}/acquire", {"max": count, "lock": f"{LOCK}s"})["messages"]
@@ -36,22 +39,13 @@ def delete_letters(world: World, queue: str, count: int) -> object:
 @operation(3, queue=SQS_QUEUES, added=[5, 12, 30], deletes=[0, 0, 3], rate=[None, 10], then=[None, None, "cancel", "kill"], after_ms=[0, 10, 30, 200])
 def move_letters(world: World, queue: str, added: int, deletes: int, rate: int | None, then: str | None, after_ms: int) -> object:
     """Makes some letters first, because few steps use these queues. The task runs beside the next steps, until `finish_move`."""
-    letters = world.letters[queue]
     if not world.queue(queue).settings["dead_letter"]:
         raise Skip
     finish_move(world, queue)
-    write_http(world, topic=queue, count=added, keys=30)
-    world.update_model()
-    rejected = work(world, queue, added, "reject")
-
-    def await_letters() -> None:
-        read_letters(world, queue)
-        expect(not letters.due, "dead messages left no letter", queue, letters.due)
-
-    eventually(await_letters)
+    rejected = make_letters(world, queue, added)
     if deletes:
         with suppress(Skip):
-            delete_letters(world, queue, deletes)
+            take_letters(world, queue, deletes)
     handle = start_move(world, queue, rate)
     time.sleep(after_ms / 1000)
     if then == "kill":

@@ -69,9 +69,12 @@ def move_coordinators(world: World) -> None:
 
 
 def elect_follower(world: World, topic: str, partition: dict) -> None:
-    follower = pick([it for it in partition["isr"] if it != partition["leader"]], 0)
+    elect(world, topic, partition["partition"], pick([it for it in partition["isr"] if it != partition["leader"]], 0))
+
+
+def elect(world: World, topic: str, partition: int, node: str) -> None:
     with suppress(NotYet):
-        world.http.once("PUT", f"/v1/topics/{topic}/partitions/{partition['partition']}/leader", {"node": follower})
+        world.http.once("PUT", f"/v1/topics/{topic}/partitions/{partition}/leader", {"node": node})
 
 
 @operation(3, refusals=["conflict"], needs={"nodes": 3}, topic=TOPICS, partition=PERCENTS, first=NODES)

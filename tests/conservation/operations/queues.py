@@ -7,7 +7,7 @@ from typing import Any
 from drivers.http import Refused
 from drivers.sqs import arn
 from model.queue import Queue
-from world import QUEUES, SQS_QUEUES, STARTS, SUBSCRIPTION, Skip, World, start_text
+from world import QUEUES, SQS_QUEUES, STARTS, SUBSCRIPTIONS, Skip, World, start_text
 
 from operations.registry import each, operation
 from operations.topics import SMALL_SEGMENTS, alter_topic, topic_created
@@ -116,8 +116,11 @@ def alter_queue(world: World, queue: str, changes: dict[str, Any]) -> None:
     queue_changed(world, model, changes)
 
 
-# Reminders from before a topic grew are refused, here and in a reset.
-@operation(2, refusals=["conflict"], queue=["audit", "audit", SUBSCRIPTION], topics=[["orders"], ["orders", "jobs"], ["orders", "jobs.fifo"], ["jobs"]], start=STARTS)
+# A start is refused if it lies before a topic with reminders grew, or before the cancellations that the queue remembers.
+REFUSED_STARTS = ["conflict", "invalid_settings"]
+
+
+@operation(2, refusals=REFUSED_STARTS, queue=["audit", "audit", *SUBSCRIPTIONS], topics=[["orders"], ["orders", "jobs"], ["orders", "jobs.fifo"], ["jobs"]], start=STARTS)
 def change_topics(world: World, queue: str, topics: list[str], start: str | int) -> None:
     model = world.queue(queue)
     if not world.logs.keys() >= set(topics):
@@ -127,13 +130,29 @@ def change_topics(world: World, queue: str, topics: list[str], start: str | int)
     model.follow(topics, start, time.time())
 
 
-@operation(2, refusals=["conflict"], queue=QUEUES, to=STARTS)
+@operation(2, queue=["audit", "audit", *SUBSCRIPTIONS], start=STARTS)
+def leave_and_return(world: World, queue: str, start: str | int) -> object:
+    """Takes `orders` out of a consumer's topics and puts it back, as a rollback does."""
+    topics = sorted(world.queue(queue).topics | {"orders"})
+    try:
+        for it in (["jobs"], topics):
+            with world.unchanged_if_refused():
+                change_topics(world, queue, it, start)
+            world.update_model()
+    except Refused as error:
+        if error.code not in REFUSED_STARTS:
+            raise
+        return error
+    return None
+
+
+@operation(2, refusals=REFUSED_STARTS, queue=QUEUES, to=STARTS)
 def reset_queue(world: World, queue: str, to: str | int) -> None:
     model = world.queue(queue)
     topic = max(model.topics)
     start = world.start(topic, to)
     world.http.call("PUT", f"{world.path(queue)}/offsets", {"topic": topic, "to": start_text(start)})
-    model.reset(topic, start, time.time())
+    model.start_at(topic, start, time.time())
     if start != "latest":
         # A dying message that is delivered again needs no letter.
         world.letters[queue].due -= set(world.log(topic))
@@ -143,4 +162,4 @@ def reset_queue(world: World, queue: str, to: str | int) -> None:
 def purge(world: World, queue: str) -> None:
     model, start = world.queue(queue), world.start(queue, "latest")
     world.sqs.call("purge_queue", queue)
-    model.reset(queue, start, time.time())
+    model.start_at(queue, start, time.time())

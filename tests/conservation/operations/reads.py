@@ -8,7 +8,8 @@ from world import PERCENTS, TOPICS, Skip, World, pick
 from operations.registry import operation
 
 # Kafka's protocol goes by its isolation level.
-READERS = ["http", "read_committed", "read_uncommitted"]
+SEEKERS = ["http", "read_committed", "read_uncommitted"]
+READERS = [*SEEKERS, "binary"]
 
 
 @operation(5, topic=TOPICS, reader=["http", *READERS], page=[17, 1000])
@@ -23,6 +24,8 @@ def read(world: World, topic: str, reader: str = "http", page: int = 1000) -> ob
     def attempt() -> int:
         if reader == "http":
             found = [seen for it in partitions for seen in world.http.read(topic, it, page)]
+        elif reader == "binary":
+            found = [seen for it in partitions for seen in world.http.read_batches(topic, it)]
         else:
             with world.kafka.consumer("unused", reader) as consumer:
                 found, _ = world.kafka.read(consumer, topic, len(partitions))
@@ -46,7 +49,7 @@ def look_up(world: World, topic: str, which: int) -> None:
     log.check_lookup(record.key, partition, world.http.find("GET", f"/v1/topics/{topic}/keys/{record.key}{query}"))
 
 
-@operation(3, topic=TOPICS, reader=READERS, which=PERCENTS)
+@operation(3, topic=TOPICS, reader=SEEKERS, which=PERCENTS)
 def seek_by_time(world: World, topic: str, reader: str, which: int) -> object:
     log = world.log(topic)
     record = pick([it for it in log if it.position], which)

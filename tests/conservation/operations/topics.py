@@ -1,11 +1,10 @@
 """Creating and changing topics, and everything that rewrites or moves their logs."""
 
 import time
-from contextlib import suppress
 from typing import Any
 
 from drivers.http import Refused
-from drivers.waiting import NotYet
+from drivers.waiting import NotYet, eventually, expect
 from model.log import Log
 from model.records import Record
 from model.rules import Rule
@@ -15,6 +14,7 @@ from operations.registry import each, operation
 
 SMALL_SEGMENTS = {"segment_bytes": 4096}
 INVALID = ["invalid_settings", "conflict"]
+REFUSED_TRIMS = ["conflict", "offset_out_of_range"]
 CLEANUPS = each(cleanup=["delete", "delete", "compact", "compact", "compact,delete"], tombstone_retention_ms=[0, 0, 86_400_000], min_compaction_lag_ms=[0, 2000])
 RETENTIONS = [*each(retention_ms=[1000], retention_bytes=[8192]), *[{"retention_ms": None, "retention_bytes": None}] * 2]
 TIERS = each(tiered=[False, True, True], local_retention_bytes=[4096, 20000, None], local_retention_ms=[1000, None])
@@ -106,23 +106,46 @@ def grow(world: World, topic: str) -> object:
     return None
 
 
-@operation(2, refusals=["conflict", "offset_out_of_range"], topic=TOPICS, through=PERCENTS)
-def trim(world: World, topic: str, through: int) -> object:
+@operation(2, refusals=REFUSED_TRIMS, topic=TOPICS, through=PERCENTS)
+def trim(world: World, topic: str, through: int, force: bool = False) -> object:
+    """One that is refused removes nothing."""
     log = world.log(topic)
     last = pick([it for it in log if it.position and not it.is_removed], through)
-    partition, offset = last.position
+    (partition, offset), unknown = last.position, world.http.unknown_outcomes
+    try:
+        response = world.http.once("DELETE", f"/v1/topics/{topic}/partitions/{partition}/records?before={offset + 1}{'&force=true' * force}")
+    except NotYet as error:
+        if world.http.unknown_outcomes > unknown:
+            allow_removal(world, topic, log.allow_trim(last))
+        return error
     allow_removal(world, topic, log.allow_trim(last))
-    with suppress(NotYet):
-        log.trimmed(partition, world.http.once("DELETE", f"/v1/topics/{topic}/partitions/{partition}/records?before={offset + 1}")["log_start"])
+    log.trimmed(partition, response["log_start"])
     return last
 
 
+@operation(1, refusals=REFUSED_TRIMS, topic=TOPICS, through=PERCENTS)
+def force_trim(world: World, topic: str, through: int) -> object:
+    """Does not wait for dead letters, which then lack their contents. Versions before cluster level 6 have no such trim."""
+    if world.http.get("/v1/cluster/level")["level"] < 6:
+        raise Skip
+    return trim(world, topic, through, force=True)
+
+
 @operation(3, topic=TOPICS)
-def compact(world: World, topic: str) -> object:
-    if not world.log(topic).compacts:
+def compact(world: World, topic: str) -> None:
+    log = world.log(topic)
+    if not log.compacts:
         raise Skip
     world.cluster.heal()
-    return world.http.call("POST", f"/v1/topics/{topic}/compact")
+
+    def attempt() -> None:
+        world.http.call("POST", f"/v1/topics/{topic}/compact")
+        # Compaction stops at an open transaction, and waits for dead messages that are being copied.
+        if not (world.transactions or world.writer or log.settings.get("min_compaction_lag_ms")):
+            left = [it for partition in range(log.settings["partitions"]) for it in log.uncompacted(world.http.read(topic, partition))]
+            expect(not left, "compaction keeps replaced records", left)
+
+    eventually(attempt)
 
 
 @operation(3, needs={"store": True}, topic=TOPICS)
@@ -132,7 +155,7 @@ def offload(world: World, topic: str) -> None:
     world.http.call("POST", f"/v1/topics/{topic}/offload")
 
 
-@operation(1, seconds=[1, 6])
-def idle(world: World, seconds: int) -> None:
-    """Gives retention, compaction and recompression a turn, which come every five seconds. No check relies on that."""
+@operation(1, seconds=[0.3, 1.2])
+def idle(world: World, seconds: float) -> None:
+    """Gives retention, compaction and recompression a turn. No check relies on that."""
     time.sleep(seconds)

@@ -4,15 +4,19 @@ import time
 
 from drivers import sqs
 from drivers.http import Refused, from_json
+from drivers.waiting import NotYet, eventually
 from model.queue import Lease, Queue
 from model.records import Record
-from world import PERCENTS, QUEUES, SUBSCRIPTION, Skip, World, pick
+from world import PERCENTS, QUEUES, SUBSCRIPTIONS, Skip, World, pick
 
 from operations.registry import operation
+from operations.writes import write_http
 
 ACTIONS = ["accept", "release", "reject", "reject"]
 # In seconds. The end of a run may have to wait for a lock whose token was lost.
 LOCK, SHORT_LOCK = 15, 1
+# More than any shrunk `queue_messages`.
+FULL = 70
 
 
 @operation(14, queue=QUEUES, protocol=["http", "http", "http", "sqs"], count=[1, 5, 40, 200], action=[*ACTIONS, "hold", "abandon"])
@@ -23,6 +27,17 @@ def work(world: World, queue: str, count: int, action: str, protocol: str = "htt
     if action in ACTIONS:
         acknowledge(world, model, leases, action)
     return [it.record.id for it in leases]
+
+
+@operation(2, queue=["orders", "audit"], action=ACTIONS)
+def fill_queue(world: World, queue: str, action: str) -> object:
+    """Holds more messages than a queue with a shrunk limit can track."""
+    topic = max(world.queue(queue).topics)
+    write_http(world, topic=topic, count=FULL, keys=1000)
+    world.update_model()
+    held = [len(work(world, queue, FULL, "hold")) for _ in range(3)]
+    finish_held(world, queue, action)
+    return held
 
 
 @operation(4, queue=QUEUES, action=ACTIONS)
@@ -79,9 +94,12 @@ def acknowledge_sqs(world: World, queue: Queue, handles: list[str], action: str)
     return [handles[int(it["Id"])] for it in failed]
 
 
-@operation(3, queue=[*QUEUES, SUBSCRIPTION, SUBSCRIPTION], which=PERCENTS)
+@operation(3, queue=[*QUEUES, *SUBSCRIPTIONS], which=PERCENTS)
 def cancel(world: World, queue: str, which: int) -> object:
     model = world.queue(queue)
+    if not model.owed():
+        write_http(world, topic=max(model.topics), count=5, keys=30, delay=1)
+        world.update_model()
     record = pick([it for it in model.owed() if it.position], which)
     # That cancellation would be refused until the transaction ends.
     must_wait = model.settings.get("latest_per_key") and world.log(record.topic).may_be_hidden(record)
@@ -90,11 +108,25 @@ def cancel(world: World, queue: str, which: int) -> object:
     return record
 
 
+def is_full(world: World, queue: Queue) -> bool:
+    return "is full" in world.http.get(world.path(queue.name)).get("warning", "")
+
+
 def cancel_record(world: World, queue: Queue, record: Record) -> bool:
-    """Returns False if the message is in flight or finished."""
+    """Returns False if the message is in flight or finished, or if the queue has no room for the cancellation."""
     unknown, (partition, offset) = world.http.unknown_outcomes, record.position
+
+    def attempt() -> None:
+        try:
+            world.http.once("DELETE", f"{world.path(queue.name)}/messages/{record.topic}/{partition}/{offset}")
+        except NotYet as error:
+            # Only consumers make room, for a cancellation or in a full queue.
+            if "cancelled ahead of the consumers" in str(error) or ("behind a backlog" in str(error) and is_full(world, queue)):
+                raise Refused("conflict", error) from None
+            raise
+
     try:
-        world.http.call("DELETE", f"{world.path(queue.name)}/messages/{record.topic}/{partition}/{offset}")
+        eventually(attempt)
     except Refused as error:
         if error.code not in ("conflict", "record_not_found"):
             raise

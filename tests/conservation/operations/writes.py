@@ -19,9 +19,10 @@ from operations.registry import operation
 
 # `keys` is the number of keys that the records cycle through, and a `size` of None makes tombstones.
 SHAPE = {"topic": TOPICS, "count": [1, 2, 5, 12, 30], "keys": [0, 1, 3, 3, 30, 1000], "size": [None, 10, 10, 300, 1500], "delay": [0] * 8 + [1, LONG_DELAY]}
+HEADERS = [None] * 6 + ["dead-letter-queue", "dead-letter-queue", "dead-letter-topic"]
 
 
-def new_records(world: World, topic: str, count: int = 1, keys: int = 3, size: int | None = 10, delay: int = 0) -> list[Record]:
+def new_records(world: World, topic: str, count: int = 1, keys: int = 3, size: int | None = 10, delay: int = 0, header: str | None = None) -> list[Record]:
     """Adds records with an unknown outcome to the model. They are valid for the topic's settings."""
     world.join_writer()
     log = world.log(topic)
@@ -30,7 +31,7 @@ def new_records(world: World, topic: str, count: int = 1, keys: int = 3, size: i
     if log.settings.get("retention_ms"):
         delay = 0
     ids = [next(world.ids) for _ in range(count)]
-    records = [Record(it, topic, f"k{it % keys}" if keys else None, size, delay, time.time()) for it in ids]
+    records = [Record(it, topic, f"k{it % keys}" if keys else None, size, delay, time.time(), header) for it in ids]
     for record in records:
         log.add(record)
     return records
@@ -48,7 +49,7 @@ def acknowledged(records: list[Record], positions: list[Any]) -> None:
         record.commit(time.time())
 
 
-@operation(10, **SHAPE)
+@operation(10, header=HEADERS, **SHAPE)
 def write_http(world: World, **shape: Any) -> object:
     records = new_records(world, **shape)
 
@@ -99,7 +100,7 @@ def produce(world: World, producer: Producer, records: list[Record]) -> list[Kaf
     return [it for it in results.values() if isinstance(it, KafkaError)]
 
 
-@operation(4, codec=CODECS, loses_response=[False, False, True], **SHAPE)
+@operation(4, codec=CODECS, loses_response=[False, False, True], header=HEADERS, **SHAPE)
 def write_kafka(world: World, codec: str, loses_response: bool = False, **shape: Any) -> object:
     records = new_records(world, **shape)
     if loses_response:

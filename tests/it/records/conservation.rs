@@ -12,17 +12,19 @@ fn run(arguments: &[&str]) {
     assert!(test.status().unwrap().success());
 }
 
-/// Each of these seeds finds a different fault of version 0.3.0, if the move tasks that it lacks are skipped. Together
-/// they cancel and kill such tasks, use both encodings, and try to grow the topic of a FIFO queue.
-#[test]
-fn random_operations_on_one_node_lose_nothing() {
-    run(&["--shrink", "60", "--seeds", "1", "6", "7", "9"]);
+/// Fails unless these seeds together run every operation and rare path that their number of nodes calls for.
+fn run_complete(seeds: &[&str]) {
+    run(&[&["--shrink", "60", "--complete", "--seeds"], seeds].concat());
 }
 
-/// The first seed changes replication factors during kills, and the second has an object store.
+#[test]
+fn random_operations_on_one_node_reach_every_rare_path_and_lose_nothing() {
+    run_complete(&["161", "237", "349", "415"]);
+}
+
 #[test]
 fn random_operations_on_three_nodes_lose_nothing() {
-    run(&["--shrink", "60", "--seeds", "60", "196"]);
+    run_complete(&["604", "1868"]);
 }
 
 #[test]

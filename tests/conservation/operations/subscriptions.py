@@ -1,0 +1,72 @@
+"""Push subscriptions and their endpoint."""
+
+import time
+from typing import Any
+
+from model.letters import Letters
+from model.subscription import Subscription
+from world import STARTS, SUBSCRIPTIONS, World
+
+from operations.queues import create_on_orders, queue_changed, queue_created
+from operations.registry import each, operation
+
+# About half of the larger values contain it, so it admits only some records of a key.
+SPLITS_KEYS = {"text": "ab"}
+REMINDERS = {"latest_per_key": True}
+FILTERS = [{"key": "k1"}, {"key": "k2"}, SPLITS_KEYS, {}]
+KINDS = [{}, {"filter": FILTERS[0]}, {"filter": SPLITS_KEYS}, {"key_ordered": True}, REMINDERS, REMINDERS | {"filter": SPLITS_KEYS}, REMINDERS | {"key_ordered": True, "filter": SPLITS_KEYS}]
+CHANGES = each(
+    batch=[1, 20],
+    concurrency=[2, 16],
+    max_deliveries=[1, 3],
+    give_up_after=["1s", "never"],
+    rate_limit=[0, 100],
+    timeout=["20s"],
+    backoff=["50ms"],
+    max_backoff=["1s"],
+    headers=[{"x-team": "billing"}],
+    url=["moved"],
+)
+
+
+@operation(1, queue=SUBSCRIPTIONS, ordering=KINDS, batch=[1, 20, 20], start=STARTS)
+def create_subscription(world: World, queue: str, ordering: dict[str, Any], batch: int, start: str | int) -> None:
+    """Deletes the subscription first if it exists."""
+    world.log("orders")
+    start = world.start("orders", start)
+    world.http.find("DELETE", world.path(queue))
+    world.cluster.await_metadata()
+    settings = ordering | {"url": f"{world.endpoint.url}/{queue}/{next(world.ids)}/", "batch": batch, "max_deliveries": 2, "backoff": "100ms", "max_backoff": "500ms"}
+    now = time.time()
+    model = Subscription(queue, world.logs, create_on_orders(world, queue, settings, start), now)
+    world.cluster.await_metadata()
+    world.letters[queue] = Letters(world.logs, owner=None)
+    queue_created(world, model, "orders", start)
+
+
+@operation(2, queue=SUBSCRIPTIONS, changes=CHANGES)
+def alter_subscription(world: World, queue: str, changes: dict[str, Any]) -> None:
+    model = world.queue(queue)
+    if "url" in changes:
+        # The first URL stays a prefix. A new URL does not inherit the headers.
+        world.http.call("PUT", world.path(queue), {"url": model.settings["url"] + changes["url"], "headers": {}})
+        return
+    world.http.call("PUT", world.path(queue), changes)
+    world.cluster.await_metadata()
+    queue_changed(world, model, changes)
+
+
+@operation(4, queue=SUBSCRIPTIONS, to=FILTERS)
+def change_filter(world: World, queue: str, to: dict[str, str]) -> None:
+    alter_subscription(world, queue, {"filter": to})
+
+
+@operation(3, queue=SUBSCRIPTIONS, action=["pause", "pause", "resume", "rotate-secret"])
+def control_subscription(world: World, queue: str, action: str) -> None:
+    world.queue(queue)
+    world.http.call("POST", f"{world.path(queue)}/{action}", {"overlap": "0s"} if action == "rotate-secret" else None)
+
+
+@operation(3, queue=SUBSCRIPTIONS, status=[204, 204, 400, 410, 500, 503])
+def respond_with(world: World, queue: str, status: int) -> None:
+    world.endpoint.statuses[queue] = status
