@@ -6,6 +6,7 @@ use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, timeout_at};
 
 use super::check::{check_record, obstacle};
+use super::earlier::end_by;
 use super::progress::{ReadProgress, is_ahead, rewind};
 use super::step::{gate, progress_for};
 use super::store::{self, Definition, StoredRecord};
@@ -13,8 +14,8 @@ use super::{Result, ScheduleError, Schedules};
 use crate::timetable::Timing;
 use pilgrimage_api::v1::parse::canonical_record;
 use pilgrimage_api::v1::{
-    SCHEDULE_MANUAL, SCHEDULE_NAME, SCHEDULE_TIME, Schedule, ScheduleFields, ScheduleList,
-    ScheduleListFields, ScheduleProblemFields, ScheduleSettings, ScheduleState,
+    MissedTimes, SCHEDULE_MANUAL, SCHEDULE_NAME, SCHEDULE_TIME, Schedule, ScheduleFields,
+    ScheduleList, ScheduleListFields, ScheduleProblemFields, ScheduleSettings, ScheduleState,
 };
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::{TraceContext, hash_key};
@@ -61,7 +62,11 @@ impl UserSchedules<'_> {
         self.authorize(Operation::Write, Resource::Topic(draft.topic.clone()))
             .await?;
         // Checked once before the topic is created, and again when it is stored.
-        self.replacing(&draft, &*node.latest_catalog().await)?;
+        let catalog = node.latest_catalog().await;
+        let old = store::find(&catalog, name)?;
+        let through = self.done_through(old.filter(|it| it.timing != draft.timing));
+        let through = through.await;
+        self.replacing(&draft, &catalog, through)?;
         if let Some(user) = self.user {
             user.authorize_creation(&schedules.topics, &draft.topic)
                 .await?;
@@ -69,7 +74,7 @@ impl UserSchedules<'_> {
         check_record(schedules, &draft, true).await?;
         schedules.coordinators.groups_topic().await?;
         let stored = store::write(schedules, name, |catalog| {
-            self.replacing(&draft, catalog).map(Some)
+            self.replacing(&draft, catalog, through).map(Some)
         });
         let stored = stored
             .await?
@@ -112,6 +117,7 @@ impl UserSchedules<'_> {
             owner: owner.transpose()?,
             created_at: now,
             since: Some(now),
+            earlier: Vec::new(),
             record: StoredRecord::Plain(json),
         };
         let (_, record) = draft.record_at(self.schedules, now)?;
@@ -127,8 +133,25 @@ impl UserSchedules<'_> {
         Ok(draft)
     }
 
-    /// What to store for `draft`, if the caller may. A schedule whose timing stays keeps its pending times.
-    fn replacing(&self, draft: &Definition, catalog: &Catalog) -> Result<Definition> {
+    /// The time up to which a schedule is known to be done. If its coordinator does not respond, that is none of it.
+    async fn done_through(&self, of: Option<Definition>) -> Timestamp {
+        let read = async {
+            let group = of?.name.schedule_group().ok()?;
+            let coordinators = &self.schedules.coordinators;
+            let read = coordinators.consult(&group, ReadProgress(group.clone()));
+            Some(read.await.ok()?.0.through)
+        };
+        let read = timeout_at(Instant::now() + DESCRIBE_TIMEOUT, read).await;
+        read.ok().flatten().unwrap_or_default()
+    }
+
+    /// What to store for `draft`, if the caller may. The due times after `through` stay due.
+    fn replacing(
+        &self,
+        draft: &Definition,
+        catalog: &Catalog,
+        through: Timestamp,
+    ) -> Result<Definition> {
         if !catalog.allows(Capability::Schedules) {
             let detail = format!(
                 "schedules need cluster level {}: upgrade every node, then run `pilgrimage cluster finalize`",
@@ -136,14 +159,16 @@ impl UserSchedules<'_> {
             );
             return Err(ScheduleError::Failed(Code::Conflict, detail));
         }
-        let mut new = draft.clone();
-        new.since = Some(self.schedules.node.now());
+        let (mut new, now) = (draft.clone(), self.schedules.node.now());
+        new.since = Some(now);
         match store::find(catalog, &draft.name)? {
             Some(old) => {
                 self.check_managing(Operation::Alter, &old)?;
                 (new.id, new.created_at) = (old.id, old.created_at);
                 if old.since.is_none() || old.timing == new.timing {
-                    new.since = old.since;
+                    (new.since, new.earlier) = (old.since, old.earlier);
+                } else {
+                    new.earlier = old.end_timing(catalog, through, now)?;
                 }
             }
             None if SCHEDULES <= store::entries(catalog).count() => {
@@ -190,16 +215,26 @@ impl UserSchedules<'_> {
         }))
     }
 
-    /// Pauses or resumes a schedule. The times in between are not due.
+    /// Pauses or resumes a schedule. The times in between are not due, and unwritten earlier ones only with `missed: all`.
     #[boxed]
     pub async fn set_paused(&self, name: &GroupName, is_paused: bool) -> Result<Schedule> {
         self.authorize(Operation::Describe, Resource::Group(name.clone()))
             .await?;
+        let keeps_times = |of: &Definition| is_paused && of.missed == MissedTimes::All;
+        let known = store::find(&self.schedules.node.store().catalog(), name)?;
+        let through = self.done_through(known.filter(keeps_times)).await;
         let stored = store::write(self.schedules, name, |catalog| {
             let mut definition = store::existing(catalog, name)?;
             self.check_managing(Operation::Alter, &definition)?;
             self.audit(&definition);
             let now = self.schedules.node.now();
+            if keeps_times(&definition) {
+                definition.earlier = definition.end_timing(catalog, through, now)?;
+            } else if is_paused {
+                definition.earlier.clear();
+            } else {
+                end_by(&mut definition.earlier, now);
+            }
             let since = definition.since.filter(|since| !is_ahead(*since, now));
             let since = since.unwrap_or(now);
             definition.since = (!is_paused).then_some(since);

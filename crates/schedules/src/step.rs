@@ -35,7 +35,8 @@ pub(super) fn progress_for(of: &Definition, mut stored: ScheduleProgress) -> Sch
             ..ScheduleProgress::default()
         };
     }
-    stored.through = stored.through.max(of.since.unwrap_or_default());
+    let since = of.earlier.first().map(|it| it.since).or(of.since);
+    stored.through = stored.through.max(since.unwrap_or_default());
     stored.failure.take_if(|it| it.revision != of.revision);
     stored
 }
@@ -138,10 +139,11 @@ impl Step<'_> {
             Box::pin(self.complete(&open)).await?;
         }
         let (missed, through) = (self.definition.missed, self.progress.through);
-        if is_ahead(through, now) {
+        let latest = through.max(self.definition.since.unwrap_or_default());
+        if is_ahead(latest, now) {
             let detail = format!(
                 "the schedule has run until {}, under a clock that was ahead: resume it to run from now on",
-                through.rfc3339()
+                latest.rfc3339()
             );
             return Err(ScheduleError::Failed(Code::Conflict, detail));
         }

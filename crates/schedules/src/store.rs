@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::earlier::EarlierTiming;
 use super::{Result, ScheduleError, Schedules};
 use crate::timetable::{Timetable, Timing};
 use pilgrimage_api::v1::{Addressed, MissedTimes, SCHEDULE_NAME, SCHEDULE_TIME, record_of_line};
@@ -32,8 +33,11 @@ pub(super) struct Definition {
     pub(super) encode: bool,
     pub(super) owner: Option<Owner>,
     pub(super) created_at: Timestamp,
-    /// Only later times are due: it was created, resumed or given its timing then. None while it is paused.
+    /// `timing` applies to later times: it was created, resumed or given its timing then. None while it is paused.
     pub(super) since: Option<Timestamp>,
+    /// The timings before `since` that may have unwritten times, oldest first. From cluster level 6.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) earlier: Vec<EarlierTiming>,
     pub(super) record: StoredRecord,
 }
 
@@ -53,7 +57,15 @@ pub(super) fn unreadable(name: &str) -> ScheduleError {
 
 impl Definition {
     pub(super) fn timetable(&self) -> Result<Timetable> {
-        self.timing.parse().map_err(ScheduleError::invalid)
+        let parse = |timing: &Timing| timing.parse().map_err(ScheduleError::invalid);
+        let mut parts = Vec::new();
+        for it in &self.earlier {
+            parts.push((it.since, it.until, parse(&it.timing)?));
+        }
+        if let Some(since) = self.since {
+            parts.push((since, Timestamp(i64::MAX), parse(&self.timing)?));
+        }
+        Ok(Timetable::Sequence(parts))
     }
 
     /// Whether the record was stored before encryption was switched on.

@@ -37,6 +37,8 @@ pub(crate) enum Timing {
 pub(crate) enum Timetable {
     EveryMs(i64),
     Cron(Box<Cron>, TimeZone),
+    /// Timetables in order, each for the times after the first timestamp and up to the second.
+    Sequence(Vec<(Timestamp, Timestamp, Timetable)>),
 }
 
 /// What a schedule does next.
@@ -150,6 +152,9 @@ impl Timetable {
                 let next = cron.find_next_occurrence(&Local(second.to_zoned(zone.clone())), false);
                 Some(Timestamp(next.ok()?.0.timestamp().as_millisecond()))
             }
+            Self::Sequence(parts) => parts.iter().find_map(|(since, until, part)| {
+                part.after(time.max(*since)).filter(|next| next <= until)
+            }),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Schedules on real nodes.
 
 mod access;
+mod changes;
 mod interfaces;
 mod outages;
 

@@ -58,5 +58,9 @@ capabilities! {
     5 SqsRedrive        "Move tasks, allow policies, purged deduplication ids, and the requests for late deletes and letters."
     5 UncleanEpochs     "A transactional id stores the unclean elections of its partitions."
 
+    6 DetachedTopics    "The cancellations of topics that were removed from a queue, and their requests."
+    6 EarlierTimings    "A schedule's earlier timings that have unwritten times."
+    6 ExpiredBacklogs   "The request that expires a queue's messages below an offset."
+    6 FilterHistory     "A subscription's earlier filters, and the request that prunes them."
     6 FinalTrims        "The start offsets that trims commit in the metadata."
 }
