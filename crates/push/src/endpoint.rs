@@ -10,17 +10,16 @@ use reqwest::Url;
 use uuid::Uuid;
 
 use super::payload::Payload;
+use super::selection::Selection;
 use super::store::{Definition, unreadable};
 use super::{SubscriptionError, Subscriptions};
 use crate::webhook::sender::{Outcome, parse_url};
-use crate::webhook::settings::{compile_filter, extra_headers};
+use crate::webhook::settings::extra_headers;
 use crate::webhook::signature::SigningKey;
 use pilgrimage_api::v1::{DeliveryAttempt, DeliveryAttemptFields, HEADER_SUBSCRIPTION};
-use pilgrimage_core::record::{Record, TRACEPARENT};
+use pilgrimage_core::record::TRACEPARENT;
 use pilgrimage_core::types::{GroupName, Secret, Timestamp};
 use pilgrimage_messaging::Message;
-use pilgrimage_render::Decoded;
-use pilgrimage_render::filter::Filter;
 
 /// The longest wait for the response to a test, whose caller waits too.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -33,7 +32,7 @@ pub struct Endpoint {
     headers: HeaderMap,
     /// The keys that sign, each with its expiry.
     keys: Vec<(SigningKey, Timestamp)>,
-    pub(super) filter: Arc<Filter>,
+    pub(super) selection: Selection,
     timeout: Duration,
     is_batched: bool,
 }
@@ -63,15 +62,10 @@ impl Endpoint {
             url: parse_url(&secrets.url)?,
             headers,
             keys,
-            filter: Arc::new(compile_filter(&secrets.filter)?),
+            selection: Selection::new(definition, &secrets)?,
             timeout: Duration::from_millis(settings.timeout_ms.into()),
             is_batched: 1 < settings.batch,
         })
-    }
-
-    /// Whether the record passes the filter.
-    pub fn wants(&self, record: &Record) -> bool {
-        self.filter.lets_through(record, &Decoded::default())
     }
 
     /// Sends one request with these messages.

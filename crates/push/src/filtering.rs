@@ -23,12 +23,13 @@ ask!(FindExcluded, "/subscription/excluded", Bulk, Excluded);
 impl Subscriptions {
     /// None if the subscription needs every record.
     pub(crate) fn route_of(&self, of: &Definition, endpoint: &Endpoint) -> Option<Route> {
-        if endpoint.filter.is_open() {
+        if endpoint.selection.is_open() {
             return None;
         }
         Some(self.router.load_full()?.subscribe(Subscriber {
             queue: of.queue.clone(),
-            filter: endpoint.filter.clone(),
+            filter: endpoint.selection.filter.clone(),
+            earlier: endpoint.selection.earlier.clone(),
             latest_per_key: of.settings.latest_per_key,
             entry: of.entry(),
             revision: of.revision.to_string(),

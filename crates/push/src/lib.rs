@@ -8,11 +8,13 @@
 mod assignment;
 mod delivery;
 mod endpoint;
+mod filter_changes;
 mod filtering;
 mod operations;
 mod payload;
 pub mod peer_server;
 mod recovery;
+mod selection;
 mod status;
 mod store;
 mod warnings;

@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 use super::store::{self, Definition, StoredSecrets};
 use super::{Endpoint, SubscriptionError, SubscriptionStatus, Subscriptions};
+use crate::filter_changes::FilterChange;
 use crate::webhook::secrets::Secrets;
 use crate::webhook::sender::{parse_url, shown};
 use crate::webhook::settings::{Settings, compile_filter, extra_headers, millis};
@@ -127,10 +128,21 @@ impl Subscriptions {
         authorize(user, Operation::Describe, &request.name).await?;
         // Validated once before anything is looked up or created for it, and again when it is stored.
         let catalog = self.node.latest_catalog().await;
-        let (draft, _) = self.patched(user, request, &catalog)?;
+        let (draft, _) = self.patched(user, request, &catalog, &FilterChange::default())?;
         if let Some(url) = &request.patch.url {
             let url = parse_url(url)?;
             self.sender.check(&url).await?;
+        }
+        let change = Box::pin(self.prepare_filter_change(request, &draft)).await?;
+        // The limit on earlier filters can be checked only now.
+        self.patched(user, request, &self.node.store().catalog(), &change)?;
+        let before = store::find(&catalog, &request.name)?;
+        let (queue, topics) = (&draft.queue, &draft.settings.topics);
+        if before
+            .as_ref()
+            .is_some_and(|it| it.settings.topics != *topics)
+        {
+            Box::pin(self.queues.check_topic_change(queue, topics, draft.start.0)).await?;
         }
         if request.patch.topics.is_some() {
             for topic in &draft.settings.topics {
@@ -151,10 +163,9 @@ impl Subscriptions {
             }
         }
         self.coordinators.groups_topic().await?;
-        let before = store::find(&catalog, &request.name)?;
         let change_warning = self.change_warning(request, before.as_ref(), &draft).await;
         let stored = self.write_subscription(&request.name, |catalog, revision| {
-            let (mut definition, secret) = self.patched(user, request, catalog)?;
+            let (mut definition, secret) = self.patched(user, request, catalog, &change)?;
             definition.revision = revision;
             Ok((Some(definition.clone()), (definition, secret)))
         });
@@ -170,6 +181,7 @@ impl Subscriptions {
         user: Option<&Authenticated>,
         request: &PutSubscription,
         catalog: &Catalog,
+        change: &FilterChange,
     ) -> Result<(Definition, Option<Secret>)> {
         let (name, patch, now) = (&request.name, &request.patch, self.node.now());
         let existing = store::find(catalog, name)?;
@@ -226,9 +238,15 @@ impl Subscriptions {
                 "a subscription cannot deliver its own dead letters",
             ));
         }
+        // A queue that has yet to follow an earlier request must not start at the time of this one.
+        if !settings.topics.is_subset(&definition.settings.topics) {
+            definition.start.1 = now;
+        }
+        definition.start.0 = request.start.unwrap_or(definition.start.0);
         definition.settings = settings;
-        definition.start = (request.start.unwrap_or(definition.start.0), now);
+        let previous = secrets.filter.clone();
         patch_secrets(&mut secrets, patch)?;
+        self.keep_replaced_filter(&definition, &mut secrets, previous, change)?;
         let secret = is_new.then(|| secrets.signing.clone());
         self.store_secrets(catalog, &mut definition, secrets)?;
         audit(user, &definition);

@@ -36,7 +36,7 @@ pub struct Definition {
     pub name: GroupName,
     /// The queue behind it. A later subscription of the same name has another.
     pub queue: GroupName,
-    /// Changes with every write, except one of `is_down`.
+    /// Changes with every write, except one of `is_down` or one that prunes the earlier filters.
     pub revision: Uuid,
     pub settings: Settings,
     /// The URL's scheme, host and port; without [`Capability::WebhookSecrets`] also its path.
@@ -50,7 +50,7 @@ pub struct Definition {
     pub(super) is_down: bool,
     pub created_at: Timestamp,
     pub previous_secret_expires_at: Option<Timestamp>,
-    /// Where it starts in new topics, and when that was requested.
+    /// Where it starts in new topics, and when the last of them was added.
     pub(super) start: (Start, Timestamp),
     pub(super) secrets: StoredSecrets,
 }
@@ -71,6 +71,12 @@ impl Definition {
     /// Its key in the catalog.
     pub(super) fn entry(&self) -> String {
         format!("{PREFIX}{}", self.name)
+    }
+
+    /// Whether the catalog still has this revision. It compares text, so that the entry need not be parsed.
+    pub(super) fn is_current(&self, catalog: &Catalog) -> bool {
+        let stored = catalog.get(&self.entry());
+        stored.is_some_and(|text| text.contains(&self.revision.to_string()))
     }
 
     /// The URL with only its scheme, host and port.

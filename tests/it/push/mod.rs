@@ -1,6 +1,7 @@
 //! Push subscriptions, as real endpoints on loopback see them.
 
 pub(crate) mod access;
+mod changes;
 mod cluster;
 mod delivery;
 mod description;

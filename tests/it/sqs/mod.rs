@@ -2,6 +2,7 @@
 
 mod clients;
 mod growth;
+mod longer_retention;
 
 use std::time::SystemTime;
 

@@ -16,7 +16,7 @@ pub(super) struct Cancelled {
     pub(super) offsets: Ranges,
     /// Cancellations below this offset may have been forgotten.
     #[serde(rename = "f")]
-    known_from: u64,
+    pub(super) known_from: u64,
 }
 
 impl Cancelled {
@@ -43,6 +43,17 @@ impl Cancelled {
 }
 
 impl Share {
+    /// Gives a partition that starts over the cancellations that it had.
+    pub(super) fn restore(&mut self, cancelled: Cancelled, latest_per_key: bool) {
+        // A cancelled record still replaces older ones, so a scan must read it.
+        if !latest_per_key {
+            for range in cancelled.offsets.iter() {
+                self.unseen.remove(range.clone());
+            }
+        }
+        self.cancelled = cancelled;
+    }
+
     /// Whether an unseen record can join the cancellations, of which `most` ranges may be unseen.
     fn cancel_unread(&self, offset: u64, most: usize) -> Cancellation {
         let cancelled = &self.cancelled.offsets;

@@ -69,6 +69,13 @@ impl Queue {
         })
     }
 
+    /// Whether the queue consumes the partition, and has no message among these offsets to deliver or acknowledge.
+    #[doc(hidden)]
+    pub fn has_finished(&self, topic: TopicId, partition: Partition, offsets: Range<u64>) -> bool {
+        let share = self.slot(topic, partition).and_then(|it| self.share(it));
+        share.is_some_and(|share| share.unfinished(offsets) == 0)
+    }
+
     /// The totals, including what is not stored yet.
     #[doc(hidden)]
     pub fn exits(&self) -> Exits {
@@ -126,6 +133,18 @@ impl Queue {
         self.take(&mut draft, now).into_iter().collect()
     }
 
+    /// Finishes all messages below these positions as expired.
+    #[doc(hidden)]
+    pub fn expire_below(&mut self, ends: &[Position], now: u64) -> Vec<Change> {
+        let moves = Vec::from_iter(ends.iter().filter_map(|at| {
+            let (slot, mut below) = (self.slot(at.topic, at.partition)?, Ranges::default());
+            below.insert(self.share(slot)?.done()..at.offset.0);
+            (below.first().is_some()).then(|| (slot, vec![(Step::Expired, below)]))
+        }));
+        self.move_all(&moves, now);
+        Vec::from_iter((!moves.is_empty()).then_some(Change::Moved(moves)))
+    }
+
     /// Expires the parked messages below these log starts, and with `key_ordered` all delayed ones. No consumer would find
     /// them deleted before they are due, and until then they would take memory and hold back their keys.
     #[doc(hidden)]
@@ -176,5 +195,6 @@ impl Queue {
             exits.detached += share.unfinished(0..share.known_end());
         }
         self.topics.retain(|_, topic| topic.id != id);
+        self.detached.take(id);
     }
 }

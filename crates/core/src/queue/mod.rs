@@ -19,6 +19,7 @@ mod cancel;
 mod cancelled;
 mod change;
 mod describe;
+mod detached;
 mod exits;
 mod filtered;
 mod filtered_keys;

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::acknowledge::Draft;
 use super::agenda::{Agenda, Bench};
 use super::change::Moves;
+use super::detached::Detached;
 use super::prepared::DECIDED_MS;
 use super::share::{Share, Stage};
 use super::{Cause, Change, Exits, Position, Prepared, Refusal, Settings, Slot, Step};
@@ -44,6 +45,9 @@ pub struct Queue {
     /// Whether a message outlives its last lock until the next acquire. From cluster level 5.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) spares_overdue: bool,
+    /// From cluster level 6.
+    #[serde(default, skip_serializing_if = "Detached::is_empty")]
+    pub(super) detached: Detached,
     #[serde(skip)]
     pub(super) agenda: Agenda,
 }
@@ -81,6 +85,7 @@ impl Queue {
             salt: None,
             is_filtered: false,
             spares_overdue: false,
+            detached: Detached::default(),
             agenda: Agenda::default(),
         };
         queue.follow(topics, starts, 0);
@@ -133,7 +138,8 @@ impl Queue {
             .collect();
         let known: BTreeMap<TopicId, u32> = self.followed().collect();
         let gone = known.keys().filter(|id| !wanted.contains_key(id));
-        let mut changes: Vec<Change> = gone.map(|id| Change::Unfollowed(*id)).collect();
+        let gone = gone.copied().chain(self.detached.deleted(topics));
+        let mut changes: Vec<Change> = gone.map(Change::Unfollowed).collect();
         let starts: BTreeMap<(TopicId, Partition), Offset> = starts
             .iter()
             .map(|start| ((start.topic, start.partition), start.offset))
@@ -252,13 +258,7 @@ impl Queue {
                         anew.dying = std::mem::take(&mut share.dying);
                         // Those from there on live again.
                         anew.dying.split_off(&position.offset.0);
-                        anew.cancelled = std::mem::take(&mut share.cancelled);
-                        // A cancelled record still replaces older ones, so a scan must read it.
-                        if !self.latest_per_key {
-                            for range in anew.cancelled.offsets.iter() {
-                                anew.unseen.remove(range.clone());
-                            }
-                        }
+                        anew.restore(std::mem::take(&mut share.cancelled), self.latest_per_key);
                         *share = anew;
                     }
                 }
@@ -516,10 +516,13 @@ impl Queue {
             shares: Vec::new(),
         });
         let first = topic.shares.len();
-        let shares = starts
-            .iter()
-            .map(|start| Share::new(self.generation, start.0));
-        topic.shares.extend(shares);
+        let mut detached = self.detached.take(id);
+        for (partition, start) in (first as u32..).zip(starts) {
+            let cancelled = detached.remove(&partition).unwrap_or_default();
+            let mut share = Share::new(self.generation, start.0.max(cancelled.known_from));
+            share.restore(cancelled, self.latest_per_key);
+            topic.shares.push(share);
+        }
         for partition in first..first + starts.len() {
             if let Some(mut bench) = self.bench(Slot(number, partition as u32)) {
                 bench.arrange();

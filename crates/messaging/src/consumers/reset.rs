@@ -206,6 +206,10 @@ impl Consumers {
             tracing::error!(%error, "some groups and queues could not be reset to the log end: reset them manually");
         }
         let mut all = missing.is_none();
+        if let Err(error) = self.queues.cut_detached(ends).await {
+            all = false;
+            tracing::error!(%error, "new records may be taken for cancelled ones if their topic returns to a queue");
+        }
         let end_before = |topic: TopicId, partition: Partition, at: Offset| {
             let offset = *ends.get(&topic)?.get(&partition)?;
             (offset < at).then_some(Position {

@@ -14,7 +14,7 @@ use crate::topics::letters::{CopyWait, drain};
 use pilgrimage_core::queue::{
     Action, Exits, Extent, LockLost, Position, Refusal, Settings, Token, Uncopied,
 };
-use pilgrimage_core::types::{Capability, GroupName};
+use pilgrimage_core::types::{Capability, GroupName, Partition, Timestamp, TopicName};
 use pilgrimage_node::coordinator::{Desk, Held, Subject};
 
 /// How long a rejection or release waits while its queue defers deaths, and how often it is retried.
@@ -42,8 +42,17 @@ pub(super) fn reconfigure(
         Vec::from_iter(removed.filter_map(|it| Some(Extent::Topic(topics.get(it)?.id))))
     };
     check_copied(desk, &name, &extents)?;
-    let changes = find(desk, &name)?.configure(settings, &topics, starts, now)?;
-    keep(desk, name, changes, true);
+    let may_keep = Capability::DetachedTopics.level() <= desk.level;
+    let queue = find(desk, &name)?;
+    let (changes, has_kept) = match may_keep {
+        true => queue.configure_keeping_cancellations(settings, &topics, starts, now)?,
+        false => (queue.configure(settings, &topics, starts, now)?, false),
+    };
+    let whole = has_kept.then(|| Held::Queue(Box::new(queue.clone())));
+    keep(desk, name.clone(), changes, true);
+    if let Some(whole) = whole {
+        desk.put(Subject::Group(name), whole);
+    }
     Ok(())
 }
 
@@ -129,6 +138,17 @@ pub(crate) struct Expire(GroupName, Vec<Token>);
 question!(Expire, "/queue/expire", (), |asked, desk| {
     let (now, wall) = (desk.now, desk.wall);
     let changes = find(desk, &asked.0)?.expire(&asked.1, now, wall);
+    keep(desk, asked.0, changes, true);
+    Ok(())
+});
+
+/// Finishes the messages below these positions as expired. From cluster level 6.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ExpireBelow(GroupName, Vec<Position>);
+
+question!(ExpireBelow, "/queue/expire-below", (), |asked, desk| {
+    let now = desk.now;
+    let changes = find(desk, &asked.0)?.expire_below(&asked.1, now);
     keep(desk, asked.0, changes, true);
     Ok(())
 });
@@ -277,6 +297,29 @@ impl Queues {
         }
         let accepted = tokens.into_iter().map(|it| (it, Action::Accept)).collect();
         self.acknowledge(queue, accepted).await.map(drop)
+    }
+
+    /// Finishes the messages of a topic that are older than `time` as expired. Below level 6 it does nothing.
+    pub async fn expire_older(
+        &self,
+        queue: &GroupName,
+        topic: &TopicName,
+        time: Timestamp,
+    ) -> Result<(), GroupError> {
+        if !self.node.allows(Capability::ExpiredBacklogs) {
+            return Ok(());
+        }
+        let (found, mut positions) = (self.node.existing_topic(topic).await?, Vec::new());
+        for partition in (0..found.entry.settings.partitions).map(Partition) {
+            let from = crate::From::Timestamp(time);
+            positions.push(Position {
+                topic: found.entry.id,
+                partition,
+                offset: self.reader.resolve(topic, partition, from).await?,
+            });
+        }
+        let request = ExpireBelow(queue.clone(), positions);
+        self.coordinators.consult(queue, request).await
     }
 
     /// How messages have left the queue, and its uncopied letters. None below level 5.

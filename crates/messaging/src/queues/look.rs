@@ -273,9 +273,12 @@ impl Queues {
                             Some(original) => replacements.push((original, stored.clone())),
                             None => continue,
                         }
-                        // The consumer gets the message as it was first written.
-                        let headers = &mut stored.record.headers;
-                        headers.retain(|(name, _)| !RedrivenCopy::is_header(name));
+                        // The consumer gets the message as it was first written. A subscription removes the mark
+                        // itself, because its letters are not filtered again.
+                        if queue.subscription().is_none() || !copy.is_for(queue) {
+                            let headers = &mut stored.record.headers;
+                            headers.retain(|(name, _)| !RedrivenCopy::is_header(name));
+                        }
                     }
                     match is_sparse {
                         true => bytes += stored.record.size(),

@@ -8,6 +8,7 @@ pub(super) mod chosen_letters;
 mod dead_letter_list;
 mod dead_letter_topic;
 pub(super) mod dead_letters;
+pub(super) mod detached;
 mod due_summaries;
 pub(super) mod exits;
 pub mod feed;
@@ -512,6 +513,9 @@ impl Queues {
             return Err(GroupError::Denied(Denial::Queue(
                 InvalidSettings { setting, why }.into(),
             )));
+        }
+        if !only_make {
+            Box::pin(self.check_topic_change(queue, &settings.topics, start)).await?;
         }
         let mut starts = Vec::new();
         for name in &settings.topics {

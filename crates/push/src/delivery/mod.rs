@@ -20,12 +20,13 @@ use super::Subscriptions;
 use crate::status::Running;
 use crate::{Activity, Assignment, Definition, Definitions, SubscriptionError};
 use pilgrimage_core::tasks::{Tasks, boxed};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::GroupName;
 use pilgrimage_messaging::queues::routing::Router;
 
 /// How often the assignments are checked for what wakes no watcher: expired API keys and encryption.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// How often queues of deleted subscriptions are looked for.
+/// How often the queues of deleted subscriptions, and filters that are no longer needed, are looked for.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// The least time between storing the end of an outage and the start of the next.
 const OUTAGE_INTERVAL: Duration = Duration::from_secs(2);
@@ -47,9 +48,11 @@ pub async fn run(subscriptions: Arc<Subscriptions>, tasks: Tasks, stop: Cancella
     let router = Router::spawn(subscriptions.queues.clone(), &tasks);
     subscriptions.router.store(Some(Arc::new(router)));
     let sweep = async {
+        let mut definitions = Definitions::default();
         loop {
-            sleep(SWEEP_INTERVAL).await;
+            sleep(tuning::interval(SWEEP_INTERVAL)).await;
             subscriptions.delete_orphaned_queues().await;
+            subscriptions.prune_earlier_filters(&mut definitions).await;
         }
     };
     tokio::select! {

@@ -101,6 +101,8 @@ pub(super) struct Runner {
     send_at: Instant,
     is_failing: bool,
     pause_reason: Option<&'static str>,
+    /// The definition has changed, and another runner is about to take over.
+    is_replaced: bool,
 }
 
 impl Runner {
@@ -150,12 +152,13 @@ impl Runner {
             send_at: now,
             is_failing: false,
             pause_reason: None,
+            is_replaced: false,
         }
     }
 
     /// Delivers until `stop`, or until the subscription has to pause for the reason that it returns.
     pub(super) async fn run(mut self, stop: &CancellationToken) -> Option<&'static str> {
-        while self.pause_reason.is_none() && !stop.is_cancelled() {
+        while self.pause_reason.is_none() && !self.is_replaced && !stop.is_cancelled() {
             let now = Instant::now();
             // A successful test has ended the outage.
             if self.pacing.is_probing() && !self.activity.borrow().is_probing {
@@ -425,14 +428,21 @@ impl Runner {
 
     /// Queues the messages that the subscription wants for sending, and accepts the others.
     fn admit(&mut self, mut messages: Vec<Message>, now: Instant) {
+        // Taken after the read: a record that was written after a change never meets the old settings.
+        let view = self.subscriptions.node.view();
+        if !self.definition.is_current(&view.catalog) {
+            self.is_replaced = true;
+            let locks = messages.iter().map(|it| (it.token, now + it.lock));
+            return self.locks.extend(locks);
+        }
         let acquired = messages.len();
         self.may_have_more |= acquired != 0;
         if self.lineup.untried() + self.lineup.held() == 0 {
             self.scanned_at = self.scanned_at.and(Some(now));
         }
         let overdue = self.overdue();
-        messages.retain(|message| {
-            let ending = match self.endpoint.wants(&message.record.record) {
+        messages.retain_mut(|message| {
+            let ending = match self.endpoint.selection.admit(message, &view) {
                 true => overdue(message),
                 false => Some(Action::Accept),
             };

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::Refused;
 use pilgrimage_api::v1::SubscriptionFilter;
 use pilgrimage_core::types::{Code, Secret, Timestamp};
+use pilgrimage_messaging::queues::routing::FilterHistory;
 
 /// Most replaced secrets that sign at once. Each adds a signature to every request.
 const OVERLAPS: usize = 8;
@@ -17,6 +18,9 @@ pub(crate) struct Secrets {
     pub headers: BTreeMap<String, Secret>,
     #[serde(default, skip_serializing_if = "is_empty")]
     pub filter: SubscriptionFilter,
+    /// The replaced filters that may still apply to pending records. From cluster level 6.
+    #[serde(default, skip_serializing_if = "FilterHistory::is_empty")]
+    pub earlier_filters: FilterHistory<SubscriptionFilter>,
     pub signing: Secret,
     /// The secret before the last rotation. The definition has its expiry.
     previous_signing: Option<Secret>,
@@ -35,6 +39,7 @@ impl Secrets {
             url: "".into(),
             headers: BTreeMap::new(),
             filter: SubscriptionFilter::default(),
+            earlier_filters: FilterHistory::default(),
             signing,
             previous_signing: None,
             earlier_signing: Vec::new(),

@@ -200,6 +200,7 @@ impl Call<'_> {
             let current = Configuration::of(&queue, settings);
             let wanted = current.with(attributes)?;
             self.check_settings(name, &current, &wanted).await?;
+            self.expire_before_extension(&queue, &wanted).await?;
             self.change_retention(name, &current, &wanted).await?;
             self.store_profile(queue.topic_id, &wanted, attributes)
                 .await?;
@@ -267,6 +268,19 @@ impl Call<'_> {
         Err(invalid(format!(
             "RedrivePolicy: the dead-letter queue {target} {why}"
         )))
+    }
+
+    /// A message expires only when a receive reaches it, so a longer retention would bring it back.
+    async fn expire_before_extension(&self, queue: &Queue, wanted: &Configuration) -> Result<()> {
+        let sqs = self.features.topics.sqs();
+        let shorter = queue
+            .expiry_ms()
+            .filter(|ms| Some(*ms) < wanted.retention_ms);
+        if let Some(time) = shorter.and_then(|ms| sqs.expired_before(ms)) {
+            let (name, queues) = (&queue.name, &self.features.queues);
+            queues.expire_older(&name.queue, &name.topic, time).await?;
+        }
+        Ok(())
     }
 
     async fn change_retention(

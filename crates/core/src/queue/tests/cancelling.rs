@@ -212,3 +212,31 @@ fn a_reset_is_refused_below_the_cancellations_that_the_queue_remembers() {
     let again = [1, 2, 200].map(|offset| bed.queue.cancel(position(offset), 0).unwrap().0);
     assert_eq!(again, [Cancelled, Finished, Finished]);
 }
+
+#[test]
+fn a_removed_topic_keeps_its_cancellations_unless_it_is_truncated_or_deleted() {
+    let (mut bed, topics) = (Bed::with(settings(), 4), shapes(TOPIC, 1));
+    for offset in [1, 3] {
+        bed.queue.cancel_permanently(position(offset), 0).unwrap();
+    }
+    let other = Settings {
+        topics: [name("other")].into(),
+        ..settings()
+    };
+    let removed = bed
+        .queue
+        .configure_keeping_cancellations(other, &topics, &[], 0);
+    assert!(removed.unwrap().1);
+    let mut deleted = bed.queue.clone();
+    let changes = deleted.follow(&BTreeMap::new(), &[], 0);
+    assert_eq!(changes, [Change::Unfollowed(TOPIC)]);
+    assert!(deleted.detached.is_empty());
+
+    let ends = [(TOPIC, [(P0, Offset(3))].into())].into();
+    assert!(bed.queue.cut_detached(&ends));
+    bed.shadow = serde_json::from_value(durable(&bed.queue)).unwrap();
+    let changes = bed.queue.configure(settings(), &topics, &[], 0).unwrap();
+    bed.write(changes);
+    let delivered = [bed.taken(10), bed.taken(10)].concat();
+    assert_eq!(delivered, [(0, 1), (2, 1), (3, 1)]);
+}

@@ -5,12 +5,16 @@
 //! only repeats the filtering.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
+mod boundaries;
+mod history;
 mod key_index;
 mod read;
 mod route;
 mod router;
 mod table;
 
+pub(crate) use boundaries::FindFinishedSpans;
+pub use history::{FilterHistory, LogEnds, Span};
 pub use route::Route;
 pub(crate) use route::{ReserveFiltered, SkipFiltered};
 pub use router::Router;
@@ -27,6 +31,8 @@ use pilgrimage_render::filter::Filter;
 pub struct Subscriber {
     pub queue: GroupName,
     pub filter: Arc<Filter>,
+    /// The filters of the records that were written before `filter` was set.
+    pub earlier: FilterHistory<Arc<Filter>>,
     /// Whether an excluded record replaces the message of its key (PROTOCOL Q20).
     pub latest_per_key: bool,
     /// The catalog key of its subscription.

@@ -124,7 +124,7 @@ impl Route {
             || self.collected.watched_topics < topics
     }
 
-    /// Stores what the filter has excluded, so that a later filter is not applied to it.
+    /// Stores what the filter has excluded, so that the next route does not compare it again.
     pub(in crate::queues) async fn flush(&mut self, queues: &Queues) -> Result<(), GroupError> {
         self.collect(true).await;
         let skip = self.take_stretches();

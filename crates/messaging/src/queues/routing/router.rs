@@ -272,7 +272,7 @@ impl Task {
         };
         self.next_serial += 1;
         let source = self.sources.entry(key).or_insert_with(|| Source {
-            table: Table::new(&self.queues.coordinators.parking),
+            table: Table::new(topic, &self.queues.coordinators.parking),
             serial: self.next_serial,
             unclean_epoch: unclean_epoch(view, key),
             may_have_grown: true,
@@ -281,7 +281,9 @@ impl Task {
         });
         member.partitions.insert(key);
         let table = &mut source.table;
-        table.join(id, &member.subscriber, restart);
+        let earlier = member.subscriber.earlier.in_partition(key, view);
+        let earlier = earlier.map(|(end, filter)| (end, filter.clone()));
+        table.join(id, &member.subscriber, earlier.collect(), restart);
         if member.is_outdated(&view.catalog) {
             table.freeze(id);
         }

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use super::Subscriber;
 use super::key_index::KeyIndex;
 use pilgrimage_core::queue::{ParkingBudget, Restart, Stretch, key_hint};
-use pilgrimage_core::record::StoredRecord;
+use pilgrimage_core::record::{RedrivenCopy, StoredRecord};
 use pilgrimage_core::tuning::threshold;
-use pilgrimage_core::types::{Partition, TopicId};
+use pilgrimage_core::types::{GroupName, Partition, TopicId};
 use pilgrimage_render::Decoded;
 use pilgrimage_render::filter::Filter;
 
@@ -67,7 +67,10 @@ enum Reason {
 
 /// One subscriber in this partition. `matches` and `replacing` are complete from `start` to its position.
 struct Lane {
+    queue: GroupName,
     filter: Arc<Filter>,
+    /// The filters before it that may still be needed, oldest first, each with the offset at which it ends.
+    earlier: Vec<(u64, Arc<Filter>)>,
     /// That of the restart with which it has joined.
     round: u64,
     state: State,
@@ -81,6 +84,19 @@ struct Lane {
 }
 
 impl Lane {
+    /// The filter under which the record at this offset was written.
+    fn filter_at(&self, offset: u64) -> &Filter {
+        let found = self.earlier.iter().find(|(end, _)| offset < *end);
+        found.map_or(&self.filter, |(_, filter)| filter)
+    }
+
+    /// The hashes of its filters' anchors.
+    fn anchors(&self) -> BTreeSet<Option<u32>> {
+        let earlier = self.earlier.iter().map(|(_, filter)| filter);
+        let filters = earlier.chain([&self.filter]);
+        filters.map(|it| it.anchor().map(crc32c::crc32c)).collect()
+    }
+
     fn position(&self, head: Option<u64>) -> u64 {
         match self.state {
             State::Live => self.next.max(head.unwrap_or(0)),
@@ -136,15 +152,12 @@ impl Lane {
     }
 }
 
-fn anchor_of(filter: &Filter) -> Option<u32> {
-    filter.anchor().map(crc32c::crc32c)
-}
-
 pub(super) struct Table {
+    topic: TopicId,
     /// None until a read has reached the end of the log.
     head: Option<u64>,
     lanes: BTreeMap<Id, Lane>,
-    /// The subscribers by the hash of their filter's anchor.
+    /// The subscribers by the hashes of their filters' anchors.
     anchors: BTreeSet<(Option<u32>, Id)>,
     unanchored: usize,
     keys: KeyIndex,
@@ -156,8 +169,9 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn new(budget: &ParkingBudget) -> Self {
+    pub(super) fn new(topic: TopicId, budget: &ParkingBudget) -> Self {
         Self {
+            topic,
             head: None,
             lanes: BTreeMap::new(),
             anchors: BTreeSet::new(),
@@ -182,18 +196,23 @@ impl Table {
         !self.keys.is_empty()
     }
 
-    /// Starts a subscriber, also if it was here before.
-    pub(super) fn join(&mut self, id: Id, subscriber: &Subscriber, restart: &Restart) {
-        let (filter, offset) = (&subscriber.filter, restart.at.offset.0);
+    /// Starts a subscriber with its `earlier` filters in this partition, also if it was here before.
+    pub(super) fn join(
+        &mut self,
+        id: Id,
+        subscriber: &Subscriber,
+        earlier: Vec<(u64, Arc<Filter>)>,
+        restart: &Restart,
+    ) {
+        let offset = restart.at.offset.0;
         self.leave(id);
         if subscriber.latest_per_key {
             self.keys.set(id, restart.keys.as_deref());
         }
-        let anchor = anchor_of(filter);
-        self.anchors.insert((anchor, id));
-        self.unanchored += usize::from(anchor.is_none());
         let lane = Lane {
-            filter: filter.clone(),
+            queue: subscriber.queue.clone(),
+            filter: subscriber.filter.clone(),
+            earlier,
             round: restart.round,
             state: State::Behind,
             start: offset,
@@ -202,15 +221,36 @@ impl Table {
             replacing: Vec::new(),
             taken: offset..offset,
         };
+        for anchor in lane.anchors() {
+            self.anchors.insert((anchor, id));
+            self.unanchored += usize::from(anchor.is_none());
+        }
         self.lanes.insert(id, lane);
+        self.drop_passed_filters(id);
         self.resume(id, offset);
+    }
+
+    /// Forgets the filters whose records the subscriber has taken, so that their anchors cost nothing more.
+    fn drop_passed_filters(&mut self, id: Id) {
+        let Some(lane) = self.lanes.get_mut(&id).filter(|it| !it.earlier.is_empty()) else {
+            return;
+        };
+        let before = lane.anchors();
+        lane.earlier.retain(|(end, _)| lane.start < *end);
+        let unused = &before - &lane.anchors();
+        self.remove_anchors(id, unused);
+    }
+
+    fn remove_anchors(&mut self, id: Id, anchors: BTreeSet<Option<u32>>) {
+        for anchor in anchors {
+            self.anchors.remove(&(anchor, id));
+            self.unanchored -= usize::from(anchor.is_none());
+        }
     }
 
     pub(super) fn leave(&mut self, id: Id) {
         if let Some(lane) = self.lanes.remove(&id) {
-            let anchor = anchor_of(&lane.filter);
-            self.anchors.remove(&(anchor, id));
-            self.unanchored -= usize::from(anchor.is_none());
+            self.remove_anchors(id, lane.anchors());
             self.keys.remove(id);
             self.waiting.ranges -= lane.ranges();
             self.behind.remove(&(lane.next, id));
@@ -303,18 +343,25 @@ impl Table {
             let values = record.headers.iter().map(|(_, value)| &value[..]);
             let texts = key.into_iter().chain(values);
             let (behind, waiting) = (&mut self.behind, &mut self.waiting);
-            for anchor in texts.map(|it| Some(crc32c::crc32c(it))).chain([None]) {
-                for (_, id) in self.anchors.range((anchor, 0)..=(anchor, Id::MAX)) {
-                    if let Some(lane) = self.lanes.get_mut(id)
-                        && lane.awaits(start, offset, self.head)
-                        && lane.filter.lets_through(record, &decoded)
-                    {
-                        lane.add((*id, Reason::Matches), offset..offset + 1, behind, waiting);
-                        if let Some(hint) = hint {
-                            self.keys.add(*id, hint);
-                        }
-                        matched.insert(*id);
+            let anchors = texts.map(|it| Some(crc32c::crc32c(it))).chain([None]);
+            let anchored = anchors.flat_map(|it| self.anchors.range((it, 0)..=(it, Id::MAX)));
+            // A redriven letter has matched before, perhaps a filter that is gone.
+            let owners =
+                RedrivenCopy::of_record(self.topic, record).map_or_else(Vec::new, |copy| {
+                    let lanes = self.lanes.iter().filter(|(_, it)| copy.is_for(&it.queue));
+                    lanes.map(|(id, _)| *id).collect()
+                });
+            for id in anchored.map(|(_, id)| id).chain(&owners) {
+                if let Some(lane) = self.lanes.get_mut(id)
+                    && lane.awaits(start, offset, self.head)
+                    && (owners.contains(id)
+                        || lane.filter_at(offset).lets_through(record, &decoded))
+                {
+                    lane.add((*id, Reason::Matches), offset..offset + 1, behind, waiting);
+                    if let Some(hint) = hint {
+                        self.keys.add(*id, hint);
                     }
+                    matched.insert(*id);
                 }
             }
             for id in hint.into_iter().flat_map(|hint| self.keys.holders(hint)) {
@@ -374,6 +421,7 @@ impl Table {
             if lane.state == State::Full {
                 self.resume(id, position);
             }
+            self.drop_passed_filters(id);
         }
         let lane = self.lanes.get(&id)?;
         let waiting = lane

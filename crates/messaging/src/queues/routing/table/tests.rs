@@ -28,7 +28,7 @@ fn chunk(offsets: Range<u64>, log_end: u64) -> Chunk {
 const AT: (TopicId, Partition) = (TopicId(uuid::Uuid::nil()), Partition(0));
 
 fn table() -> Table {
-    Table::new(&ParkingBudget::new(1 << 20))
+    Table::new(AT.0, &ParkingBudget::new(1 << 20))
 }
 
 /// With `keys`, the subscriber has `latest_per_key`.
@@ -36,6 +36,7 @@ fn join(table: &mut Table, id: Id, filter: &Arc<Filter>, offset: u64, keys: Opti
     let subscriber = Subscriber {
         queue: "queue".parse().unwrap(),
         filter: filter.clone(),
+        earlier: Default::default(),
         latest_per_key: keys.is_some(),
         entry: String::new(),
         revision: String::new(),
@@ -49,7 +50,7 @@ fn join(table: &mut Table, id: Id, filter: &Arc<Filter>, offset: u64, keys: Opti
         round: 0,
         keys: keys.map(|keys| keys.iter().map(|it| key_hint(it.as_bytes())).collect()),
     };
-    table.join(id, &subscriber, &restart);
+    table.join(id, &subscriber, Vec::new(), &restart);
 }
 
 fn take(table: &mut Table, id: Id) -> (Range<u64>, Vec<Range<u64>>) {
@@ -186,7 +187,7 @@ fn a_record_touches_only_the_subscribers_that_hold_its_key() {
 fn without_memory_for_its_keys_a_subscriber_gets_every_key() {
     // Room for four messages, of which keys may take half.
     let budget = ParkingBudget::new(4 * 32);
-    let (mut table, others) = (Table::new(&budget), Claim::new(&budget));
+    let (mut table, others) = (Table::new(AT.0, &budget), Claim::new(&budget));
     join(&mut table, 1, &by_header("tenant:k3"), 0, Some(&["a", "b"]));
     assert!(!others.can_spare(1));
     table.distribute(&chunk(0..6, 6));

@@ -1,0 +1,115 @@
+//! Guards the cancellations of topics that are removed from a queue (PROTOCOL Q9).
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Queues, find, refuse};
+use crate::coordinators::question;
+use crate::{From, GroupError};
+use pilgrimage_core::group::Offsets;
+use pilgrimage_core::queue::Position;
+use pilgrimage_core::types::{Capability, Code, GroupName, TopicName};
+use pilgrimage_node::coordinator::{Held, Subject};
+
+/// Tells a coordinator's queues that logs were truncated to these ends, and returns those that have forgotten
+/// cancellations in a removed topic. From cluster level 6.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct CutDetached(Offsets);
+
+question!(
+    CutDetached,
+    "/queue/cut-detached",
+    Vec<(GroupName, ())>,
+    |asked, desk| {
+        let queues = desk
+            .groups()
+            .filter(|(_, held)| matches!(held, Held::Queue(_)));
+        let (names, mut cut) = (Vec::from_iter(queues.map(|it| it.0.clone())), Vec::new());
+        for name in names {
+            let queue = find(desk, &name)?;
+            if queue.cut_detached(&asked.0) {
+                let whole = Held::Queue(Box::new(queue.clone()));
+                desk.put(Subject::Group(name.clone()), whole);
+                cut.push((name, ()));
+            }
+        }
+        Ok(cut)
+    }
+);
+
+/// Returns where the queue has forgotten cancellations in removed topics. From cluster level 6.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct FindForgotten(GroupName);
+
+question!(
+    FindForgotten,
+    "/queue/forgotten-cancellations",
+    Vec<Position>,
+    |asked, desk| Ok(find(desk, &asked.0)?.forgotten_cancellations())
+);
+
+impl Queues {
+    /// After logs were truncated to `ends`, new records take the offsets of lost ones, and must not count as cancelled.
+    pub(crate) async fn cut_detached(&self, ends: &Offsets) -> Result<(), GroupError> {
+        if !self.node.allows(Capability::DetachedTopics) {
+            return Ok(());
+        }
+        let cut = self.coordinators.consult_all(CutDetached(ends.clone()));
+        cut.await.missing.map_or(Ok(()), Err)
+    }
+
+    /// Refuses to give a queue these topics if a cancelled message could then be delivered. New ones begin at `start`.
+    pub async fn check_topic_change(
+        &self,
+        queue: &GroupName,
+        topics: &BTreeSet<TopicName>,
+        start: From,
+    ) -> Result<(), GroupError> {
+        let current = match self.queue_settings(queue).await {
+            Ok(current) if current.topics == *topics => return Ok(()),
+            Ok(current) => current.topics,
+            Err(error) if error.code() == Code::GroupNotFound => return Ok(()),
+            Err(error) => return Err(error),
+        };
+        if self.node.allows_by_now(Capability::DetachedTopics).await {
+            return self.check_return(queue, &(topics - &current), start).await;
+        }
+        let mut removed = current.difference(topics);
+        if removed.any(|it| self.node.find_topic(it).is_some())
+            && self
+                .exits(queue)
+                .await?
+                .is_some_and(|it| it.0.cancelled != 0)
+        {
+            let why = "cannot lose a topic below cluster level 6, because cancelled messages would be delivered if \
+                       it returned: run `pilgrimage cluster finalize`";
+            return Err(GroupError::Denied(refuse("topics", why)));
+        }
+        Ok(())
+    }
+
+    async fn check_return(
+        &self,
+        queue: &GroupName,
+        added: &BTreeSet<TopicName>,
+        start: From,
+    ) -> Result<(), GroupError> {
+        let request = FindForgotten(queue.clone());
+        let forgotten = self.coordinators.consult(queue, request).await?;
+        let names = self.node.names(forgotten.iter().map(|at| at.topic));
+        for at in forgotten {
+            if let Some(topic) = names.get(&at.topic).filter(|it| added.contains(*it))
+                && self.reader.resolve(topic, at.partition, start).await? < at.offset
+            {
+                let why = format!(
+                    "must be `latest`, or a time from offset {} on in {topic}/{}, because the queue no longer knows \
+                     which earlier messages were cancelled",
+                    at.offset, at.partition
+                );
+                return Err(GroupError::Denied(refuse("start", &why)));
+            }
+        }
+        Ok(())
+    }
+}

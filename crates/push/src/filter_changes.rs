@@ -1,0 +1,161 @@
+//! Keeps a replaced filter for the records that were written under it, until they are finished (PROTOCOL Q21).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::webhook::secrets::{self, Secrets};
+use crate::{Definition, Definitions, PutSubscription, SubscriptionError, Subscriptions, store};
+use pilgrimage_api::v1::SubscriptionFilter;
+use pilgrimage_core::types::{Capability, Code};
+use pilgrimage_messaging::queues::routing::{LogEnds, Span};
+
+/// The most replaced filters of a subscription, and the most log ends of all of them together.
+const EARLIER_FILTERS: usize = 100;
+const EARLIER_ENDS: usize = 20_000;
+/// How long a change waits to learn which replaced filters it can forget.
+const PRUNE_TIMEOUT: Duration = Duration::from_secs(3);
+
+type Result<T> = std::result::Result<T, SubscriptionError>;
+
+/// What is read before a change of the filter is stored. The default keeps no filter.
+#[derive(Default)]
+pub(crate) struct FilterChange {
+    /// The new filter applies from these on.
+    ends: LogEnds,
+    finished: BTreeSet<Span>,
+}
+
+impl Subscriptions {
+    /// Reads what the request needs if it replaces a filter.
+    pub(crate) async fn prepare_filter_change(
+        &self,
+        request: &PutSubscription,
+        draft: &Definition,
+    ) -> Result<FilterChange> {
+        let Some(filter) = &request.patch.filter else {
+            return Ok(FilterChange::default());
+        };
+        let (catalog, is_confirmed) = self.node.confirmed_catalog().await;
+        if !is_confirmed {
+            let detail = "cannot set the filter: there is no controller".to_owned();
+            return Err(SubscriptionError::Failed(Code::NotReady, detail));
+        }
+        let Some(before) = store::find(&catalog, &request.name)? else {
+            return Ok(FilterChange::default());
+        };
+        let mut secrets = self.load_secrets(&catalog, &before)?;
+        if secrets.filter == *filter {
+            return Ok(FilterChange::default());
+        }
+        if !catalog.allows(Capability::FilterHistory) {
+            self.check_nothing_pending(before, filter).await?;
+            return Ok(FilterChange::default());
+        }
+        // In a topic that is new to the subscription, the new filter applies to all records.
+        let topics = match request.patch.topics {
+            Some(_) => &before.settings.topics & &draft.settings.topics,
+            None => before.settings.topics.clone(),
+        };
+        let ends = self.queues.log_ends(&topics).await.map_err(|error| {
+            let detail =
+                format!("cannot tell from which records on the new filter applies: {error}");
+            SubscriptionError::Failed(error.code(), detail)
+        })?;
+        secrets.earlier_filters.push(secrets.filter, ends.clone());
+        let finished = self
+            .queues
+            .finished_spans(&before.queue, &secrets.earlier_filters);
+        let finished = timeout(PRUNE_TIMEOUT, finished).await.ok();
+        let finished = finished.and_then(|it| it.ok()).unwrap_or_default();
+        Ok(FilterChange { ends, finished })
+    }
+
+    /// Refuses a filter that could exclude pending records, at a cluster level that cannot keep the old one.
+    async fn check_nothing_pending(&self, of: Definition, new: &SubscriptionFilter) -> Result<()> {
+        if secrets::is_empty(new) {
+            return Ok(());
+        }
+        let status = self.subscription_statuses(vec![of], false).await.pop();
+        let is_idle = status.and_then(|it| it.queue).is_some_and(|queue| {
+            queue.partitions.iter().all(|at| {
+                let counts = &at.standing.counts;
+                let pending = at.unseen() + counts.in_flight + counts.waiting + counts.delayed;
+                at.end.is_some() && pending == 0
+            })
+        });
+        if is_idle {
+            return Ok(());
+        }
+        let detail = "the new filter could drop pending records, because keeping the old one for them needs cluster \
+                      level 6: run `pilgrimage cluster finalize`, or wait until they are sent";
+        Err(SubscriptionError::Failed(Code::Conflict, detail.to_owned()))
+    }
+
+    /// Brings the earlier filters in line with a changed definition, whose filter was `previous`.
+    pub(crate) fn keep_replaced_filter(
+        &self,
+        of: &Definition,
+        secrets: &mut Secrets,
+        previous: SubscriptionFilter,
+        change: &FilterChange,
+    ) -> Result<()> {
+        if previous != secrets.filter {
+            secrets.earlier_filters.push(previous, change.ends.clone());
+        }
+        self.prune(of, secrets, &change.finished);
+        let earlier = &secrets.earlier_filters;
+        if EARLIER_FILTERS < earlier.filters().len() || EARLIER_ENDS < earlier.ends() {
+            let detail = format!(
+                "the filter cannot change until older records are sent or cancelled: a subscription keeps at most \
+                 {EARLIER_FILTERS} earlier filters for pending records, in {EARLIER_ENDS} partitions together"
+            );
+            return Err(SubscriptionError::Failed(Code::LimitReached, detail));
+        }
+        Ok(())
+    }
+
+    fn prune(&self, of: &Definition, secrets: &mut Secrets, finished: &BTreeSet<Span>) {
+        let (view, names) = (self.node.view(), of.settings.topics.iter());
+        let topics = names
+            .filter_map(|name| Some(view.topic(name)?.id))
+            .collect();
+        secrets.earlier_filters.prune(&topics, finished, &view);
+    }
+
+    /// Forgets the earlier filters that this node's subscriptions no longer need.
+    pub(crate) async fn prune_earlier_filters(&self, known: &mut Definitions) {
+        for assignment in self.assignments(known).into_values() {
+            if let Err(error) = self.prune_stored(&assignment.definition).await {
+                let subscription = assignment.definition.name.as_str();
+                tracing::debug!(subscription, %error, "cannot prune earlier filters");
+            }
+        }
+    }
+
+    async fn prune_stored(&self, of: &Definition) -> Result<()> {
+        let mut secrets = self.load_secrets(&self.node.store().catalog(), of)?;
+        let count = secrets.earlier_filters.filters().len();
+        if count == 0 {
+            return Ok(());
+        }
+        let finished = self
+            .queues
+            .finished_spans(&of.queue, &secrets.earlier_filters);
+        let finished = finished.await?;
+        self.prune(of, &mut secrets, &finished);
+        if secrets.earlier_filters.filters().len() == count {
+            return Ok(());
+        }
+        // The revision stays, so that the runner goes on.
+        let stored = self.write_subscription(&of.name, |catalog, _| {
+            let mut stored = store::existing(catalog, &of.name)?;
+            if stored.revision == of.revision {
+                self.store_secrets(catalog, &mut stored, secrets.clone())?;
+            }
+            Ok((Some(stored), ()))
+        });
+        stored.await
+    }
+}

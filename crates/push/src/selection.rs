@@ -1,0 +1,65 @@
+//! Decides which of its queue's messages a subscription sends (PROTOCOL Q21).
+
+use std::sync::Arc;
+
+use crate::webhook::secrets::Secrets;
+use crate::webhook::settings::compile_filter;
+use crate::{Definition, SubscriptionError};
+use pilgrimage_core::record::RedrivenCopy;
+use pilgrimage_core::types::{GroupName, Timestamp};
+use pilgrimage_messaging::Message;
+use pilgrimage_messaging::queues::routing::FilterHistory;
+use pilgrimage_metadata::View;
+use pilgrimage_node::node::rpc::PartitionKey;
+use pilgrimage_render::Decoded;
+use pilgrimage_render::filter::Filter;
+
+/// The compiled filters of a subscription.
+pub(crate) struct Selection {
+    queue: GroupName,
+    created_at: Timestamp,
+    pub(crate) filter: Arc<Filter>,
+    pub(crate) earlier: FilterHistory<Arc<Filter>>,
+}
+
+impl Selection {
+    pub(crate) fn new(of: &Definition, secrets: &Secrets) -> Result<Self, SubscriptionError> {
+        let earlier = &secrets.earlier_filters;
+        Ok(Self {
+            queue: of.queue.clone(),
+            created_at: of.created_at,
+            filter: Arc::new(compile_filter(&secrets.filter)?),
+            earlier: earlier.try_map(|it| compile_filter(it).map(Arc::new))?,
+        })
+    }
+
+    /// Whether it excludes no record.
+    pub(crate) fn is_open(&self) -> bool {
+        self.filter.is_open() && self.earlier.filters().all(|it| it.is_open())
+    }
+
+    /// Whether the message is to be sent: it matches the filter under which it was written, or is a redriven dead
+    /// letter, which has matched before. This removes the mark of the redrive, which the endpoint does not get.
+    pub(crate) fn admit(&self, message: &mut Message, view: &View) -> bool {
+        // The queue is about to drop the messages of a deleted topic.
+        let Some(topic) = view.topic(&message.topic).map(|it| it.id) else {
+            return false;
+        };
+        let stored = &mut message.record;
+        let copy = RedrivenCopy::of_record(topic, &stored.record);
+        if copy.is_some_and(|it| it.is_for(&self.queue)) {
+            let headers = &mut stored.record.headers;
+            headers.retain(|(name, _)| !RedrivenCopy::is_header(name));
+            // An older copy was meant for a deleted subscription of this name.
+            if self.created_at <= stored.timestamp {
+                return true;
+            }
+        }
+        let partition = message.partition;
+        let key = PartitionKey { topic, partition };
+        let mut earlier = self.earlier.in_partition(key, view);
+        let found = earlier.find(|(end, _)| stored.offset.0 < *end);
+        let filter = found.map_or(&self.filter, |(_, filter)| filter);
+        filter.lets_through(&stored.record, &Decoded::default())
+    }
+}

@@ -1,0 +1,48 @@
+//! A longer `MessageRetentionPeriod` brings back no message that has outlived the shorter one.
+
+use reqwest::Method;
+use serde_json::json;
+
+use super::AccessKey;
+use crate::support::caller::{Caller, Reply};
+use crate::support::fake_clock::FakeClock;
+use crate::support::{Node, command, wait_until};
+
+#[tokio::test]
+async fn an_expired_message_stays_expired_when_the_retention_grows() {
+    let (dir, key) = (tempfile::tempdir().unwrap(), AccessKey::default());
+    let clock = FakeClock::of(dir.path(), "node");
+    let start = async |offset| {
+        clock.set(offset);
+        let mut start = command(dir.path());
+        start.envs(clock.environment(false)).arg("start");
+        let node = Node::start_as(start, &dir.path().join("data"), "127.0.0.1:0").await;
+        let http = Caller::anonymous(&node);
+        (node, http)
+    };
+    let call = async |http: &Caller, name, body| key.call(http, name, body).await.expect(200);
+    let message = |body| json!({"QueueUrl": "q", "MessageBody": body});
+    let retention = |seconds: u32| {
+        let attributes = json!({"MessageRetentionPeriod": seconds.to_string()});
+        json!({"QueueUrl": "q", "Attributes": attributes})
+    };
+    let (mut node, http) = start("+0").await;
+    call(&http, "CreateQueue", json!({"QueueName": "q"})).await;
+    call(&http, "SendMessage", message("old")).await;
+    node.kill();
+
+    let (_node, http) = start("+3m").await;
+    call(&http, "SendMessage", message("new")).await;
+    wait_until("the old message has expired", || async {
+        // After a late start, deletion by age is on hold.
+        Reply::to(http.request(Method::POST, "/v1/cluster/resume-retention")).await;
+        for seconds in [120, 3_600] {
+            call(&http, "SetQueueAttributes", retention(seconds)).await;
+        }
+        http.get("/v1/queues/q").await.json()["counts"]["expired"] == 1
+    })
+    .await;
+    let request = json!({"QueueUrl": "q", "MaxNumberOfMessages": 10});
+    let received = call(&http, "ReceiveMessage", request).await;
+    assert_eq!(received.each("Messages", "Body"), ["new"]);
+}
