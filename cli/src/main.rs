@@ -125,7 +125,10 @@ impl Cli {
             Command::Cluster(args) => cluster::run(args, &target, output).await,
             Command::Autoscaler(args) => autoscaler::run(args, &target, output).await,
             Command::Backup(args) => backup::backup(args, &target, output).await,
-            Command::Restore(args) => backup::restore(args, output).await,
+            Command::Restore(args) => {
+                target.refuse_named("this command writes the directory of --storage")?;
+                backup::restore(args, output).await
+            }
             Command::Context(args) => context::run(args, &target.tls, output),
             Command::Login(args) => login::login(args, &target, output).await,
             Command::Logout => login::logout(&target, output).await,

@@ -6,6 +6,7 @@ use serde::Serialize;
 use crate::connection::contexts::Contexts;
 use crate::connection::credentials::{Profile, Profiles};
 use crate::connection::endpoint::{Tls, TlsOptions, normalize};
+use crate::connection::target::{Target, context_override};
 use crate::failure::Failure;
 use crate::output::{self, Output};
 
@@ -29,7 +30,7 @@ enum Action {
         #[arg(value_name = "ADDRESS")]
         address: String,
     },
-    /// Make a context the current one.
+    /// Make a context the current one. PILGRIMAGE_URL overrides it.
     Use {
         /// The context's name.
         name: String,
@@ -89,14 +90,27 @@ pub(crate) fn run(args: ContextArgs, tls: &TlsOptions, output: Output) -> Result
             let url = urls.join(",");
             let said = format!("{name} is {url}");
             contexts.contexts.insert(name.clone(), url);
-            contexts.current.get_or_insert(name);
+            let is_first = contexts.current.is_none();
+            let is_current = *contexts.current.get_or_insert(name.clone()) == name;
             contexts.save()?;
+            match context_override().filter(|_| is_current) {
+                Some(why) => output::warn(&why),
+                None if is_first => output::remark(&format!("commands now go to {name}")),
+                None => {}
+            }
             output.one(&contexts, || said)
         }
         Action::Use { name } => {
-            let said = format!("commands now go to {name} ({})", contexts.url(&name)?);
+            let context = format!("{name} ({})", contexts.url(&name)?);
             contexts.current = Some(name);
             contexts.save()?;
+            let said = match context_override() {
+                Some(why) => {
+                    output::warn(&why);
+                    format!("the current context is {context}, but PILGRIMAGE_URL overrides it")
+                }
+                None => format!("commands now go to {context}"),
+            };
             output.one(&contexts, || said)
         }
         Action::Remove { name } => {
@@ -106,12 +120,24 @@ pub(crate) fn run(args: ContextArgs, tls: &TlsOptions, output: Output) -> Result
                 profiles.save()?;
             }
             contexts.contexts.remove(&name);
-            contexts.current = contexts.current.filter(|current| *current != name);
+            let was_current = contexts
+                .current
+                .take_if(|current| *current == name)
+                .is_some();
             contexts.save()?;
+            if was_current {
+                output::remark(&match context_override() {
+                    Some(why) => why,
+                    None => format!("commands now go to {}", Target::default().describe()?),
+                });
+            }
             output.one(&contexts, || format!("context {name} removed"))
         }
         Action::List => {
             let current = contexts.current.as_deref();
+            if let Some(why) = current.and_then(|_| context_override()) {
+                output::warn(&why);
+            }
             let profiles = Profiles::load()?;
             let user = |name: &str, url: &str| {
                 let profile = profiles.find(Some(name), &normalize(url).ok()?)?;

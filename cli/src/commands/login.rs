@@ -4,6 +4,7 @@ use clap::Args;
 use pilgrimage::api::v1::AuthMethod;
 use pilgrimage::client::{Client, ClientError, Credentials};
 use pilgrimage::types::Secret;
+use serde::Serialize;
 use serde_json::json;
 
 use crate::connection::contexts::Contexts;
@@ -140,10 +141,9 @@ fn context_for(
         .insert(FIRST_CONTEXT.into(), address.url());
     contexts.current = Some(FIRST_CONTEXT.into());
     contexts.save()?;
-    output::remark(&format!(
-        "created the context {FIRST_CONTEXT}: commands now go to {}",
-        address.url()
-    ));
+    let effect = target::context_override();
+    let effect = effect.unwrap_or_else(|| format!("commands now go to {}", address.url()));
+    output::remark(&format!("created the context {FIRST_CONTEXT}: {effect}"));
     Ok((Some(FIRST_CONTEXT.into()), address.urls.clone()))
 }
 
@@ -200,11 +200,25 @@ pub(crate) async fn logout(target: &Target, output: Output) -> Result<(), Failur
     })
 }
 
+#[derive(Serialize)]
+struct Whoami<'a, I> {
+    #[serde(flatten)]
+    identity: &'a I,
+    url: String,
+    context: Option<String>,
+}
+
 /// Runs `whoami`.
 pub(crate) async fn whoami(target: &Target, output: Output) -> Result<(), Failure> {
     let client = target.client()?;
     let identity = client.whoami().await?;
-    output.one(&identity, || {
+    let (address, cluster) = (target.address()?, target.describe()?);
+    let described = Whoami {
+        identity: &identity,
+        url: address.url(),
+        context: address.context,
+    };
+    output.one(&described, || {
         output::fields(&[
             ("User", identity.name.clone()),
             ("Roles", output::list(&identity.roles)),
@@ -217,6 +231,7 @@ pub(crate) async fn whoami(target: &Target, output: Output) -> Result<(), Failur
                     .unwrap_or_else(|| "never".into()),
             ),
             ("Address", client.url().to_owned()),
+            ("Cluster", cluster),
         ])
     })
 }

@@ -70,12 +70,17 @@ pub(crate) async fn run(args: RecoverArgs, output: Output) -> Result<(), Failure
             )));
         }
         if !args.yes {
+            let own = survivor
+                .remains()
+                .await
+                .map(|it| format!("cluster {}", it.cluster_id));
+            let own = own.unwrap_or_else(|_| "its cluster".to_owned());
+            let leave = format!("Make the node in {} leave {own}", args.storage.display());
             let question = match args.cluster {
                 Some(cluster) => format!(
-                    "Leave its cluster for cluster {cluster}, and lose every record that it lacks? Type yes: "
+                    "{leave} for cluster {cluster}, and lose every record that it lacks? Type yes: "
                 ),
-                None => "Leave its cluster for the one that was recovered from it? Type yes: "
-                    .to_owned(),
+                None => format!("{leave} for the one that was recovered from it? Type yes: "),
             };
             input::confirm(&question, "yes", UNCHANGED)?;
         }

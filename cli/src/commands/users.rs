@@ -193,8 +193,10 @@ pub(crate) async fn run(args: UserArgs, target: &Target, output: Output) -> Resu
         }
         Action::Delete { name, yes } => {
             if !yes {
-                let question =
-                    format!("Delete user {name} with their API keys and ACLs? Type the name: ");
+                let question = format!(
+                    "Delete user {name} with their API keys and ACLs from {}? Type the name: ",
+                    target.describe()?
+                );
                 input::confirm(&question, &name, &format!("user {name} was not deleted"))?;
             }
             client.delete_user(&name).await.map_err(missing)?;

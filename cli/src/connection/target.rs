@@ -15,6 +15,22 @@ use crate::output;
 /// Where a node listens unless it is told otherwise.
 pub(crate) const DEFAULT_URL: &str = "http://127.0.0.1:8080";
 
+const URL_VARIABLE: &str = "PILGRIMAGE_URL";
+
+fn url_from_env() -> Option<String> {
+    std::env::var(URL_VARIABLE)
+        .ok()
+        .filter(|url| !url.is_empty())
+}
+
+/// Why commands without options do not go to the stored current context, if they do not.
+pub(crate) fn context_override() -> Option<String> {
+    let url = url_from_env()?;
+    let is_current = Address::of(&url).is_ok_and(|address| address.context.is_some());
+    (!is_current)
+        .then(|| format!("{URL_VARIABLE} is set, so commands go to {url} until you unset it"))
+}
+
 /// Options that select a node. Default: the current context, else the only node running on this machine,
 /// else the default address.
 #[derive(Debug, Clone, Default, Args)]
@@ -86,12 +102,41 @@ pub(crate) struct FoundBroker {
 impl Target {
     /// Whether the URL was typed, rather than taken from `PILGRIMAGE_URL`.
     pub(crate) fn has_url_flag(&self) -> bool {
-        let url = self.url.as_ref().filter(|url| !url.is_empty());
-        url.is_some() && std::env::var("PILGRIMAGE_URL").ok().as_ref() != url
+        // The flag may repeat the variable, and clap's derived type does not say where a value is from.
+        let mut options = std::env::args_os().take_while(|argument| argument != "--");
+        let is_typed =
+            options.any(|it| it == "--url" || it.as_encoded_bytes().starts_with(b"--url="));
+        self.url.is_some() && (is_typed || std::env::var(URL_VARIABLE).ok() != self.url)
+    }
+
+    /// Refuses `--url` and `--context` for a command that would not reach the cluster that they name.
+    pub(crate) fn refuse_named(&self, why: &str) -> Result<(), Failure> {
+        match self.has_url_flag() || self.context.is_some() {
+            true => Err(Failure::usage(format!(
+                "--url and --context do not apply: {why}"
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    /// The cluster that a command reaches, and what has chosen it.
+    pub(crate) fn describe(&self) -> Result<String, Failure> {
+        let address = self.address()?;
+        let is_variable =
+            self.context.is_none() && !self.has_url_flag() && url_from_env().is_some();
+        Ok(match &address.context {
+            Some(name) => format!("{} (context {name})", address.url()),
+            None if is_variable => format!("{} (from {URL_VARIABLE})", address.url()),
+            None => address.url(),
+        })
     }
 
     /// What the user named, if anything.
     fn named(&self) -> Result<Option<Address>, Failure> {
+        // A script's unset variable must not lead to the current context.
+        if self.has_url_flag() && self.url.as_deref() == Some("") {
+            return Err(Failure::usage("--url is empty"));
+        }
         if let Some(url) = self.url.as_ref().filter(|url| !url.is_empty()) {
             match &self.context {
                 None => return Address::of(url).map(Some),
@@ -222,6 +267,13 @@ impl Target {
             // The login is not stored for the neighbour's URL, but a node forwards within its cluster.
             Ok(_) => {
                 if let Some(entry) = &neighbour
+                    && self.is_of_another_cluster(&found.client, entry).await?
+                {
+                    let text = format!("the cluster at {url} has no broker {id}");
+                    let hint = format!("another cluster has one: name it with --url {}", entry.url);
+                    return Err(Failure::failed(text).hint(hint));
+                }
+                if let Some(entry) = &neighbour
                     && address.has_login()?
                     && !Address::of(&entry.url)?.has_login()?
                     && found.client.broker_status(id.as_str()).await.is_ok()
@@ -229,11 +281,29 @@ impl Target {
                     return Ok(Some(found));
                 }
             }
-            Err(error @ ClientError::Connect { .. }) if neighbour.is_some() && !error.is_tls() => {}
+            Err(error @ ClientError::Connect { .. }) if neighbour.is_some() && !error.is_tls() => {
+                // Nothing tells whether the two belong to one cluster.
+                let own = neighbour.iter().filter(|entry| entry.url != url);
+                own.for_each(|entry| {
+                    output::remark(&format!(
+                        "{url} is unreachable; using broker {id} at {}",
+                        entry.url
+                    ))
+                });
+            }
             Err(error) => return Err(error.into()),
         }
         let direct = |entry: Entry| self.found_at(&Address::of(&entry.url)?, Some(entry));
         neighbour.map(direct).transpose()
+    }
+
+    /// Whether both nodes tell their cluster, and it is not the same.
+    async fn is_of_another_cluster(&self, named: &Client, entry: &Entry) -> Result<bool, Failure> {
+        let other = self.found_at(&Address::of(&entry.url)?, None)?.client;
+        Ok(match tokio::join!(named.cluster(), other.cluster()) {
+            (Ok(named), Ok(other)) => named.cluster_id != other.cluster_id,
+            _ => false,
+        })
     }
 
     async fn broker_inside_another(&self, id: &BrokerId) -> Result<Option<FoundBroker>, Failure> {

@@ -12,6 +12,7 @@ pub mod schemas;
 mod sharing;
 mod streams;
 pub mod subscriptions;
+mod targets;
 mod warnings;
 
 use std::process::Stdio;

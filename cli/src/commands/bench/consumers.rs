@@ -166,6 +166,9 @@ pub(super) async fn run(args: &ConsumersArgs, target: &Target) -> Result<Vec<Fig
         .storage
         .clone()
         .unwrap_or_else(|| temporary.path().join("node"));
+    if args.spawn {
+        target.refuse_named("--spawn starts its own node")?;
+    }
     let node = match args.spawn {
         true => Some(Spawned::start(&storage, 1).await?),
         false => None,

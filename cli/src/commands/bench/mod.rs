@@ -150,6 +150,9 @@ pub(crate) async fn run(args: BenchArgs, target: &Target, output: Output) -> Res
 impl Bench {
     async fn prepare(common: Common, target: &Target) -> Result<Self, Failure> {
         let load = common.load()?;
+        if common.spawn {
+            target.refuse_named("--spawn starts its own nodes")?;
+        }
         let (dir, temporary) = place(common.storage.clone())?;
         let node = if common.spawn {
             Some(Spawned::start(&dir.join("node"), common.nodes).await?)

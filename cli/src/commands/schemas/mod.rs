@@ -190,7 +190,7 @@ pub(crate) async fn run(args: SchemaArgs, target: &Target, output: Output) -> Re
         Action::Diff { subject, old, new } => compare(&subject, old, new, client, output).await,
         Action::Config(args) => settings::config(args, client, output).await,
         Action::Mode(args) => settings::mode(args, client, output).await,
-        Action::Delete(args) => delete(args, client, output).await,
+        Action::Delete(args) => delete(args, client, target, output).await,
         Action::Bind(args) => settings::bind(args, client, output).await,
         Action::Unbind(args) => settings::unbind(args, client, output).await,
         Action::Binding { topic } => {
@@ -281,7 +281,12 @@ async fn compare(
     })
 }
 
-async fn delete(args: DeleteArgs, client: &Client, output: Output) -> Result<(), Failure> {
+async fn delete(
+    args: DeleteArgs,
+    client: &Client,
+    target: &Target,
+    output: Output,
+) -> Result<(), Failure> {
     let subject = args.subject.as_str();
     let what = match args.version {
         Some(version) => format!("version {version} of subject {subject}"),
@@ -289,7 +294,8 @@ async fn delete(args: DeleteArgs, client: &Client, output: Output) -> Result<(),
     };
     let how = if args.permanent { " permanently" } else { "" };
     if !args.yes {
-        let question = format!("Delete {what}{how}? Type the subject's name: ");
+        let cluster = target.describe()?;
+        let question = format!("Delete {what}{how} from {cluster}? Type the subject's name: ");
         input::confirm(&question, subject, &format!("{what} was not deleted"))?;
     }
     let delete = async |version, permanent| match version {
