@@ -4,10 +4,8 @@ use std::time::Duration;
 
 use super::{Admin, ClusterError};
 use pilgrimage_core::types::{NodeId, Partition, PartitionEpoch, PartitionRecord, TopicId};
-use pilgrimage_metadata::{ApplyError, Command, Rejected, View};
+use pilgrimage_metadata::{Command, ReplicaChange, View};
 
-/// How often a command is proposed while its partition keeps changing.
-const ATTEMPTS: usize = 8;
 /// How long the empty partitions of a new assignment may take to move.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -35,22 +33,22 @@ impl<'a> KafkaCluster<'a> {
         Self(admin)
     }
 
-    /// Starts to move a partition's replicas to these nodes, and pins them there. `None` cancels its move.
+    /// Starts or cancels a move that leaves the partition with its topic's replication factor.
     pub async fn reassign(
         &self,
         topic: TopicId,
         partition: Partition,
-        replicas: Option<&[NodeId]>,
+        wanted: &ReplicaChange,
     ) -> Result<(), ClusterError> {
-        let command = |partition_epoch| match replicas {
-            Some(replicas) => Command::Reassign {
+        let command = |partition_epoch| match wanted {
+            ReplicaChange::To(replicas) => Command::Reassign {
                 topic,
                 partition,
-                replicas: replicas.to_vec(),
+                replicas: replicas.clone(),
                 pinned: true,
                 partition_epoch,
             },
-            None => Command::CancelReassign {
+            ReplicaChange::Cancel => Command::CancelReassign {
                 topic,
                 partition,
                 partition_epoch,
@@ -88,29 +86,14 @@ impl<'a> KafkaCluster<'a> {
         self.0.node.settle().await;
     }
 
-    /// Proposes a command for the partition's current epoch. The controller may change the partition meanwhile.
     async fn propose(
         &self,
         topic: TopicId,
         partition: Partition,
         command: impl Fn(PartitionEpoch) -> Command,
     ) -> Result<(), ClusterError> {
-        let node = &self.0.node;
-        let known = node
-            .view()
-            .partition(topic, partition)
-            .map(|it| it.partition_epoch);
-        let (mut epoch, mut attempts) = (known.unwrap_or_default(), 1);
-        loop {
-            match node.change(command(epoch)).await {
-                Err(ApplyError::Rejected(Rejected::StalePartition { current }))
-                    if attempts < ATTEMPTS =>
-                {
-                    (epoch, attempts) = (current, attempts + 1);
-                }
-                applied => return applied.map(drop).map_err(|error| self.0.in_names(error)),
-            }
-        }
+        let changed = self.0.node.change_partition(topic, partition, command);
+        changed.await.map_err(|error| self.0.in_names(error))
     }
 
     /// The quorum, as its members report it now; none without a controller.

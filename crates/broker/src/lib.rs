@@ -30,6 +30,7 @@ pub use pilgrimage_core::auth::{AuthError, OidcOptions};
 pub use pilgrimage_core::record::{DELIVER_AFTER, DELIVER_AT};
 pub use pilgrimage_core::tasks::Verdict;
 pub use pilgrimage_core::types::Acks;
+pub use pilgrimage_messaging::topics::Alongside;
 pub use pilgrimage_messaging::{
     AbortTransactionError, Access, AccessError, Acquire, AuditEvent, AuthOptions, Authenticated,
     ByTopic, ClaimedKey, ConsumeError, DEAD_LETTER_HEADERS, DecodedRecord, Decoder, DelayedMessage,
@@ -44,7 +45,7 @@ pub use pilgrimage_messaging::{
     TopicDescription, TopicSchemaError, Transacted, TransactionRequest, budget, connections, gate,
     kafka_group_id, kafka_group_name,
 };
-pub use pilgrimage_metadata::{EncryptionError, MasterKeys};
+pub use pilgrimage_metadata::{EncryptionError, MasterKeys, ReplicaChange};
 pub use pilgrimage_node::node::{
     CatalogError, ClusterOptions, ExtraOptions, Fatal, OpenError, Options, RouteError, Scrub,
     TopicError, UnknownPartition,

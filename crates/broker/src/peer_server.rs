@@ -15,7 +15,7 @@ use pilgrimage_node::controller::{ExchangeDelays, Heartbeat, HoldOut};
 use pilgrimage_node::membership::level::GetLevels;
 use pilgrimage_node::membership::{Join, Latest};
 use pilgrimage_node::node::rpc::{Ask, Ping, RAFT, on, plain, refuse};
-use pilgrimage_node::node::{CatchUp, Handover, KnowsCatalog, ListMasterKeys};
+use pilgrimage_node::node::{CatchUp, Handover, KnowsCatalog, ListMasterKeys, Pause};
 use pilgrimage_node::replica::{
     AskExtent, CompactReplica, Compare, CompareRecords, FollowerEnds, GetHorizon, Lacking,
     REPLICATE,
@@ -99,6 +99,7 @@ async fn dispatch(
         }
         HoldOut::PATH => plain(bytes, |ask| features.controller.hold_out(ask)).await,
         Handover::PATH => plain(bytes, |ask| node.serve_handover(ask)).await,
+        Pause::PATH => plain(bytes, |ask| node.serve_pause(ask)).await,
         GetLevels::PATH => plain(bytes, |_: GetLevels| async { Levels::OWN }).await,
         path => match serve_feature(features, path, bytes).await {
             Some(response) => response,

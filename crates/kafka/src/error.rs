@@ -59,6 +59,14 @@ impl Failure {
         Self::new(code, error)
     }
 
+    /// A change of a topic that failed. Only its moves of replicas can conflict with the cluster's state.
+    pub(crate) fn of_change(error: TopicError) -> Self {
+        match error.code() {
+            Code::Conflict => Self::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, error),
+            _ => error.into(),
+        }
+    }
+
     /// A change of users or ACLs that failed.
     pub(crate) fn of_account(error: AuthError) -> Self {
         match error.code().retryable() {

@@ -43,14 +43,18 @@ pub(super) fn drop_all(disk: &dyn Disk, dir: &Path) {
 
 /// Gives back what was put aside. Whether there is room for a command now.
 pub(super) fn drop_for(proposal: &Proposal, disk: &dyn Disk, dir: &Path) -> bool {
+    let deletes = |command: &Command| match command {
+        Command::DeleteTopic { .. } | Command::FinishDelete { .. } => true,
+        Command::AlterTopic { patch, .. } => {
+            patch.retention_ms.is_some() || patch.retention_bytes.is_some()
+        }
+        _ => false,
+    };
     let makes_room = match proposal {
-        Proposal::Command { command, .. } | Proposal::Topic { command, .. } => match command {
-            Command::DeleteTopic { .. } | Command::FinishDelete { .. } => true,
-            Command::AlterTopic { patch, .. } => {
-                patch.retention_ms.is_some() || patch.retention_bytes.is_some()
-            }
-            _ => false,
-        },
+        Proposal::Command { command, .. } | Proposal::Topic { command, .. } => deletes(command),
+        Proposal::TopicChange { change, .. } => {
+            (change.settings.as_ref()).is_some_and(|(command, ..)| deletes(command))
+        }
         // A tiered topic deletes nothing from the disk without it.
         Proposal::Tier { .. } => true,
         _ => false,

@@ -36,6 +36,7 @@ mod survivor;
 #[cfg(test)]
 mod tests;
 pub mod tier;
+mod topic_change;
 mod view;
 mod wal;
 
@@ -60,4 +61,5 @@ pub use survivor::FOLLOW_MARKER;
 pub use survivor::KEEP_STORAGE;
 pub use survivor::RECOVERED_MARKER;
 pub use survivor::{Remains, Survivor, SurvivorError};
+pub use topic_change::{Rehearsal, ReplicaChange, TopicChange};
 pub use view::{DeletedTopic, NodeEntry, NodeStatus, Successor, TopicEntry, View};

@@ -243,6 +243,7 @@ impl Owner {
                 if let EntryPayload::Normal(
                     Proposal::Command { id, .. }
                     | Proposal::Topic { id, .. }
+                    | Proposal::TopicChange { id, .. }
                     | Proposal::Catalog { id, .. }
                     | Proposal::Holds { id, .. }
                     | Proposal::Tier { id, .. },
@@ -272,6 +273,13 @@ impl Owner {
                         .state
                         .apply_with(command, (*cleanup, **tier), &mut changes);
                     outcomes.push((*id, Outcome::Command(outcome)));
+                }
+                EntryPayload::Normal(Proposal::TopicChange { id, change }) => {
+                    let outcome = match self.state.change_topic(change, &mut changes) {
+                        Ok(is_applied) => Outcome::Catalog(is_applied),
+                        Err(refusal) => Outcome::Command(Err(refusal)),
+                    };
+                    outcomes.push((*id, outcome));
                 }
                 EntryPayload::Normal(Proposal::Catalog { id, edit }) => {
                     let outcome = self.state.edit_catalog(edit, &mut changes);

@@ -18,6 +18,7 @@ use super::comparison::Checksum;
 use super::owner::{Message, Outcome};
 use super::raft::{self, HandleError, MAX_PROPOSAL, Proposal, RaftRpc};
 use super::store::{ApplyError, Closed, Inner, Store};
+use super::topic_change::TopicChange;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tier::Commit;
 use pilgrimage_core::types::{CleanupPatch, NodeId, TierPatch};
@@ -82,6 +83,20 @@ impl Store {
             tier,
         })
         .await
+    }
+
+    /// As [`apply`](Self::apply), for several changes of one topic. False if the expected catalog entry has changed.
+    #[boxed]
+    #[doc(hidden)]
+    pub async fn change_topic(&self, change: TopicChange) -> Result<bool, ApplyError> {
+        let change = Box::new(change);
+        match self
+            .submit(|id| Proposal::TopicChange { id, change })
+            .await?
+        {
+            Outcome::Command(outcome) => Ok(outcome.map(|_| true)?),
+            Outcome::Catalog(is_applied) => Ok(is_applied),
+        }
     }
 
     async fn submit_command(

@@ -16,6 +16,8 @@ mod avro;
 #[cfg(feature = "engine")]
 mod compiled;
 #[cfg(feature = "engine")]
+mod float_text;
+#[cfg(feature = "engine")]
 mod json;
 #[cfg(feature = "engine")]
 pub mod key_form;

@@ -165,19 +165,32 @@ impl AclRule {
     }
 }
 
+/// A rule is stored under the hash of this text, so the text must never change.
 impl std::fmt::Display for AclRule {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let word = |value: &dyn std::fmt::Debug| format!("{value:?}").to_ascii_lowercase();
-        let operations: Vec<_> = self.operations.iter().map(|one| word(one)).collect();
-        write!(
-            f,
-            "{} {} to {} {} {}",
-            word(&self.effect),
-            self.principal,
-            operations.join(","),
-            word(&self.resource),
-            self.name
-        )?;
+        let effect = match self.effect {
+            Effect::Allow => "allow",
+            Effect::Deny => "deny",
+        };
+        let operations = self.operations.iter().map(|operation| match operation {
+            AclOperation::Describe => "describe",
+            AclOperation::Read => "read",
+            AclOperation::Write => "write",
+            AclOperation::Create => "create",
+            AclOperation::Alter => "alter",
+            AclOperation::Delete => "delete",
+            AclOperation::All => "all",
+        });
+        let operations = Vec::from_iter(operations).join(",");
+        let resource = match self.resource {
+            AclResource::Topic => "topic",
+            AclResource::Group => "group",
+            AclResource::Cluster => "cluster",
+            AclResource::Subject => "subject",
+            AclResource::Transaction => "transaction",
+        };
+        let (principal, name) = (&self.principal, &self.name);
+        write!(f, "{effect} {principal} to {operations} {resource} {name}")?;
         match &self.kafka_operation {
             Some(operation) => write!(f, ", only as Kafka's {operation}"),
             None => Ok(()),

@@ -39,6 +39,19 @@ impl Token {
         Self { attempt: 0, ..self }
     }
 
+    /// Its generation, the two numbers of its slot, its offset and its attempt.
+    #[doc(hidden)]
+    pub fn numbers(self) -> [u64; 5] {
+        let Slot(topic, partition) = self.slot;
+        [
+            self.generation,
+            topic.into(),
+            partition.into(),
+            self.offset,
+            self.attempt.into(),
+        ]
+    }
+
     /// Which delivery of the message it is: 1, 2, ...
     pub fn attempt(&self) -> u32 {
         self.attempt
@@ -55,14 +68,7 @@ pub struct InvalidToken;
 impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = String::with_capacity(24);
-        let Slot(topic, partition) = self.slot;
-        for number in [
-            self.generation,
-            topic.into(),
-            partition.into(),
-            self.offset,
-            self.attempt.into(),
-        ] {
+        for number in self.numbers() {
             let digits = number.checked_ilog2().unwrap_or(0) / 4;
             write!(text, "{digits:x}{number:x}")?;
         }

@@ -18,8 +18,15 @@ use pilgrimage_core::types::{Code, Partition, TopicName};
 fn tag_of(partitions: &[PartitionOffset]) -> String {
     let mut sum = Fingerprint::default();
     for at in partitions {
-        let place = at.offset.map(|offset| (&at.topic, at.partition, offset));
-        sum.add_bytes(format!("{place:?}").as_bytes());
+        // A tag may return to a node of another version, so this text must not change.
+        let (topic, partition) = (&at.topic, at.partition);
+        let text = match at.offset {
+            Some(offset) => {
+                format!("Some((\"{topic}\", Partition({partition}), Offset({offset})))")
+            }
+            None => "None".to_owned(),
+        };
+        sum.add_bytes(text.as_bytes());
     }
     format!("\"{:032x}\"", u128::from_le_bytes(sum.finish()))
 }

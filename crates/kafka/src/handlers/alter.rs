@@ -2,11 +2,12 @@
 
 use super::Call;
 use super::call::topic_name;
-use super::reassignments::{authorize_placement, place};
-use super::topics::{configs_of_topic, store_overrides};
+use super::reassignments::{authorize_placement, await_placement, placements};
+use super::topics::{alongside, configs_of_topic};
 use crate::assignments;
 use crate::configs::{Overrides, TopicConfigs};
 use crate::error::Failure;
+use pilgrimage_broker::{LocalTopic, ReplicaChange};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{
     CleanupPolicy, GroupName, NodeId, Offset, Partition, TopicConfig, TopicConfigPatch, TopicPatch,
@@ -17,13 +18,14 @@ use pilgrimage_kafka_wire::messages::*;
 /// The changes to a topic's settings, and the configs to store.
 type Decision = Result<(TopicConfigPatch, Overrides), Failure>;
 
-/// Changes a topic as `decide` says, given its current configs.
+/// Changes a topic as `decide` says, given its current configs, and starts `moves`.
 async fn alter(
     call: &Call<'_>,
     name: &str,
     validate_only: bool,
+    moves: &[(Partition, ReplicaChange)],
     decide: impl FnOnce(&TopicConfigs) -> Decision,
-) -> Result<(), Failure> {
+) -> Result<LocalTopic, Failure> {
     let name = topic_name(name)?;
     let validated = async {
         // This node may not have applied a change that another one has just acknowledged.
@@ -35,20 +37,23 @@ async fn alter(
         call.topics()
             .check_tier(&name, &patch.tier, &cleanup)
             .await?;
-        Ok::<_, Failure>((topic.entry().id, patch, configs.stored, overrides))
+        Ok::<_, Failure>((topic, patch, configs.stored, overrides))
     };
     if validate_only {
         call.authorize(Operation::Alter, &Resource::Topic(name.clone()))
             .await?;
-        return validated.await.map(drop);
+        return validated.await.map(|(topic, ..)| topic);
     }
     let change = async {
-        let (id, patch, before, after) = validated.await?;
-        // MirrorMaker sends every topic's configs again and again.
-        if patch != TopicConfigPatch::default() {
-            call.features.topics.apply_patch(&name, &patch).await?;
-        }
-        store_overrides(call, id, &before, &after).await
+        let (topic, patch, before, after) = validated.await?;
+        let merge = |latest| after.merged(&before, latest).encode();
+        // MirrorMaker sends every topic's configs again and again, and nothing is proposed for those.
+        let alongside = alongside(call, moves, (&before, &after), &merge);
+        let altered = call
+            .features
+            .topics
+            .apply_patch_and(&name, &patch, alongside);
+        altered.await.map(|()| topic).map_err(Failure::of_change)
     };
     call.change(Operation::Alter, &name, change).await
 }
@@ -68,7 +73,9 @@ async fn edit_configs(
 ) -> AlterConfigsResponseResource {
     let (error_code, error_message) = outcome(match resource_type {
         DescribeConfigsRequestResource::TOPIC => {
-            alter(call, &resource_name, validate_only, decide).await
+            alter(call, &resource_name, validate_only, &[], decide)
+                .await
+                .map(drop)
         }
         _ => Err(Failure::new(
             ErrorCode::INVALID_REQUEST,
@@ -160,13 +167,14 @@ async fn grow(
     let lists = assignments::of_new_partitions(&call.brokers(), ids)?;
     let placed = authorize_placement(call, lists.clone()).await?;
     let decide = |it: &TopicConfigs| Ok((grown(&it.current, wanted, &lists)?, it.stored.clone()));
-    alter(call, &wanted.name, validate_only, decide).await?;
-    if validate_only {
-        return Ok(());
+    // `grown` refuses a count that does not fit the lists.
+    let first = (wanted.count.max(0).cast_unsigned()).saturating_sub(placed.len() as u32);
+    let moves = placements(first, &placed);
+    let topic = alter(call, &wanted.name, validate_only, &moves, decide).await?;
+    if !validate_only {
+        await_placement(call, topic.entry().id, first, &placed).await;
     }
-    let topic = call.topics().by_name(&topic_name(&wanted.name)?).await?;
-    let first = wanted.count.cast_unsigned() - placed.len() as u32;
-    place(call, topic.entry().id, first, &placed).await
+    Ok(())
 }
 
 fn grown(

@@ -11,9 +11,9 @@ use super::topics::configs_of_topic;
 use crate::assignments;
 use crate::error::Failure;
 use crate::limits::CONCURRENT_MOVES;
-use pilgrimage_broker::{KafkaBrokers, LocalTopic, TopicError};
+use pilgrimage_broker::{Alongside, KafkaBrokers, LocalTopic, ReplicaChange, TopicError};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::types::{NodeId, Partition, TopicId};
+use pilgrimage_core::types::{Capability, NodeId, Partition, TopicConfigPatch, TopicId};
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 
@@ -23,8 +23,7 @@ type Wanted = AlterPartitionReassignmentsRequestPartition;
 #[derive(Clone)]
 struct Move {
     partition: Partition,
-    /// None cancels the move that is under way.
-    replicas: Option<Vec<NodeId>>,
+    change: ReplicaChange,
     /// How many replicas the partition has afterwards.
     count: usize,
 }
@@ -82,46 +81,54 @@ async fn alter_topic(
 ) -> Result<Vec<Result<(), Failure>>, Failure> {
     let topic = call.topics().latest(&topic_name(name)?).await?;
     let brokers = call.brokers();
-    let moves: Vec<_> = wanted
+    let mut moves: Vec<_> = wanted
         .iter()
         .map(|it| validate(&brokers, &topic, it))
         .collect();
-    let counts = moves
-        .iter()
-        .flatten()
-        .map(|it| (it.partition, it.count))
-        .collect();
-    let current = topic
-        .records()
-        .map(|it| it.replicas.len() - it.removing.len());
     let factor = topic.entry().settings.replication_factor as usize;
-    let new_factor = match assignments::new_factor(factor, current, &counts) {
-        Ok(new_factor) => new_factor,
-        // An invalid list keeps its own error, which may be the cause.
-        Err(failure) => {
-            return Ok(moves
-                .into_iter()
-                .map(|it| it.and(Err(failure.clone())))
-                .collect());
+    // A refused move may change the factor that the others lead to, so they are planned again without it.
+    while moves.iter().flatten().any(|it| it.count != factor) {
+        let valid = Vec::from_iter(moves.iter().flatten());
+        let changes = Vec::from_iter(valid.iter().map(|it| (it.partition, it.change.clone())));
+        let attempt = async {
+            let patch = settings_for(call, &topic, &valid, may_change_factor)?;
+            let (topics, name) = (&call.features.topics, &topic.entry().name);
+            let refused = topics.check_alteration(name, &patch, &changes).await?;
+            if refused.is_empty() {
+                apply_together(call, &topic, &patch, &changes).await?;
+            }
+            Ok::<_, Failure>(refused)
+        };
+        match attempt.await {
+            Ok(refused) if !refused.is_empty() => {
+                for it in &mut moves {
+                    if let Some(why) = it.as_ref().ok().and_then(|it| refused.get(&it.partition)) {
+                        *it = Err(assignments::invalid(why));
+                    }
+                }
+            }
+            // An invalid list keeps its own error, which may be the cause.
+            outcome => {
+                let outcome = outcome.map(drop);
+                return Ok(Vec::from_iter(
+                    moves.into_iter().map(|it| it.and(outcome.clone())),
+                ));
+            }
         }
-    };
-    // First, or the controller would undo the moves. It waits a moment before it chooses replicas itself (G-1).
-    if let Some(factor) = new_factor {
-        if !may_change_factor {
-            let why = "the request forbids a change of the replication factor";
-            return Err(Failure::new(ErrorCode::INVALID_REPLICATION_FACTOR, why));
-        }
-        set_factor(call, &topic, factor as u32).await?;
     }
+    // These moves do not depend on one another.
     let mut results = Vec::with_capacity(moves.len());
     for chunk in moves.chunks(CONCURRENT_MOVES) {
         let started = chunk.iter().map(|it| async {
             let Move {
-                partition,
-                replicas,
-                ..
+                partition, change, ..
             } = it.clone()?;
-            let reassign = reassign(call, topic.entry().id, partition, replicas.as_deref());
+            let reassign = async {
+                let cluster = call.features.cluster();
+                let moved = cluster.reassign(topic.entry().id, partition, &change).await;
+                moved
+                    .map_err(|error| Failure::of_move(error, ErrorCode::INVALID_REPLICA_ASSIGNMENT))
+            };
             let name = format!("{name}/{partition}");
             call.audited(Operation::Admin, Resource::Cluster, &name, reassign)
                 .await
@@ -131,49 +138,79 @@ async fn alter_topic(
     Ok(results)
 }
 
+/// The settings that go with moves of which some do not end at the topic's replication factor.
+fn settings_for(
+    call: &Call<'_>,
+    topic: &LocalTopic,
+    moves: &[&Move],
+    may_change_factor: bool,
+) -> Result<TopicConfigPatch, Failure> {
+    let refuse = |why: &str| Err(Failure::new(ErrorCode::INVALID_REPLICATION_FACTOR, why));
+    let factor = topic.entry().settings.replication_factor as usize;
+    let only_cancels =
+        (moves.iter()).all(|it| it.count == factor || it.change == ReplicaChange::Cancel);
+    let counts = moves.iter().map(|it| (it.partition, it.count)).collect();
+    let current = topic
+        .records()
+        .map(|it| it.replicas.len() - it.removing.len());
+    match assignments::new_factor(factor, current, &counts) {
+        Ok(None) => Ok(TopicConfigPatch::default()),
+        Ok(Some(_)) if !may_change_factor && !only_cancels => {
+            refuse("the request forbids a change of the replication factor")
+        }
+        Ok(Some(new)) => {
+            configs_of_topic(call, topic).with_factor(&call.topics().defaults(), new as u32)
+        }
+        Err(failure) if !only_cancels => Err(failure),
+        // As in Kafka, the finished partitions keep their new replicas, and the cancelled ones their old.
+        Err(_) if call.topics().allows(Capability::FinalTrims) => Ok(TopicConfigPatch::default()),
+        Err(_) => refuse(
+            "the partitions would differ in their number of replicas, which needs `pilgrimage cluster finalize`; \
+             until then, reassign all of them to their former replicas",
+        ),
+    }
+}
+
+/// Changes the settings and the replicas in one step: the controller would undo either without the other.
+async fn apply_together(
+    call: &Call<'_>,
+    topic: &LocalTopic,
+    patch: &TopicConfigPatch,
+    moves: &[(Partition, ReplicaChange)],
+) -> Result<(), Failure> {
+    let (name, alongside) = (&topic.entry().name, Alongside { moves, entry: None });
+    let change = async {
+        let changed = call.features.topics.apply_patch_and(name, patch, alongside);
+        changed.await.map_err(Failure::of_change)
+    };
+    call.change(Operation::Admin, name, change).await
+}
+
 fn validate(brokers: &KafkaBrokers, topic: &LocalTopic, wanted: &Wanted) -> Result<Move, Failure> {
     let partition = Partition(wanted.partition_index.cast_unsigned());
     let record = topic.record(partition).map_err(TopicError::from)?;
-    let (replicas, count) = match &wanted.replicas {
+    let (change, count) = match &wanted.replicas {
         Some(ids) => (
-            Some(assignments::nodes(brokers, ids, Some(record))?),
+            ReplicaChange::To(assignments::nodes(brokers, ids, Some(record))?),
             ids.len(),
         ),
         None if record.adding.is_empty() && record.removing.is_empty() => {
             let why = "no replicas are being moved";
             return Err(Failure::new(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS, why));
         }
-        None => (None, record.replicas.len() - record.adding.len()),
+        None => (
+            ReplicaChange::Cancel,
+            record.replicas.len() - record.adding.len(),
+        ),
     };
     Ok(Move {
         partition,
-        replicas,
+        change,
         count,
     })
 }
 
-async fn set_factor(call: &Call<'_>, topic: &LocalTopic, factor: u32) -> Result<(), Failure> {
-    let name = &topic.entry().name;
-    let patch = configs_of_topic(call, topic).with_factor(&call.topics().defaults(), factor)?;
-    let change = async { Ok(call.features.topics.apply_patch(name, &patch).await?) };
-    call.change(Operation::Admin, name, change).await
-}
-
-async fn reassign(
-    call: &Call<'_>,
-    topic: TopicId,
-    partition: Partition,
-    replicas: Option<&[NodeId]>,
-) -> Result<(), Failure> {
-    let moved = call
-        .features
-        .cluster()
-        .reassign(topic, partition, replicas)
-        .await;
-    moved.map_err(|error| Failure::of_move(error, ErrorCode::INVALID_REPLICA_ASSIGNMENT))
-}
-
-/// The replica lists by which to [`place`] new partitions. Only admins choose nodes, so others may only name them all.
+/// The replica lists by which to place new partitions. Only admins choose nodes, so others may only name them all.
 pub(super) async fn authorize_placement(
     call: &Call<'_>,
     lists: Vec<Vec<NodeId>>,
@@ -186,29 +223,26 @@ pub(super) async fn authorize_placement(
     call.authorize_admin().await.map(|()| lists)
 }
 
-/// Moves the new partitions `first`, `first + 1`, ... from where the cluster has put them to their assigned nodes.
-pub(super) async fn place(
+/// The moves of the new partitions `first`, `first + 1`, ... from where the cluster puts them to their assigned nodes.
+pub(super) fn placements(first: u32, lists: &[Vec<NodeId>]) -> Vec<(Partition, ReplicaChange)> {
+    let moves = lists.iter().cloned().map(ReplicaChange::To);
+    (first..).map(Partition).zip(moves).collect()
+}
+
+/// Waits a while for those moves, and makes the first of each list the leader.
+pub(super) async fn await_placement(
     call: &Call<'_>,
     topic: TopicId,
     first: u32,
     lists: &[Vec<NodeId>],
-) -> Result<(), Failure> {
+) {
     if lists.is_empty() {
-        return Ok(());
+        return;
     }
     let (cluster, lists) = (
         call.features.cluster(),
         Vec::from_iter((first..).map(Partition).zip(lists)),
     );
-    for chunk in lists.chunks(CONCURRENT_MOVES) {
-        let started = chunk
-            .iter()
-            .map(|(at, nodes)| reassign(call, topic, *at, Some(nodes.as_slice())));
-        join_all(started)
-            .await
-            .into_iter()
-            .collect::<Result<(), _>>()?;
-    }
     cluster.await_moves(topic, Partition(first)).await;
     for chunk in lists.chunks(CONCURRENT_MOVES) {
         // Where this fails, the controller does it as soon as it can.
@@ -219,7 +253,6 @@ pub(super) async fn place(
         )
         .await;
     }
-    Ok(())
 }
 
 /// A node has one directory, so nothing moves. The plan that Kafka's tool prints for a rollback names that directory.

@@ -5,13 +5,17 @@ use std::sync::Arc;
 
 use super::Call;
 use super::call::topic_name;
-use super::reassignments::{authorize_placement, place};
+use super::reassignments::{authorize_placement, await_placement, placements};
 use crate::assignments;
 use crate::configs::{self, Config, Overrides, TopicConfigs};
 use crate::error::Failure;
-use pilgrimage_broker::{KafkaBrokers, LocalTopic, TopicError};
+use pilgrimage_broker::{
+    Alongside, KafkaBrokers, LocalTopic, LocalTopics, ReplicaChange, TopicError,
+};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::types::{NodeId, TopicConfig, TopicConfigPatch, TopicId, TopicName};
+use pilgrimage_core::types::{
+    NodeId, Partition, TopicConfig, TopicConfigPatch, TopicId, TopicName,
+};
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 
@@ -59,19 +63,16 @@ fn topic_configs(
     TopicConfigs::new(config, &call.topics().defaults(), tiered, stored)
 }
 
-/// Stores the configs of a topic whose settings already agree with them.
-pub(super) async fn store_overrides(
+/// The moves and, if they differ from those stored, the configs that change together with a topic's settings.
+pub(super) fn alongside<'a>(
     call: &Call<'_>,
-    id: TopicId,
-    before: &Overrides,
-    after: &Overrides,
-) -> Result<(), Failure> {
-    if before == after || !call.is_extended() {
-        return Ok(());
-    }
-    let edit = |latest| after.merged(before, latest).encode();
-    let stored = call.topics().edit_kafka_configs(id, edit).await;
-    stored.map_err(|error| Failure::new(ErrorCode::REQUEST_TIMED_OUT, error))
+    moves: &'a [(Partition, ReplicaChange)],
+    (before, after): (&Overrides, &Overrides),
+    merge: &'a (dyn Fn(Option<Arc<str>>) -> Option<Arc<str>> + Sync),
+) -> Alongside<'a> {
+    let is_stored = before != after && call.is_extended();
+    let entry = is_stored.then_some((LocalTopics::KAFKA_CONFIGS, merge));
+    Alongside { moves, entry }
 }
 
 fn given(wanted: &CreateTopicsRequestTopic) -> impl Iterator<Item = (&str, Option<&str>)> {
@@ -127,10 +128,12 @@ async fn create_one(
     } else {
         let create = async {
             let (patch, lists) = patch(call, &name, wanted).await?;
-            match call.features.topics.put_topic_with(&name, &patch).await? {
+            let (moves, encode) = (placements(0, &lists), |_| overrides.encode());
+            let alongside = alongside(call, &moves, (&Overrides::default(), &overrides), &encode);
+            let put = call.features.topics.put_topic_and(&name, &patch, alongside);
+            match put.await.map_err(Failure::of_change)? {
                 (true, created) => {
-                    store_overrides(call, created.id, &Overrides::default(), &overrides).await?;
-                    place(call, created.id, 0, &lists).await?;
+                    await_placement(call, created.id, 0, &lists).await;
                     Ok(created)
                 }
                 (false, _) => Err(TopicError::Exists(name.clone()).into()),

@@ -29,9 +29,6 @@ use pilgrimage_node::partition::{MaintainError, PartitionHandle};
 use pilgrimage_node::replica::Replicas;
 use pilgrimage_storage::LogReader;
 
-/// The catalog entry of a topic with the configs that Kafka clients have set. From cluster level 4.
-const KAFKA_CONFIGS: &str = "kafka-configs";
-
 /// This node's topic table without the internal topics, and the partitions that it leads.
 pub struct LocalTopics {
     node: Arc<Node>,
@@ -43,6 +40,9 @@ pub struct LocalTopics {
 }
 
 impl LocalTopics {
+    /// The catalog entry of a topic with the configs that Kafka clients have set. From cluster level 4.
+    pub const KAFKA_CONFIGS: &str = "kafka-configs";
+
     pub(crate) fn new(
         node: &Arc<Node>,
         replicas: &Arc<Replicas>,
@@ -108,16 +108,18 @@ impl LocalTopics {
     /// The configs that Kafka clients have set on a topic, as the listener has encoded them.
     pub fn kafka_configs(&self, id: TopicId) -> Option<Arc<str>> {
         let catalog = self.node.store().catalog();
-        catalog.get(&Catalog::topic_key(id, KAFKA_CONFIGS)).cloned()
+        catalog
+            .get(&Catalog::topic_key(id, Self::KAFKA_CONFIGS))
+            .cloned()
     }
 
     /// Replaces them by what `edit` makes of the latest ones.
-    pub async fn edit_kafka_configs(
+    async fn edit_kafka_configs(
         &self,
         id: TopicId,
         edit: impl Fn(Option<Arc<str>>) -> Option<Arc<str>>,
     ) -> Result<(), CatalogError> {
-        let key = Catalog::topic_key(id, KAFKA_CONFIGS);
+        let key = Catalog::topic_key(id, Self::KAFKA_CONFIGS);
         let decide = |catalog: Arc<Catalog>| {
             let write = (key.clone(), edit(catalog.get(&key).cloned()));
             std::future::ready(Ok((vec![write], ())))

@@ -9,16 +9,45 @@ use super::{TopicDescription, Topics};
 
 use crate::ProduceError;
 use pilgrimage_core::types::{
-    Capability, CleanupPatch, CleanupSettings, InvalidSettings, TierPatch, TopicConfig,
+    Capability, CleanupPatch, CleanupSettings, InvalidSettings, Partition, TierPatch, TopicConfig,
     TopicConfigPatch, TopicId, TopicName, TopicPatch, TopicSettings,
 };
-use pilgrimage_metadata::{ApplyError, Command, Rejected};
+use pilgrimage_metadata::{ApplyError, Command, Rejected, ReplicaChange, TopicChange};
 use pilgrimage_node::controller;
-use pilgrimage_node::node::{Topic, TopicError};
+use pilgrimage_node::node::{CatalogError, EntryEdit, Topic, TopicError};
 
 /// How long a deletion waits for this node's files to go.
 const REMOVE: Duration = Duration::from_secs(5);
 const INTERNAL: &str = "cannot be set on an internal topic";
+
+/// What changes together with a topic's settings, or not at all.
+#[derive(Clone, Copy, Default)]
+pub struct Alongside<'a> {
+    /// Moves of replicas, also of the partitions that the settings add.
+    pub moves: &'a [(Partition, ReplicaChange)],
+    /// A catalog entry of the topic.
+    pub entry: Option<EntryEdit<'a>>,
+}
+
+/// Why the metadata did not take a change of this topic.
+pub(super) fn refusal(name: &TopicName, error: ApplyError) -> TopicError {
+    match error {
+        ApplyError::Rejected(Rejected::InvalidSettings(error)) => error.into(),
+        ApplyError::Rejected(Rejected::FewerPartitions { current, asked }) => {
+            let why = format!("can grow, never shrink: there are {current}, not {asked}");
+            let setting = "partitions".into();
+            InvalidSettings { setting, why }.into()
+        }
+        error => TopicError::from_apply(name, &error),
+    }
+}
+
+fn failure(name: &TopicName, error: CatalogError) -> TopicError {
+    match error {
+        CatalogError::Apply(error) => refusal(name, error),
+        CatalogError::Contended => TopicError::Metadata(error.to_string()),
+    }
+}
 
 /// The part of `cleanup` to propose. An internal topic accepts only the defaults, and stores nothing for them.
 fn cleanup_to_propose(
@@ -153,6 +182,22 @@ impl Topics {
         name: &TopicName,
         patch: &TopicConfigPatch,
     ) -> Result<(bool, TopicDescription), TopicError> {
+        self.put_topic_and(name, patch, Alongside::default()).await
+    }
+
+    /// As [`put_topic_with`](Self::put_topic_with). `alongside` applies only if the topic is created.
+    pub async fn put_topic_and(
+        &self,
+        name: &TopicName,
+        patch: &TopicConfigPatch,
+        alongside: Alongside<'_>,
+    ) -> Result<(bool, TopicDescription), TopicError> {
+        self.check_name(name)?;
+        self.create(name, patch, alongside).await
+    }
+
+    /// Refuses the names that users may not give a topic.
+    pub(super) fn check_name(&self, name: &TopicName) -> Result<(), TopicError> {
         let needed = match name.as_str().starts_with("__debezium-heartbeat") {
             true => Capability::UnderscoreTopics,
             false => Capability::AnyUnderscores,
@@ -160,7 +205,7 @@ impl Topics {
         if name.is_internal() || (name.as_str().starts_with("__") && !self.node.allows(needed)) {
             return Err(TopicError::Reserved(name.clone()));
         }
-        self.put_any_topic(name, patch).await
+        Ok(())
     }
 
     /// As [`put_topic`](Self::put_topic), for internal topics too.
@@ -169,26 +214,51 @@ impl Topics {
         name: &TopicName,
         patch: &TopicConfigPatch,
     ) -> Result<(bool, TopicDescription), TopicError> {
+        self.create(name, patch, Alongside::default()).await
+    }
+
+    /// The change that creates a topic.
+    pub(super) async fn creation(
+        &self,
+        name: &TopicName,
+        patch: &TopicConfigPatch,
+    ) -> Result<TopicChange, TopicError> {
         let config = TopicConfig::from(self.defaults()).of_new_topic(patch)?;
         let cleanup = cleanup_to_propose(name, &patch.cleanup)?;
         let tier = self.tier_to_propose(name, &patch.tier).await?;
+        let topic = TopicId(Uuid::now_v7());
         let create = Command::CreateTopic {
             name: name.clone(),
-            id: TopicId(Uuid::now_v7()),
+            id: topic,
             settings: config.settings,
             at: self.node.now(),
         };
-        let created = match self.node.change_with(create, (cleanup, tier)).await {
-            Ok(_) => true,
-            Err(ApplyError::Rejected(Rejected::TopicExists {
+        Ok(TopicChange {
+            topic,
+            settings: Some((create, cleanup, tier)),
+            moves: Vec::new(),
+            edit: None,
+        })
+    }
+
+    async fn create(
+        &self,
+        name: &TopicName,
+        patch: &TopicConfigPatch,
+        alongside: Alongside<'_>,
+    ) -> Result<(bool, TopicDescription), TopicError> {
+        let mut change = self.creation(name, patch).await?;
+        change.moves = alongside.moves.to_vec();
+        let created = match Box::pin(self.node.change_topic(change, alongside.entry)).await {
+            Ok(()) => true,
+            Err(CatalogError::Apply(ApplyError::Rejected(Rejected::TopicExists {
                 same_settings: true,
-            })) => false,
-            Err(ApplyError::Rejected(Rejected::InvalidSettings(error))) => return Err(error.into()),
-            Err(error) => return Err(TopicError::from_apply(name, &error)),
+            }))) => false,
+            Err(error) => return Err(failure(name, error)),
         };
         let topic = self.topic(name).await?;
         // Without a store every topic reads as untiered, so it matches whether or not the setting is stored.
-        if tier.tiered == Some(false) && !self.is_untiered(topic.id) {
+        if patch.tier.tiered == Some(false) && !self.is_untiered(topic.id) {
             return Ok((created, self.untier(name).await?));
         }
         Ok((created, topic))
@@ -219,6 +289,31 @@ impl Topics {
         name: &TopicName,
         patch: &TopicConfigPatch,
     ) -> Result<(), TopicError> {
+        let change = self.alteration(name, patch).await?;
+        self.alter(name, patch, change, None).await
+    }
+
+    /// As [`apply_patch`](Self::apply_patch), with `alongside`. An empty patch is not proposed.
+    pub async fn apply_patch_and(
+        &self,
+        name: &TopicName,
+        patch: &TopicConfigPatch,
+        alongside: Alongside<'_>,
+    ) -> Result<(), TopicError> {
+        let mut change = self.alteration(name, patch).await?;
+        change.moves = alongside.moves.to_vec();
+        if *patch == TopicConfigPatch::default() {
+            change.settings = None;
+        }
+        self.alter(name, patch, change, alongside.entry).await
+    }
+
+    /// The change that alters a topic.
+    pub(super) async fn alteration(
+        &self,
+        name: &TopicName,
+        patch: &TopicConfigPatch,
+    ) -> Result<TopicChange, TopicError> {
         let cleanup = cleanup_to_propose(name, &patch.cleanup)?;
         let tier = self.tier_to_propose(name, &patch.tier).await?;
         if let Some(partitions) = patch.settings.partitions {
@@ -229,23 +324,29 @@ impl Topics {
             patch: patch.settings.clone(),
             at: self.node.now(),
         };
-        match self.node.change_with(alter, (cleanup, tier)).await {
-            Ok(_) => {
-                if cleanup.cleanup.is_some() || patch.settings.partitions.is_some() {
-                    // Writes check and place keys by the local topic table. A node that lags accepts records
-                    // without a key for a moment longer, which compaction keeps.
-                    let _ = self.node.catch_up_all().await;
-                }
-                Ok(())
-            }
-            Err(ApplyError::Rejected(Rejected::InvalidSettings(error))) => Err(error.into()),
-            Err(ApplyError::Rejected(Rejected::FewerPartitions { current, asked })) => {
-                let why = format!("can grow, never shrink: there are {current}, not {asked}");
-                let setting = "partitions".into();
-                Err(InvalidSettings { setting, why }.into())
-            }
-            Err(error) => Err(TopicError::from_apply(name, &error)),
+        Ok(TopicChange {
+            topic: self.node.existing_topic(name).await?.entry.id,
+            settings: Some((alter, cleanup, tier)),
+            moves: Vec::new(),
+            edit: None,
+        })
+    }
+
+    async fn alter(
+        &self,
+        name: &TopicName,
+        patch: &TopicConfigPatch,
+        change: TopicChange,
+        entry: Option<EntryEdit<'_>>,
+    ) -> Result<(), TopicError> {
+        let changed = Box::pin(self.node.change_topic(change, entry)).await;
+        changed.map_err(|error| failure(name, error))?;
+        if patch.cleanup.cleanup.is_some() || patch.settings.partitions.is_some() {
+            // Writes check and place keys by the local topic table. A node that lags accepts records
+            // without a key for a moment longer, which compaction keeps.
+            let _ = self.node.catch_up_all().await;
         }
+        Ok(())
     }
 
     /// Deletes a topic and all its records, once its queues have copied their dead letters.

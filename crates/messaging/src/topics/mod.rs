@@ -3,10 +3,12 @@
 mod changes;
 mod health;
 pub(crate) mod letters;
+mod rehearsal;
 pub(crate) mod reminders;
 mod sqs;
 mod trim;
 
+pub use changes::Alongside;
 pub use sqs::{MoveStatus, SqsEntry, SqsStore};
 pub(crate) use trim::Trim;
 

@@ -11,6 +11,8 @@
 //! If a transaction involves both a group and a queue, the group's coordinator decides and the queue's
 //! is prepared first: see [`two_phase`].
 
+mod escapes;
+mod fingerprint;
 pub mod requests;
 mod single;
 pub mod two_phase;
@@ -30,6 +32,7 @@ use super::coordinators::error::Denial;
 use super::groups::requests::Commit;
 use super::queues::Acknowledge;
 use super::write::batching::{self, Spread};
+use super::write::rehearse::check_first_append;
 use super::write::{owned, validate};
 use super::{FinishedOffsets, GroupError, Once, Placed, ProduceError};
 use crate::coordinators::Coordinators;
@@ -234,7 +237,7 @@ impl Transactions {
         if let Some(finished) = &request.offsets {
             let offsets = self.groups.offsets_of(&finished.places).await?;
             self.groups.check_ends(&finished.places).await?;
-            sum.add_bytes(format!("{}/{offsets:?}", finished.group).as_bytes());
+            sum.add_bytes(fingerprint::of_offsets(&finished.group, &offsets).as_bytes());
             commit = Some(Commit {
                 group: finished.group.clone(),
                 member: finished.member,
@@ -243,7 +246,7 @@ impl Transactions {
             });
         }
         let mut acknowledge = request.messages.as_ref().map(|finished| {
-            sum.add_bytes(format!("{}/{:?}", finished.queue, finished.actions).as_bytes());
+            sum.add_bytes(fingerprint::of_actions(&finished.queue, &finished.actions).as_bytes());
             Acknowledge {
                 queue: finished.queue.clone(),
                 actions: finished.actions.clone(),
@@ -366,15 +369,38 @@ impl Transactions {
         &self,
         id: u128,
         topics: &BTreeMap<&TopicName, OfTopic>,
+        how: (&Once, Storing<'_>),
+        now: Timestamp,
+        decides: Partition,
+    ) -> Result<Decided, GroupError> {
+        if !how.1.are_copies && topics.keys().any(|it| self.node.find_topic(it).is_none()) {
+            // A first pass creates nothing, so that a refusal for one topic leaves no other behind.
+            let names = Vec::from_iter(topics.keys().copied());
+            let planned = Box::pin(self.topics.plan_missing(&names)).await?;
+            Box::pin(self.draft_with(id, (topics, &planned), how, now, decides)).await?;
+        }
+        self.draft_with(id, (topics, &BTreeMap::new()), how, now, decides)
+            .await
+    }
+
+    /// As [`draft`](Self::draft), where `planned` topics stand in for missing ones.
+    async fn draft_with(
+        &self,
+        id: u128,
+        (topics, planned): (
+            &BTreeMap<&TopicName, OfTopic>,
+            &BTreeMap<TopicName, Arc<Topic>>,
+        ),
         (once, storing): (&Once, Storing<'_>),
         now: Timestamp,
         decides: Partition,
     ) -> Result<Decided, GroupError> {
         let (mut batches, mut spread) = (Vec::new(), Vec::new());
         for (name, (indexes, records)) in topics {
-            let topic = match storing.are_copies {
-                true => self.node.existing_topic(name).await?,
-                false => self.topics.topic_for_produce(name).await?,
+            let topic = match planned.get(*name) {
+                Some(planned) => planned.clone(),
+                None if storing.are_copies => self.node.existing_topic(name).await?,
+                None => self.topics.topic_for_produce(name).await?,
             };
             // It may have been created since the records were checked.
             if let Some(refusal) = super::enforcement::missing_key(&topic, records) {
@@ -389,7 +415,10 @@ impl Transactions {
             spread.push(topic.entry.settings.partitions);
             let built = batching::batches(&topic, records, now, &marking);
             for (partition, batch, _) in built.map_err(|error| error.in_request(indexes))? {
-                self.check_takes(&topic, partition).await?;
+                match planned.contains_key(*name) {
+                    true => check_first_append(&topic, partition, Acks::All)?,
+                    false => self.check_takes(&topic, partition).await?,
+                }
                 batches.push((topic.entry.id, partition, batch));
             }
         }

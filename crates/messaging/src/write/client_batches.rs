@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use super::batching::Spread;
+use super::rehearse::{check_expects_empty, check_first_append};
 use super::retry_check::RetryCheck;
 use super::{Once, Produce, Writer, owned, validate};
 use crate::ProduceError;
@@ -13,9 +14,36 @@ use pilgrimage_core::types::{
     Compression, Partition, Timestamp, TopicName, TopicPartition, TopicSettings, limits,
 };
 use pilgrimage_node::node::{Topic, TopicError};
-use pilgrimage_node::partition::{AppendRequest, Appended};
+use pilgrimage_node::partition::{AppendError, AppendRequest, Appended, SequenceError};
 
 impl Writer {
+    /// Refuses what the empty partitions of a missing topic would, before it is created.
+    async fn check_first_batches(
+        &self,
+        name: &TopicName,
+        partition: Option<Partition>,
+        batches: &[Batch],
+        how: &Produce,
+    ) -> Result<(), ProduceError> {
+        check_expects_empty(name, partition, how.expected)?;
+        let first = batches.first().map(|batch| &batch.header);
+        if let Some(header) = first.filter(|it| it.producer_id != 0 && it.base_sequence != 0) {
+            return Err(ProduceError::Append(AppendError::Sequence {
+                partition: TopicPartition {
+                    topic: name.clone(),
+                    partition: partition.unwrap_or_default(),
+                },
+                reason: SequenceError::UnknownProducer {
+                    sequence: header.base_sequence,
+                },
+            }));
+        }
+        match self.topics.plan_missing(&[name]).await?.get(name) {
+            Some(planned) => check_first_append(planned, partition.unwrap_or_default(), how.acks),
+            None => Ok(()),
+        }
+    }
+
     /// Appends batches as they are, all to one partition and together or not at all. With `compress`, those that are
     /// not compressed yet are stored compressed, as in a topic that asks for it.
     pub async fn produce_batches(
@@ -116,6 +144,9 @@ impl Writer {
             .any(|batch| limits::BATCH_BYTES < batch.len())
         {
             return Err(too_large());
+        }
+        if let Some(sent) = &unchecked {
+            Box::pin(self.check_first_batches(name, partition, sent, how)).await?;
         }
         let topic = self.topics.topic_for_produce(name).await?;
         // Another request may have created it meanwhile, as a compacted topic.

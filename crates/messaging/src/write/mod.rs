@@ -7,7 +7,7 @@ mod each_once;
 pub(super) mod forward;
 mod idempotence;
 pub(super) mod peer;
-mod rehearse;
+pub(super) mod rehearse;
 pub(super) mod retry_check;
 mod retry_lookup;
 mod sqs;
@@ -34,9 +34,7 @@ use crate::budget::{ReadBudget, UNAWAITED_BYTES};
 use crate::enforcement::Enforcement;
 use crate::topics::Topics;
 use pilgrimage_core::record::{Batch, Header, Mark, Record, TransactionTag};
-use pilgrimage_core::types::{
-    Acks, Offset, Partition, Timestamp, TimestampType, TopicName, TopicPartition,
-};
+use pilgrimage_core::types::{Acks, Offset, Partition, Timestamp, TimestampType, TopicName};
 use pilgrimage_node::node::rpc::{Append, NotLeader};
 use pilgrimage_node::node::{Node, RouteError, Topic};
 use pilgrimage_node::partition::{
@@ -150,26 +148,7 @@ impl Writer {
         self.check_space_anywhere()?;
         let known = self.node.known_topic(topic).await?;
         if known.is_none() {
-            validate::for_new_topic(
-                topic,
-                &self.node.options().defaults,
-                &records,
-                self.node.now(),
-            )?;
-            how.once.check_first(topic, &records)?;
-            if let Some(expected) = expected.filter(|expected| *expected != Offset::ZERO) {
-                let first = records.first().and_then(|(partition, _)| *partition);
-                let partition = TopicPartition {
-                    topic: topic.clone(),
-                    partition: first.unwrap_or(Partition(0)),
-                };
-                let end = Offset::ZERO;
-                return Err(ProduceError::Append(AppendError::OffsetMismatch {
-                    partition,
-                    expected,
-                    end,
-                }));
-            }
+            Box::pin(self.check_first_write(topic, &records, how)).await?;
         }
         let topic = match known {
             Some(known) if !topic.is_internal() => known,

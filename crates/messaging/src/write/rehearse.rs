@@ -1,12 +1,82 @@
 //! Checks a write without appending it.
 
 use super::batching::{self, Spread};
-use super::{Once, Writer, validate};
+use super::{Once, Produce, Writer, validate};
 use crate::ProduceError;
 use pilgrimage_api::v1::Addressed;
-use pilgrimage_core::types::TopicName;
+use pilgrimage_core::types::{Acks, Offset, Partition, TopicName, TopicPartition};
+use pilgrimage_node::node::{Topic, TopicError};
+use pilgrimage_node::partition::AppendError;
+
+/// Refuses what the empty partition of a topic that is only planned would refuse.
+pub(crate) fn check_first_append(
+    planned: &Topic,
+    partition: Partition,
+    acks: Acks,
+) -> Result<(), ProduceError> {
+    let in_sync = planned
+        .place(partition)
+        .map_err(TopicError::from)?
+        .record
+        .isr
+        .len();
+    let min = planned.entry.settings.min_insync_replicas;
+    if acks == Acks::All && in_sync < min as usize {
+        let partition = planned.name_of(partition);
+        return Err(AppendError::NotEnoughReplicas {
+            partition,
+            in_sync,
+            min,
+        }
+        .into());
+    }
+    Ok(())
+}
+
+/// Refuses a condition that an empty partition does not meet.
+pub(super) fn check_expects_empty(
+    topic: &TopicName,
+    partition: Option<Partition>,
+    expected: Option<Offset>,
+) -> Result<(), ProduceError> {
+    let Some(expected) = expected.filter(|expected| *expected != Offset::ZERO) else {
+        return Ok(());
+    };
+    let partition = TopicPartition {
+        topic: topic.clone(),
+        partition: partition.unwrap_or_default(),
+    };
+    Err(ProduceError::Append(AppendError::OffsetMismatch {
+        partition,
+        expected,
+        end: Offset::ZERO,
+    }))
+}
 
 impl Writer {
+    /// Checks a write to a missing topic, so that a refused one does not create it.
+    pub(super) async fn check_first_write(
+        &self,
+        name: &TopicName,
+        records: &[Addressed],
+        how: &Produce,
+    ) -> Result<(), ProduceError> {
+        let now = self.node.now();
+        validate::for_new_topic(name, &self.node.options().defaults, records, now)?;
+        how.once.check_first(name, records)?;
+        check_expects_empty(name, records.first().and_then(|it| it.0), how.expected)?;
+        let Some(planned) = self.topics.plan_missing(&[name]).await?.remove(name) else {
+            return Ok(());
+        };
+        let marking = how.once.marking(records, now, Spread::of(&planned));
+        let built = batching::batches(&planned, records, now, &marking)?;
+        if how.expected.is_some() && 1 < built.len() {
+            return Err(ProduceError::ExpectedSpansPartitions);
+        }
+        (built.iter())
+            .try_for_each(|(partition, ..)| check_first_append(&planned, *partition, how.acks))
+    }
+
     /// Checks that the topic would take the records now. If `creates`, a missing topic is created as by a write.
     pub async fn rehearse(
         &self,

@@ -199,9 +199,11 @@ impl RaftLogReader<Types> for RaftLog {
         let mut bytes = 0;
         entries.retain(|entry| {
             let has_room = bytes < APPEND_BYTES;
-            if let EntryPayload::Normal(Proposal::Catalog { edit, .. }) = &entry.payload {
-                bytes += edit.bytes();
-            }
+            bytes += match &entry.payload {
+                EntryPayload::Normal(Proposal::Catalog { edit, .. }) => edit.bytes(),
+                EntryPayload::Normal(Proposal::TopicChange { change, .. }) => change.bytes(),
+                _ => 0,
+            };
             has_room
         });
         Ok(entries)

@@ -28,6 +28,7 @@ use uuid::Uuid;
 
 use super::catalog::CatalogEdit;
 use super::command::Command;
+use super::topic_change::TopicChange;
 use pilgrimage_core::tier::Commit;
 use pilgrimage_core::types::{CleanupPatch, TierPatch};
 
@@ -92,6 +93,9 @@ pub(super) enum Proposal {
         #[serde(default, skip_serializing_if = "TierPatch::is_empty")]
         tier: Box<TierPatch>,
     },
+    /// Several changes of one topic, all or none. Needs cluster level 6.
+    #[serde(rename = "topic-change/1")]
+    TopicChange { id: Uuid, change: Box<TopicChange> },
     /// A change of a partition's pointer into the object store. Needs cluster level 3.
     #[serde(rename = "tier/1")]
     Tier { id: Uuid, commit: Box<Commit> },
@@ -117,6 +121,7 @@ impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Command { id, .. } | Self::Topic { id, .. } => write!(f, "command {id}"),
+            Self::TopicChange { id, .. } => write!(f, "change of a topic {id}"),
             Self::Catalog { id, .. } => write!(f, "catalog edit {id}"),
             Self::Holds { id, .. } => write!(f, "change of slow nodes {id}"),
             Self::Tier { id, .. } => write!(f, "pointer commit {id}"),

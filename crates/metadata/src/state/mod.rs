@@ -5,6 +5,7 @@ mod partitions;
 mod restore;
 pub(super) mod snapshot;
 mod tier;
+mod topic_change;
 mod topics;
 
 use std::collections::BTreeMap;
@@ -208,9 +209,8 @@ impl State {
         true
     }
 
-    fn delete_entries_of(&mut self, topic: TopicId, changes: &mut Vec<Change>) {
-        let prefix = Catalog::topic_key(topic, "");
-        let entries = self.view.catalog.under(&prefix);
+    fn delete_entries_under(&mut self, prefix: String, changes: &mut Vec<Change>) {
+        let entries = self.view.catalog.under(prefix);
         let deleted: Vec<CatalogEntry> = entries.map(|(key, _)| (key.to_owned(), None)).collect();
         for entry in deleted {
             self.put_entry(entry.clone());

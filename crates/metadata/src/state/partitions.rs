@@ -372,6 +372,9 @@ impl State {
         }
         control::begin_reassign(&mut record, replicas, self.number()).map(drop)?;
         let _ = control::pin(&mut record, pinned);
+        if self.is_factor(key, replicas.len()) {
+            self.put_kept_replicas(key, None, changes);
+        }
         let nodes = self.known_nodes();
         let _ = control::finish_reassign(&mut record, min, |id| nodes.is_live(id));
         Ok(self.changed(key, record, changes))
@@ -424,7 +427,10 @@ impl State {
     }
 
     /// A partition's record, to be changed, and its topic's minimum of in-sync replicas.
-    fn partition_at(&self, (topic, partition): Key) -> Result<(PartitionRecord, u32), Rejected> {
+    pub(super) fn partition_at(
+        &self,
+        (topic, partition): Key,
+    ) -> Result<(PartitionRecord, u32), Rejected> {
         let topic = self
             .view
             .topic_by_id(topic)
@@ -483,7 +489,7 @@ impl State {
         }
     }
 
-    fn put_partition(
+    pub(super) fn put_partition(
         &mut self,
         key: Key,
         record: PartitionRecord,
@@ -516,7 +522,7 @@ impl State {
     }
 
     /// Counts what a record puts on nodes, or takes it off them.
-    fn count(&mut self, record: &PartitionRecord, by: impl Fn(&mut u64)) {
+    pub(super) fn count(&mut self, record: &PartitionRecord, by: impl Fn(&mut u64)) {
         for replica in &record.replicas {
             by(&mut self.load.entry(replica.node).or_default().replicas);
         }

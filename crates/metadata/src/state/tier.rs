@@ -41,7 +41,7 @@ impl State {
         }
     }
 
-    fn write_entry(&mut self, entry: CatalogEntry, changes: &mut Vec<Change>) {
+    pub(super) fn write_entry(&mut self, entry: CatalogEntry, changes: &mut Vec<Change>) {
         self.put_entry(entry.clone());
         changes.push(Change::Catalog(entry));
     }

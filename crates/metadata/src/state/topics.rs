@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Change, State};
+use crate::catalog::Catalog;
 use crate::command::{Applied, Rejected};
+use crate::topic_change::kept_replicas_prefix;
 use crate::view::{DeletedTopic, TopicEntry};
 use pilgrimage_core::types::{
     CleanupPatch, CleanupSettings, NodeId, TierPatch, Timestamp, TopicConfig, TopicId, TopicName,
@@ -101,6 +103,9 @@ impl State {
         changes.push(Change::PutTopic(topic.clone()));
         self.put_cleanup(topic.id, &cleanup, changes);
         self.put_tier(topic.id, &tier, changes);
+        if patch.replication_factor.is_some() {
+            self.delete_entries_under(kept_replicas_prefix(topic.id), changes);
+        }
         if min_changed {
             self.min_insync_changed(&topic, min_before, changes);
         }
@@ -139,7 +144,7 @@ impl State {
         let groups = self.positions.remove(&id).unwrap_or_default();
         self.position_count -= groups.values().map(BTreeMap::len).sum::<usize>();
 
-        self.delete_entries_of(id, changes);
+        self.delete_entries_under(Catalog::topic_key(id, ""), changes);
         let holders = self.remove_partitions(id);
         let deleted = Arc::new(DeletedTopic {
             id,

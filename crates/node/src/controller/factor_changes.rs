@@ -1,6 +1,6 @@
 //! Tells which topics have just got another replication factor.
 //!
-//! A Kafka reassignment sets the factor and then names the replicas. A rebalancer that acted in between would copy
+//! Below level 6, a Kafka reassignment sets the factor and then names the replicas. A rebalancer that acted in between would copy
 //! partitions for nothing, or drop the replicas that were meant to stay.
 
 use std::collections::BTreeMap;

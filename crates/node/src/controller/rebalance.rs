@@ -122,14 +122,18 @@ impl Balance {
                 let since = before.get(&key).copied().unwrap_or(now);
                 self.moving.insert(key, since);
             }
+            let kept = view.catalog.kept_replicas(topic, partition);
+            let replication_factor = kept.unwrap_or(entry.settings.replication_factor);
             placed.push(Placed {
                 key: (topic, partition),
                 record,
-                replication_factor: entry.settings.replication_factor,
-                min_insync: entry.settings.min_insync_replicas,
+                replication_factor,
+                min_insync: entry.settings.min_insync_replicas.min(replication_factor),
             });
         }
-        let factors = placed.iter().map(|it| (it.key.0, it.replication_factor));
+        let factors = view
+            .topics()
+            .map(|it| (it.id, it.settings.replication_factor));
         self.factors.observe(factors, now);
         // One that is refused again and again must not keep the others from being planned.
         let mut commands = unstick(view, &placed);

@@ -17,7 +17,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 /// Longer than the election of a controller takes.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a change is tried while other nodes change the same entries.
-const EDIT_ATTEMPTS: usize = 100;
+pub(super) const EDIT_ATTEMPTS: usize = 100;
 
 /// Nodes at level 2 send this before they first use the catalog, and take a node without this path for format 1.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]

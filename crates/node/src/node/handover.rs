@@ -2,10 +2,13 @@
 //! so it also knows when to resume.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::Node;
@@ -13,7 +16,7 @@ use super::rpc::{PartitionKey, ask};
 use crate::partition::PartitionHandle;
 use pilgrimage_core::replication::control::{self, Change};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{NodeId, PartitionRecord};
+use pilgrimage_core::types::{LeaderEpoch, NodeId, PartitionRecord, TopicId};
 use pilgrimage_metadata::{Applied, ApplyError, Command, Rejected, View};
 
 /// How long partitions stay paused for a command that takes long.
@@ -36,7 +39,55 @@ ask!(
     false
 );
 
+/// Has a leader pause partitions until these epochs have ended, for a change that several leaders share and another
+/// node proposes. From cluster level 6.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Pause(Vec<(PartitionKey, LeaderEpoch)>);
+
+ask!(Pause, "/partition/pause", Control, ());
+
 impl Node {
+    /// Pauses the topic's partitions whose leader epochs end with the change that leads to `after`.
+    pub(super) async fn pause_until(self: &Arc<Self>, topic: TopicId, after: &View) {
+        let mut ending = BTreeMap::<NodeId, Vec<_>>::new();
+        for (partition, record) in self.view().partitions_of(topic) {
+            let epoch = after.partition(topic, partition).map(|it| it.leader_epoch);
+            if let Some(leader) = record.leader.filter(|_| epoch != Some(record.leader_epoch)) {
+                let key = PartitionKey { topic, partition };
+                (ending.entry(leader).or_default()).push((key, record.leader_epoch));
+            }
+        }
+        let pauses = ending.into_iter().map(|(leader, epochs)| async move {
+            match leader == self.id {
+                true => self.serve_pause(Pause(epochs)).await,
+                false => drop(self.peering.ask(leader, &Pause(epochs), &[]).await),
+            }
+        });
+        // A leader that does not respond must not outlast the pauses of the others.
+        let _ = timeout(PAUSE_TIMEOUT / 2, join_all(Vec::from_iter(pauses))).await;
+    }
+
+    /// Serves [`Pause`], and returns once the partitions are paused.
+    pub async fn serve_pause(self: &Arc<Self>, Pause(epochs): Pause) {
+        let (node, (paused, is_paused)) = (self.clone(), oneshot::channel());
+        self.tasks().spawn_for_request("pause", async move {
+            let keys = epochs.iter().map(|(key, _)| *key).collect();
+            let have_ended = |view: &Arc<View>| {
+                epochs.iter().all(|(key, epoch)| {
+                    let record = view.partition(key.topic, key.partition);
+                    record.is_none_or(|it| *epoch < it.leader_epoch)
+                })
+            };
+            let ending = async {
+                let _ = paused.send(());
+                let mut views = node.store.view();
+                let _ = timeout(PAUSE_TIMEOUT, views.wait_for(have_ended)).await;
+            };
+            node.while_paused(keys, ending).await;
+        });
+        let _ = is_paused.await;
+    }
+
     /// Applies a command without failing the appends of the leader epochs that it ends.
     #[boxed]
     pub(crate) async fn apply_planned(&self, command: Command) -> Result<Applied, ApplyError> {

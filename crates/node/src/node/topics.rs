@@ -18,7 +18,7 @@ use pilgrimage_core::types::{
     CleanupPatch, CleanupSettings, Partition, PartitionRecord, TierPatch, TopicId, TopicName,
     TopicPartition,
 };
-use pilgrimage_metadata::{Applied, ApplyError, ChunkedMap, Command, TopicEntry};
+use pilgrimage_metadata::{Applied, ApplyError, ChunkedMap, Command, TopicEntry, View};
 
 /// All topics by name. A change publishes a clone that shares the unchanged entries.
 pub(crate) type TopicMap = ChunkedMap<TopicName, Arc<Topic>>;
@@ -40,6 +40,25 @@ pub struct Topic {
 }
 
 impl Topic {
+    /// A topic of a rehearsed view, against which to validate records.
+    pub fn planned(view: &View, name: &TopicName) -> Option<Self> {
+        let entry = view.topic(name)?.clone();
+        let places = view.partitions_of(entry.id).map(|(_, record)| Place {
+            record: record.clone(),
+            hosted: None,
+            failed: None,
+        });
+        Some(Self {
+            cleanup: view.cleanup_of(entry.id),
+            partitions: places.collect(),
+            entry,
+            progress: watch::Sender::new(0),
+            led: watch::Sender::new(0),
+            sticky: Arc::default(),
+            keys_read: Arc::default(),
+        })
+    }
+
     /// The partition's handle, if this node leads it now.
     pub fn leading(
         &self,

@@ -7,6 +7,7 @@ use std::fmt;
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::ser::{Serialize, Serializer};
 
+use crate::float_text::float_text;
 use crate::limits::DATA_DEPTH;
 
 pub(super) type Member<'a> = (Cow<'a, str>, Json<'a>);
@@ -212,7 +213,7 @@ impl<'de> Visitor<'de> for JsonVisitor<'_, 'de> {
 
     fn visit_f64<E>(self, value: f64) -> Result<Json<'de>, E> {
         let written = self.0.and_then(Numbers::current);
-        let text = written.map_or_else(|| format!("{value:?}").into(), Cow::Borrowed);
+        let text = written.map_or_else(|| float_text(value).into(), Cow::Borrowed);
         Ok(Json::Fraction(value, text))
     }
 

@@ -13,7 +13,7 @@ use super::{
     source,
     validate::Validator,
 };
-use crate::Import;
+use crate::{Import, float_text::float_text};
 
 /// The files that are linked so far. The root file has the empty name, which no import can have.
 #[derive(Clone, Default)]
@@ -190,14 +190,8 @@ impl Linker {
         // Compilers differ in how they spell these, and in whether they fill in the JSON name.
         if let Some(default) = &mut field.default_value {
             let spelled = match kind {
-                Kind::Float => default
-                    .parse::<f32>()
-                    .map(|value| format!("{value:?}"))
-                    .ok(),
-                Kind::Double => default
-                    .parse::<f64>()
-                    .map(|value| format!("{value:?}"))
-                    .ok(),
+                Kind::Float => default.parse::<f32>().map(float_text).ok(),
+                Kind::Double => default.parse::<f64>().map(float_text).ok(),
                 _ => None,
             };
             if let Some(spelled) = spelled {

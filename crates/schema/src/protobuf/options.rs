@@ -260,9 +260,9 @@ fn literal(kind: &Kind, value: &Value) -> String {
     }
 }
 
-fn float(value: &impl std::fmt::Debug) -> String {
+fn float(value: impl std::fmt::Display + std::fmt::LowerExp) -> String {
     // The parser takes `-inf` in defaults only.
-    format!("{value:?}")
+    crate::float_text::float_text(value)
         .to_ascii_lowercase()
         .replace("-inf", "-1e999")
 }

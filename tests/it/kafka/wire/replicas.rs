@@ -150,6 +150,32 @@ async fn cancelling_a_move_also_takes_back_the_replication_factor() {
 }
 
 #[tokio::test]
+async fn a_half_finished_change_of_the_factor_is_cancelled_for_the_rest() {
+    let (cluster, http, address) = start().await;
+    let mut kafka = Connection::open(&address).await;
+    kafka.call(&assigned(&[&[1], &[1]], &[])).await;
+    cluster.nodes[2].signal(Signal::STOP);
+    let grow = moves(&[&[1, 2], &[1, 3]]);
+    assert_eq!(codes(&kafka.call(&grow).await.responses), [0, 0]);
+    wait_until("the first partition to finish", || async {
+        let list = ListPartitionReassignmentsRequest::default();
+        let moving = Connection::open(&address).await.call(&list).await;
+        moving.topics.iter().all(|it| it.partitions.len() == 1)
+    })
+    .await;
+
+    let cancelled = kafka.call(&moves(&[&[], &[]])).await;
+    assert_eq!(codes(&cancelled.responses), [85, 0]);
+    cluster.nodes[2].signal(Signal::CONT);
+    settles_on(&address, &[&[1, 2], &[1]]).await;
+    http.publish("t", "accepted").await.success();
+
+    let back = kafka.call(&moves(&[&[1], &[1]])).await;
+    assert_eq!(codes(&back.responses), [0, 0]);
+    settles_on(&address, &[&[1], &[1]]).await;
+}
+
+#[tokio::test]
 async fn new_partitions_follow_their_assignment_and_the_first_replica_is_elected() {
     let (cluster, http, address) = start().await;
     let mut kafka = Connection::open(&address).await;

@@ -1,0 +1,83 @@
+//! Tries changes of topics without making them, so that a request of several steps is refused before its first.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::Topics;
+use super::changes::refusal;
+use pilgrimage_core::types::{Partition, TopicConfigPatch, TopicName};
+use pilgrimage_metadata::{ApplyError, Rejected, ReplicaChange, TopicChange, View};
+use pilgrimage_node::node::{Topic, TopicError};
+
+impl Topics {
+    /// Checks that a topic can be created with these settings.
+    pub async fn check_creation(
+        &self,
+        name: &TopicName,
+        patch: &TopicConfigPatch,
+    ) -> Result<(), TopicError> {
+        self.view_with(&self.node.view(), name, patch).await?;
+        Ok(())
+    }
+
+    /// Checks that writes to all of `names` would find or create their topics. Returns those that are missing as they
+    /// would be created, without replicas on this node.
+    pub async fn plan_missing(
+        &self,
+        names: &[&TopicName],
+    ) -> Result<BTreeMap<TopicName, Arc<Topic>>, TopicError> {
+        let mut missing = Vec::new();
+        for &name in names {
+            if name.is_internal() {
+                return Err(TopicError::Reserved(name.clone()));
+            }
+            match self.would_create(name).await? {
+                true => missing.push(name),
+                false => drop(self.node.existing_topic(name).await?),
+            }
+        }
+        let (mut view, mut planned) = (View::clone(&self.node.view()), BTreeMap::new());
+        for name in missing {
+            view = (self.view_with(&view, name, &TopicConfigPatch::default())).await?;
+            planned
+                .extend(Topic::planned(&view, name).map(|topic| (name.clone(), Arc::new(topic))));
+        }
+        Ok(planned)
+    }
+
+    /// `view` with the topic, which another request may have created by now.
+    async fn view_with(
+        &self,
+        view: &View,
+        name: &TopicName,
+        patch: &TopicConfigPatch,
+    ) -> Result<View, TopicError> {
+        self.check_name(name)?;
+        let store = self.node.store();
+        match self.creation(name, patch).await?.rehearse(view) {
+            Ok(_) if store.is_leader() && !store.has_room() => {
+                Err(refusal(name, ApplyError::NoSpace))
+            }
+            Ok(rehearsal) => Ok(rehearsal.view),
+            Err(Rejected::TopicExists { .. }) => Ok(view.clone()),
+            Err(rejected) => Err(refusal(name, rejected.into())),
+        }
+    }
+
+    /// Checks that a topic can get these settings, and returns the moves that would then be refused, with the reasons.
+    pub async fn check_alteration(
+        &self,
+        name: &TopicName,
+        patch: &TopicConfigPatch,
+        moves: &[(Partition, ReplicaChange)],
+    ) -> Result<BTreeMap<Partition, Rejected>, TopicError> {
+        let change = TopicChange {
+            moves: moves.to_vec(),
+            ..self.alteration(name, patch).await?
+        };
+        match change.rehearse(&self.node.view()) {
+            Ok(rehearsal) => Ok(rehearsal.refused_moves),
+            Err(rejected) => Err(refusal(name, rejected.into())),
+        }
+    }
+}
