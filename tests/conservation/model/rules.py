@@ -13,7 +13,7 @@ class Rule(Enum):
     START = "A start position, a reset or a purge skips the records before it."
     DETACHED = "Deleting a consumer, or removing one of its topics, ends its unfinished messages there."
     REPLACED = "With `latest_per_key`, a newer record replaces the message of its key, and a tombstone cancels it."
-    FILTER = "A subscription skips the records that its filter excludes."
+    FILTER = "A subscription skips the records that its filter excluded when they were written."
     DROPPED = "A queue without a dead-letter topic drops a message that is rejected or has used up its deliveries."
     HOLLOW = "A letter can lack its contents if its record was removed first, or if its topic is untiered."
     LEFT_BEHIND = "A redrive takes letters only from the queue's current dead-letter topic, and only for its current topics."

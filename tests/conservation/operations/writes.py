@@ -115,7 +115,10 @@ def write_kafka(world: World, codec: str, loses_response: bool = False, **shape:
 @operation(4, **SHAPE | {"topic": ["orders", *SQS_QUEUES], "count": [1, 4, sqs.BATCH], "size": [10, 1500]})
 def write_sqs(world: World, topic: str, delay: int = 0, **shape: Any) -> object:
     world.queue(topic)
-    is_fifo = topic.endswith(".fifo")
+    is_fifo, log = topic.endswith(".fifo"), world.log(topic)
+    # The end of the run cancels long delays by position, which is unknown if the record is removed before a read shows it.
+    if log.open or log.compacts or log.expires:
+        delay = min(delay, 1)
     records = new_records(world, topic, delay=0 if is_fifo else delay, **shape)
 
     def send() -> None:
@@ -125,7 +128,7 @@ def write_sqs(world: World, topic: str, delay: int = 0, **shape: Any) -> object:
                 response = world.sqs.once("send_message_batch", topic, Entries=[sqs.to_entry(it) for it in records])
                 require(not any(it["SenderFault"] for it in response.get("Failed", [])), "an SQS write was refused", response)
                 for entry in response.get("Successful", []):
-                    world.log(topic).records[int(entry["Id"])].commit(time.time())
+                    log.records[int(entry["Id"])].commit(time.time())
 
     send()
     if is_fifo and all(it.is_committed for it in records):
