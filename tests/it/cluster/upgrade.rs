@@ -123,7 +123,13 @@ async fn committed(cluster: &Cluster, node: usize) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak: needs a build of the previous release"]
 async fn a_cluster_rolls_forward_and_back_and_is_finalized() {
-    roll("PILGRIMAGE_PREVIOUS_BINARY", 4).await;
+    roll("PILGRIMAGE_PREVIOUS_BINARY", 5).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: needs a build of version 0.3.0"]
+async fn a_cluster_rolls_from_level_4_too() {
+    roll("PILGRIMAGE_LEVEL_4_BINARY", 4).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,10 +1,11 @@
-//! Data that releases e63c93d, 6db1ad5, a253101 and 0a894cf stored opens whole and takes new writes.
+//! Data that releases e63c93d, 6db1ad5, a253101, 0a894cf and 780262f stored opens whole and takes new writes.
 //!
 //! `tests/fixtures/README.md` describes what the archives hold.
 
 mod kafka;
 mod level;
 mod protocols;
+mod reminders;
 mod secured;
 mod tiered;
 
@@ -73,6 +74,16 @@ async fn a_single_node_opens_what_0a894cf_stored() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_opens_what_0a894cf_stored() {
     cluster_opens("store-0a894cf").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_opens_what_780262f_stored() {
+    single_node_opens("store-780262f").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_opens_what_780262f_stored() {
+    cluster_opens("store-780262f").await;
 }
 
 async fn single_node_opens(archive: &str) {

@@ -17,7 +17,16 @@ use crate::support::kafka_transactional::Transactional;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kafka_transactions_and_sqs_queues_of_0a894cf_continue() {
-    let (dir, expected) = extract("protocols-0a894cf", "protocols");
+    continues("protocols-0a894cf").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafka_transactions_and_sqs_queues_of_780262f_continue() {
+    continues("protocols-780262f").await;
+}
+
+async fn continues(archive: &str) {
+    let (dir, expected) = extract(archive, "protocols");
     let committed = (0..12).step_by(2);
     let committed = committed.flat_map(|it| (0..20).map(move |record| format!("{it}-{record}")));
     let mut ledger: Vec<_> = committed.collect();

@@ -29,6 +29,11 @@ async fn a_secured_node_opens_what_0a894cf_stored() {
     secured_node_opens("secured-0a894cf").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_secured_node_opens_what_780262f_stored() {
+    secured_node_opens("secured-780262f").await;
+}
+
 async fn secured_node_opens(archive: &str) {
     let (dir, mut expected) = extract(archive, "secured");
     let dir = &dir.path().join("secured");

@@ -40,6 +40,21 @@ async fn a_node_is_restored_from_the_backup_of_0a894cf() {
     restores_backup("tiered-0a894cf").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_opens_the_disk_and_the_bucket_of_780262f() {
+    opens_disk_and_bucket("tiered-780262f").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_restored_from_the_bucket_of_780262f() {
+    restores_bucket("tiered-780262f").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_restored_from_the_backup_of_780262f() {
+    restores_backup("tiered-780262f").await;
+}
+
 async fn opens_disk_and_bucket(archive: &str) {
     let (dir, expected) = extract(archive, "tiered");
     let dir = dir.path().join("tiered");
