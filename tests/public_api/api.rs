@@ -24,29 +24,29 @@ mod api_v1 {
         HEADER_LEADER_EPOCH, HEADER_MEMBERSHIP, HEADER_NEXT, HEADER_OFFSET, HEADER_PARTITION,
         HEADER_PREFIX, HEADER_PRODUCER_EPOCH, HEADER_PRODUCER_ID, HEADER_PRODUCER_SEQUENCE,
         HEADER_REDIRECT, HEADER_REPLAYED, HEADER_SCHEMA_ID, HEADER_SUBSCRIPTION, HEADER_TEST,
-        HEADER_TIMESTAMP, HEADER_TOMBSTONE, HEADER_TOPIC, HEADER_VALUES, HeaderValues, Headers,
-        Health, HealthState, HeldPartition, HeldPartitionList, Identity, KafkaTransaction,
-        KafkaTransactionList, KafkaTransactionState, LeaveRequest, LoadPoint, Login, LoginMethods,
-        Membership, Message, MetadataReport, MissedTimes, NDJSON, NewApiKey, NewProducer,
-        NewRecord, Node, NodeHistory, NodeLevels, NodeList, NodeLoad, NodeMasterKeys, NodeReport,
-        ObjectStore, ObjectStoreState, Offloaded, OffloadedPartition, OffsetMoved, OidcCallback,
-        OidcLogin, OidcRedirect, PROBLEM, PartitionCounts, PartitionDetails, PartitionDetailsList,
-        PartitionEncryption, PartitionInfo, PartitionList, PartitionTiers, PasswordChange,
-        Permissions, PollRequest, Polled, Position, Problem, ProduceRequest, Produced,
-        ProducedBatches, ProducerStamp, Published, Queue, QueueBacklog, QueueConfigPatch,
-        QueueCounts, QueueDetails, QueueHistory, QueueList, QueuePartition, QueuePatch, QueuePoint,
-        QueueSettings, QueueSummary, Quota, Reassign, Record, RecordPage, Recover, Recovered,
-        RecoveredPartition, RedriveRequest, Redriven, RegistryConfig, RegistryError, RegistryMode,
-        Reject, Release, ReleaseWithReason, Renew, Replace, ReplicaMove, ResetRequest, ResetResult,
-        RetentionHold, RewrappedKeys, RotateSecretRequest, RotatedKeys, SCHEDULE_MANUAL,
-        SCHEDULE_NAME, SCHEDULE_TIME, SCHEMA_REGISTRY, SSE, Schedule, ScheduleList,
-        ScheduleProblem, ScheduleSettings, ScheduleState, SchemaDefinition, SchemaReference,
-        SchemaType, SchemaVersion, SendMessage, Session, SkippedRecords, StartBroker, StreamAck,
-        SubjectBinding, Subscription, SubscriptionFilter, SubscriptionList, SubscriptionPatch,
-        SubscriptionState, TAR, TierPatch, TierSettings, Topic, TopicAutoscaling, TopicDetails,
-        TopicEncryption, TopicHealth, TopicHealthList, TopicList, TopicPatch, TopicSchema,
-        TopicSummary, Transacted, TransactionGroup, TransactionQueue, TransactionRequest, Trimmed,
-        User, UserList, UserPatch, VersionId, record_of_line,
+        HEADER_TIMESTAMP, HEADER_TOMBSTONE, HEADER_TOPIC, HEADER_VALUES, HEADER_WARNING,
+        HeaderValues, Headers, Health, HealthState, HeldPartition, HeldPartitionList, Identity,
+        KafkaTransaction, KafkaTransactionList, KafkaTransactionState, LeaveRequest, LoadPoint,
+        Login, LoginMethods, Membership, Message, MetadataReport, MissedTimes, NDJSON, NewApiKey,
+        NewProducer, NewRecord, Node, NodeHistory, NodeLevels, NodeList, NodeLoad, NodeMasterKeys,
+        NodeReport, ObjectStore, ObjectStoreState, Offloaded, OffloadedPartition, OffsetMoved,
+        OidcCallback, OidcLogin, OidcRedirect, PROBLEM, PartitionCounts, PartitionDetails,
+        PartitionDetailsList, PartitionEncryption, PartitionInfo, PartitionList, PartitionTiers,
+        PasswordChange, Permissions, PollRequest, Polled, Position, Problem, ProduceRequest,
+        Produced, ProducedBatches, ProducerStamp, Published, Queue, QueueBacklog, QueueConfigPatch,
+        QueueCounts, QueueDetails, QueueExits, QueueHistory, QueueList, QueuePartition, QueuePatch,
+        QueuePoint, QueueSettings, QueueSummary, Quota, Reassign, Record, RecordPage, Recover,
+        Recovered, RecoveredPartition, RedriveOutcome, RedriveRequest, Redriven, RegistryConfig,
+        RegistryError, RegistryMode, Reject, Release, ReleaseWithReason, Renew, Replace,
+        ReplicaMove, ResetRequest, ResetResult, RetentionHold, RewrappedKeys, RotateSecretRequest,
+        RotatedKeys, SCHEDULE_MANUAL, SCHEDULE_NAME, SCHEDULE_TIME, SCHEMA_REGISTRY, SSE, Schedule,
+        ScheduleList, ScheduleProblem, ScheduleSettings, ScheduleState, SchemaDefinition,
+        SchemaReference, SchemaType, SchemaVersion, SendMessage, Session, SkippedRecords,
+        StartBroker, StreamAck, SubjectBinding, Subscription, SubscriptionFilter, SubscriptionList,
+        SubscriptionPatch, SubscriptionState, TAR, TierPatch, TierSettings, Topic,
+        TopicAutoscaling, TopicDetails, TopicEncryption, TopicHealth, TopicHealthList, TopicList,
+        TopicPatch, TopicSchema, TopicSummary, Transacted, TransactionGroup, TransactionQueue,
+        TransactionRequest, Trimmed, User, UserList, UserPatch, VersionId, record_of_line,
     };
 
     same! {
@@ -71,8 +71,8 @@ mod api_v1 {
             HEADER_PARTITION HEADER_PREFIX HEADER_PRODUCER_EPOCH HEADER_PRODUCER_ID
             HEADER_PRODUCER_SEQUENCE HEADER_REDIRECT HEADER_REPLAYED HEADER_SCHEMA_ID
             HEADER_SUBSCRIPTION HEADER_TEST HEADER_TIMESTAMP HEADER_TOMBSTONE HEADER_TOPIC
-            HEADER_VALUES NDJSON PROBLEM SCHEDULE_MANUAL SCHEDULE_NAME SCHEDULE_TIME SCHEMA_REGISTRY
-            SSE TAR;
+            HEADER_VALUES HEADER_WARNING NDJSON PROBLEM SCHEDULE_MANUAL SCHEDULE_NAME SCHEDULE_TIME
+            SCHEMA_REGISTRY SSE TAR;
     }
 
     fields! {
@@ -178,7 +178,7 @@ mod api_v1 {
         AbortKafkaTransaction: id;
         Acl: id rule warning;
         AclList: acls transaction_acls;
-        ApiKey: id key user name created_at expires_at access_key;
+        ApiKey: id key user name created_at expires_at access_key subscriptions schedules;
         ApiKeyList: api_keys;
         Autoscaler: policy provider nodes desired reason load step failure decisions;
         AutoscalerDecision: at action from to reason;
@@ -201,7 +201,7 @@ mod api_v1 {
         CompatibilityReport: is_compatible messages;
         ConsumerHealth: kind name state duration_ms problems;
         ConsumerHealthList: consumers missing;
-        ConsumerProblem: state partition duration_ms detail hint;
+        ConsumerProblem: state partition duration_ms detail hint kept_for_ms;
         DeadLetterId: partition offset;
         DecodedPage: records next high_watermark;
         DecodedRecord: record schema_id key_schema_id;
@@ -241,9 +241,11 @@ mod api_v1 {
         Permissions: rules transaction_rules;
         QueueBacklog: backlog;
         QueueConfigPatch: settings latest_per_key;
-        QueueDetails: queue latest_per_key warning;
+        QueueDetails: queue latest_per_key warning dying dead_letter_error exits oldest_lock_ms;
+        QueueExits: dead_lettered dropped cancelled replaced skipped expired purged detached;
         QueueHistory: now points;
         QueuePoint: at ready in_flight delayed;
+        RedriveOutcome: redriven more;
         RegistryConfig: compatibility_level compatibility_policy normalize;
         RegistryError: error_code message;
         ReleaseWithReason: token delay reason;
@@ -304,6 +306,8 @@ mod api_v1 {
     }
 
     methods! {
+        ApiKey: deletion_warning;
+        ConsumerProblem: risks_records;
         AutoscalerPolicy: new;
         ConsumerKind: as_str;
         DeadLetterId: new;
@@ -379,6 +383,8 @@ mod api_v1 {
         KafkaTransactionState: Auto, Value, Copy, Serde, ToSchema;
         QueueConfigPatch: Auto, Value, Default, Serialize, ToSchema;
         ReleaseWithReason: From<String>;
+        QueueExits: Auto, Value, Copy, Default, Serde, ToSchema;
+        RedriveOutcome: Auto, Value, Serde, ToSchema;
     }
 
     fn generic_methods() {

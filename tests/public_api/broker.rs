@@ -195,7 +195,8 @@ mod broker {
         GroupError: code;
         LookupError: code;
         MessageError: code;
-        ObjectStorage: backup final_upload_error offload restore_point_age status usage;
+        ObjectStorage: backup final_upload_error offload restore_point_age restore_warnings status
+            usage;
         ObjectStoreError: code;
         ObjectStoreOptions: new;
         PartitionOffset: lag;
@@ -204,7 +205,7 @@ mod broker {
         Poll: go_on join;
         Polled: next records;
         ProduceError: code end_offset outcome;
-        QueueMessages: cancel delayed discard redrive;
+        QueueMessages: cancel delayed delayed_with_key discard redrive;
         QueuePartition: unseen;
         RecordList: count finish held push;
         RouteError: code;

@@ -12,7 +12,7 @@ mod auth {
     }
 
     some_fields! {
-        AclRule: principal effect operations resource name;
+        AclRule: principal effect operations resource name kafka_operation;
         OidcOptions: issuer audience user_claim roles_claim client_id client_secret_file scopes;
         Quota: requests_per_second bytes_per_second;
     }
@@ -184,14 +184,14 @@ mod client {
             delete_api_key delete_group delete_queue delete_schedule delete_schema_version
             delete_subject delete_subscription delete_topic delete_topic_schema delete_user
             describe_node disable_autoscaler drain_node elect encryption finalize_upgrade
-            find_schema follow group groups healthz held_by import_schema import_schema_with_guid
-            kafka_transactions logout max_partitions metrics new new_producer node nodes
-            object_store offload_topic parse_urls partition_details partitions pause_schedule
-            pause_subscription poll poll_batches produce produce_batches produce_json producer
-            publish put_queue put_queue_config put_schedule put_subscription put_user queue
-            queue_details queue_messages queues read read_decoded read_matching readyz reassign
-            record recover_topic redrive redrive_subscription register_schema registry_config
-            registry_mode release remove_node replace_node reset_group reset_queue
+            find_schema follow force_delete_queue force_delete_topic group groups healthz held_by
+            import_schema import_schema_with_guid kafka_transactions logout max_partitions metrics
+            new new_producer node nodes object_store offload_topic parse_urls partition_details
+            partitions pause_schedule pause_subscription poll poll_batches produce produce_batches
+            produce_json producer publish put_queue put_queue_config put_schedule put_subscription
+            put_user queue queue_details queue_messages queues read read_decoded read_matching
+            readyz reassign record recover_topic redrive redrive_subscription register_schema
+            registry_config registry_mode release remove_node replace_node reset_group reset_queue
             reset_registry_config reset_registry_mode resume_retention resume_schedule
             resume_subscription rewrap_data_keys rotate_data_keys rotate_subscription_secret
             run_schedule schedule schedules schema_by_id schema_version schema_versions secured
@@ -199,13 +199,14 @@ mod client {
             set_topic_schema start_broker stop_broker subjects subscription
             subscription_dead_letters subscription_messages subscriptions test_subscription topic
             topic_details topic_encryption topic_schema topics transact trim url urls user users
-            whoami with_credentials with_decoding with_encoding with_exact_values with_options
-            worker;
+            whoami with_compression with_credentials with_decoding with_encoding with_exact_values
+            with_options with_warnings worker;
         ClientError: code is_tls outcome retryable status;
         ClientSecurity: credentials;
         Consumer: discard finished heartbeat leave poll request skipped through;
         Follow: into_stream matching next position;
-        Messages: cancel delayed delayed_page discard redrive;
+        Messages: cancel dead_letters_with_key delayed delayed_page delayed_with_key discard redrive
+            redrive_pending;
         Next: advance of;
         PolledBatches: next;
         Producer: id send through;
@@ -268,14 +269,15 @@ mod config {
     some_fields! {
         KafkaListener: listen advertise;
         NodeConfig: base bootstrap_expect auth tls master_keys scaler push_allow push_hosts kafka
-            object_store named_kafka kafka_max_transaction_timeout memory_limit shutdown_timeout;
+            object_store named_kafka kafka_max_transaction_timeout memory_limit shutdown_timeout
+            kafka_read_uncommitted;
         NodeOptions: base bootstrap_expect auth allow_plaintext admin_password admin_password_file
             reset_admin_password session_ttl master_key_file tls_cert tls_key tls_client_ca
             oidc_issuer oidc_audience oidc_user_claim oidc_roles_claim scaler scaler_command
             scaler_service_account push_allow oidc_client_id oidc_client_secret_file oidc_scopes
             push_hosts push kafka_listen kafka_advertise object_store restore upload_interval
             object_store_cache_bytes kafka_max_transaction_timeout memory_limit reclaim_generation
-            shutdown_timeout;
+            shutdown_timeout kafka_read_uncommitted;
     }
 
     variants! {
