@@ -12,13 +12,26 @@ export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
 # With huge pages for their allocator, rustc, Clippy and rustdoc run faster.
 export MALLOC_CONF=${MALLOC_CONF:-thp:always,metadata_thp:always}
 
-# Runs a command and prints how long it took. The command does not inherit the lock on the cache.
+step_times=()
+test_report=
+
+# Runs a command and notes how long it took, also if it fails. The command does not inherit the lock on the cache.
 step() {
-  local began=$SECONDS
-  printf '\n== %s\n' "$*"
-  "$@" 9>&-
-  printf '== %d s\n' $((SECONDS - began))
+  local began=$SECONDS status=0 command=$*
+  printf '\n== %.120s\n' "$command"
+  "$@" 9>&- || status=$?
+  step_times+=("$(printf '%6d s  %.60s' $((SECONDS - began)) "$command")")
+  return "$status"
 }
+
+print_times() {
+  local status=$?
+  [[ ! -s $test_report ]] || .ci/slowest-tests "$test_report" || true
+  printf '\n== The steps\n'
+  printf '%s\n' "${step_times[@]}"
+  printf '%6d s  in all: %s\n' "$SECONDS" "$( ((status)) && echo FAILED || echo passed)"
+}
+trap print_times EXIT
 
 # Continues in a copy of the checkout. Cargo recognises unchanged sources by their path and modification time,
 # which differ in every clone; in the copy they change only with a file's content. One run uses it at a time.
@@ -48,7 +61,7 @@ ignored_tests() {
 # "needs root", and .ci/soak those whose reason starts with "soak:".
 run_tests() {
   local filter='all()' name reason
-  printf '\n== cargo nextest run\n'
+  echo
   while read -r name reason; do
     case $reason in
       'needs root') ((EUID == 0)) && continue ;;
@@ -61,5 +74,7 @@ run_tests() {
     echo "SKIP storage::disk_full::* (needs root where unprivileged user namespaces are forbidden)"
     filter+=' - (binary(it) & test(/^storage::disk_full::/))'
   fi
-  cargo nextest run --workspace --locked --run-ignored all -E "$filter" "$@" 9>&-
+  # Each run starts without this folder, because the copy leaves out what Git ignores.
+  test_report=target/nextest/${NEXTEST_PROFILE:-default}/junit.xml
+  step cargo nextest run --workspace --locked --run-ignored all -E "$filter" "$@"
 }
