@@ -18,6 +18,7 @@ fn the_java_client_works_with_default_settings() {
 }
 
 #[test]
+#[ignore = "soak: a further client"]
 fn franz_go_works_with_default_settings() {
     run(&["clients", "franz-go"]);
 }
@@ -74,6 +75,7 @@ fn transactions_work_with_the_java_client() {
 }
 
 #[test]
+#[ignore = "soak: a further client"]
 fn transactions_work_with_confluent_kafka_franz_go_and_kafkajs() {
     run(&["transactions", "confluent-kafka", "franz-go", "kafkajs"]);
 }

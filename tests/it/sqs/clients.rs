@@ -51,6 +51,7 @@ fn sqs_calls_need_a_valid_signature_and_rights() {
 }
 
 #[test]
+#[ignore = "soak: a further client"]
 fn the_javascript_sdk_and_sqs_consumer_work() {
     run(&["sdks", "javascript"]);
 }
