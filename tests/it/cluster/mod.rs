@@ -34,7 +34,6 @@ mod run;
 mod slow;
 mod strict;
 mod strict_consumers;
-#[cfg(any())]
 mod upgrade;
 
 use std::path::Path;
@@ -145,6 +144,3 @@ fn said(dir: &Path, storage: &str, arguments: &[&str]) -> String {
     assert!(!ended.status.success());
     String::from_utf8(ended.stderr).unwrap()
 }
-
-#[allow(unused_imports)]
-use crate::support::cluster as nodes;

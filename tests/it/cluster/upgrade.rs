@@ -6,9 +6,8 @@ use pilgrimage::types::{Code, TopicName};
 use serde_json::json;
 
 use super::network::others;
-use super::nodes::{Cluster, NAMES, NODES, loopback};
 use super::strict::{Producers, Sent};
-use crate::support::trio::replicated;
+use crate::support::cluster::{Cluster, NAMES, NODES, loopback, replicated};
 use crate::support::{BINARY, command, wait_until};
 
 /// The level of this version.
@@ -26,7 +25,7 @@ async fn restart(
     producers.progress().await;
     assert!(cluster.terminate(node).await.success());
     producers.progress().await;
-    cluster.binaries[node] = binary.to_owned();
+    cluster.seats[node].binary = binary.to_owned();
     cluster.run(&[node]).await;
     cluster.settled(topic).await;
     producers.finish(sent).await;
@@ -160,6 +159,7 @@ async fn roll(variable: &str, level: u32) {
     );
     let mut seats = loopback(dir.path());
     for seat in &mut seats {
+        seat.binary = old.clone();
         seat.require_auth();
         seat.environment
             .push(("PILGRIMAGE_MASTER_KEY_FILE", key.display().to_string()));
@@ -168,7 +168,7 @@ async fn roll(variable: &str, level: u32) {
             seat.environment.push(("PILGRIMAGE_OBJECT_STORE", store));
         }
     }
-    let mut cluster = Cluster::running(&old, dir, seats).await;
+    let mut cluster = Cluster::seated(dir, seats).await;
     let (topic, mut sent) = ("kept".parse().unwrap(), Sent::default());
     cluster.create(&topic, replicated()).await;
     let caller = cluster.caller(0);
@@ -213,7 +213,7 @@ async fn roll(variable: &str, level: u32) {
     assert_eq!(sent.failures, [""; 0]);
 
     assert!(cluster.terminate(2).await.success());
-    cluster.binaries[2] = old;
+    cluster.seats[2].binary = old;
     let refusal = cluster.refusal(2);
     assert!(refusal.contains("newer version"), "{refusal}");
     let storage = cluster.seats[2].storage.clone();
@@ -224,7 +224,7 @@ async fn roll(variable: &str, level: u32) {
         "{refusal}"
     );
 
-    (cluster.seats[2].storage, cluster.binaries[2]) = (storage, new);
+    (cluster.seats[2].storage, cluster.seats[2].binary) = (storage, new);
     cluster.run(&[2]).await;
     cluster.settled(&topic).await;
     for client in cluster.clients() {

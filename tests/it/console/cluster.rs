@@ -329,6 +329,3 @@ async fn the_cluster_pages_fit_a_narrow_phone_and_name_what_can_be_operated() {
     }
     assert_eq!(browser.troubles().await, [""; 0]);
 }
-
-#[allow(unused_imports)]
-pub(crate) use crate::support::cluster::Cluster as Nodes;

@@ -55,13 +55,14 @@ impl Api {
         .await
     }
 
+    /// The body of a successful response, as a string if it is not JSON. A retry appends no record twice.
     pub async fn call(&self, method: Method, path: &str, body: Value) -> Value {
         let appends = path.contains("/records") || path == "/v1/transactions";
         let key = (method == Method::POST && appends).then(|| uuid::Uuid::new_v4().to_string());
         let key = key.unwrap_or_default();
         let reply = self.outcome(method.clone(), path, &body, &key).await;
         assert!(reply.is_success(), "{method} {path}: {}", reply.body);
-        reply.json()
+        serde_json::from_str(&reply.body).unwrap_or(Value::String(reply.body))
     }
 
     pub async fn get(&self, path: &str) -> Value {

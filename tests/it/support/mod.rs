@@ -339,6 +339,3 @@ pub async fn within<T>(
 pub fn require(holds: bool, seen: impl std::fmt::Display) -> Result<(), String> {
     holds.then_some(()).ok_or_else(|| seen.to_string())
 }
-
-#[allow(unused_imports)]
-pub use cluster as trio;

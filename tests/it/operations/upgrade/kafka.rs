@@ -3,9 +3,10 @@
 use futures_util::future::join_all;
 use pilgrimage_kafka_wire::ErrorCode;
 
-use super::{Api, extract, reserve_peers};
+use super::{extract, reserve_peers};
 use crate::kafka::wire::consumer_groups::join;
 use crate::kafka::wire::kafka_address;
+use crate::support::api::Api;
 use crate::support::caller::Caller;
 use crate::support::kafka::{Connection, Message, batch, text};
 use crate::support::{Node, command, free_port, wait_for, wait_until};

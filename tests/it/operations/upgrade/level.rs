@@ -4,8 +4,9 @@ use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::json;
 
-use super::{Api, extract, reserve_peers};
+use super::{extract, reserve_peers};
 use crate::console::cluster::shows;
+use crate::support::api::Api;
 use crate::support::caller::{Caller, Reply};
 use crate::support::webdriver::Browser;
 use crate::support::{Node, command, free_port};

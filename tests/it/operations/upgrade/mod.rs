@@ -19,7 +19,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::{TcpSocket, UdpSocket};
 
-use crate::support::{Node, PATIENCE, command, free_port, wait_for, wait_for_within, wait_until};
+use crate::support::api::Api;
+use crate::support::{Node, PATIENCE, command, free_port, wait_for_within, wait_until};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures");
 
@@ -298,19 +299,18 @@ async fn resume_queue(api: &Api, expected: &Value) {
 async fn resume_producers(api: &Api, expected: &mut Value) {
     let old = expected["key"].clone();
     let path = "/v1/topics/keyed/records";
-    let retried = api.send(Method::POST, path, text(&old["key"]), Some(&old["body"]));
-    let retried = &retried.await["records"][0];
+    let retried = api.outcome(Method::POST, path, &old["body"], text(&old["key"]));
+    let retried = &retried.await.ok()["records"][0];
     // A key is known for 24 hours.
     if retried["offset"] != old["answer"]["records"][0]["offset"] {
         assert!(!is_younger(expected, 12), "the idempotency key is lost");
         expect_appended(expected, "keyed", "once", retried);
     }
-    let producer = api.send(Method::POST, "/v1/producers", "", None).await;
+    let producer = api.post("/v1/producers", Value::Null).await;
     assert!(producer["id"].as_u64() > expected["producer"].as_u64());
 
     let settings = json!({"partitions": 1});
-    let created = api.send(Method::PUT, "/v1/topics/new", "", Some(&settings));
-    expected["topics"]["new"] = created.await;
+    expected["topics"]["new"] = api.put("/v1/topics/new", settings).await;
     expected["records"]["new"] = json!([[]]);
     for (topic, partitions) in expected["records"].as_object().unwrap().clone() {
         let records: Vec<_> = (0..list(&partitions).len())
@@ -374,75 +374,9 @@ fn sorted(items: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
     items
 }
 
-/// A node's HTTP API as plain JSON: the typed client changes along with the server.
-struct Api {
-    url: String,
-    http: reqwest::Client,
-    token: Option<String>,
-}
-
 impl Api {
-    fn of(node: &Node) -> Self {
-        let http = reqwest::Client::builder().no_proxy();
-        let http = http.timeout(std::time::Duration::from_secs(60));
-        Self {
-            url: node.url(),
-            http: http.build().unwrap(),
-            token: None,
-        }
-    }
-
-    fn with_token(self, token: &str) -> Self {
-        let token = Some(token.to_owned());
-        Self { token, ..self }
-    }
-
-    async fn get(&self, path: &str) -> Value {
-        self.send(Method::GET, path, "", None).await
-    }
-
-    async fn post(&self, path: &str, body: Value) -> Value {
-        let key = uuid::Uuid::new_v4().to_string();
-        self.send(Method::POST, path, &key, Some(&body)).await
-    }
-
-    /// The body of a successful response. Retries while leadership moves, under the
-    /// idempotency key `key` unless that is empty.
-    async fn send(&self, method: Method, path: &str, key: &str, body: Option<&Value>) -> Value {
-        let mut request = self.http.request(method, format!("{}{path}", self.url));
-        if let Some(token) = &self.token {
-            request = request.bearer_auth(token);
-        }
-        if !key.is_empty() {
-            request = request.header("Idempotency-Key", key);
-        }
-        if let Some(body) = body {
-            request = request.json(body);
-        }
-        wait_for(&format!("a response to {path}"), || async {
-            let response = request.try_clone().unwrap().send().await.unwrap();
-            let status = response.status();
-            let body = response.text().await.unwrap();
-            if matches!(status.as_u16(), 429 | 502..=504) {
-                return None;
-            }
-            assert!(status.is_success(), "{path}: {status} {body}");
-            Some(serde_json::from_str(&body).unwrap_or(Value::String(body)))
-        })
-        .await
-    }
-
     async fn records(&self, topic: &str, partition: usize) -> Vec<Value> {
-        let path = format!("/v1/topics/{topic}/partitions/{partition}/records?limit=10000");
-        let (mut records, mut from) = (Vec::new(), "earliest".to_owned());
-        loop {
-            let page = self.get(&format!("{path}&from={from}")).await;
-            match page["records"].as_array() {
-                Some(found) if !found.is_empty() => records.extend_from_slice(found),
-                _ => return records,
-            }
-            from = text(&page["next"]).to_owned();
-        }
+        self.read_from(topic, partition as u64, "earliest").await.0
     }
 
     async fn wait_in_sync(&self, nodes: usize) {

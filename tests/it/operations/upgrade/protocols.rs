@@ -6,11 +6,12 @@ use pilgrimage_kafka_wire::{Batches, ErrorCode};
 use serde_json::{Value, json};
 
 use super::{
-    Api, assert_fields, assert_logs_valid, assert_partitions, assert_topics, extract, list, text,
+    assert_fields, assert_logs_valid, assert_partitions, assert_topics, extract, list, text,
 };
 use crate::kafka::wire::kafka_address;
 use crate::sqs::AccessKey;
 use crate::support::Node;
+use crate::support::api::Api;
 use crate::support::caller::Caller;
 use crate::support::kafka::Connection;
 use crate::support::kafka_transactional::Transactional;

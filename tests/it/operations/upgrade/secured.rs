@@ -5,9 +5,10 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::{
-    Api, assert_fields, assert_logs_valid, assert_partitions, assert_records, assert_topics,
+    assert_fields, assert_logs_valid, assert_partitions, assert_records, assert_topics,
     expect_appended, extract, is_younger, list, text,
 };
+use crate::support::api::Api;
 use crate::support::caller::Caller;
 use crate::support::receiver::{Receiver, status};
 use crate::support::{Node, wait_for, wait_until};
@@ -65,7 +66,9 @@ async fn start(dir: &Path, arguments: &[&str], expected: &Value) -> (Node, Calle
     let node = Node::start_in(&dir.join("data"), &[&secured, arguments].concat()).await;
     let password = text(&expected["passwords"]["admin"]);
     let admin = Caller::anonymous(&node).session("admin", password).await;
-    let api = Api::of(&node).with_token(admin.token());
+    let api = Api {
+        caller: admin.clone(),
+    };
     api.wait_in_sync(1).await;
     (node, admin, api)
 }
