@@ -2,7 +2,7 @@
 //! before it appends anything.
 
 use crate::ProduceError;
-use pilgrimage_core::record::{Batch, InvalidRecord, Record};
+use pilgrimage_core::record::{Batch, InvalidRecord, Record, RedrivenCopy};
 use pilgrimage_core::types::{Partition, Timestamp, TopicName, TopicSettings};
 use pilgrimage_node::node::{Topic, UnknownPartition};
 
@@ -18,6 +18,17 @@ pub(crate) fn record(
 ) -> Result<(), ProduceError> {
     content(&topic.entry.settings, record, now, max_bytes)
         .map_err(|source| ProduceError::Record { index, source })?;
+    // Consumers would skip it, and compaction would not take it for a new value. Kafka clients never read such copies.
+    if max_bytes.is_none()
+        && RedrivenCopy::of_record(topic.entry.id, record).is_some_and(|it| it.replaces.is_none())
+    {
+        let header = "the header redriven-for marks the record as a redriven copy in this topic: write it without \
+                      that header";
+        let source = InvalidRecord::Due {
+            header: header.into(),
+        };
+        return Err(ProduceError::Record { index, source });
+    }
     Ok(partition(
         &topic.entry.name,
         *named,

@@ -165,6 +165,14 @@ async fn a_clients_record_with_the_header_of_a_redrive_is_delivered() {
     let headers = &page["records"][1]["headers"];
     assert_eq!(headers[0][0], "redriven-for");
 
+    // In its own topic, the record would be taken for the copy.
+    let copy = &page["records"][1];
+    let again = json!([{"key": copy["key"], "value": "a", "headers": headers}]);
+    let refused = api
+        .post(&format!("/v1/topics/{TOPIC}/records"), again)
+        .await;
+    assert!(!refused.is_success() && refused.body.contains("without that header"));
+
     for (key, headers) in [("1", headers), ("2", &json!({"redriven-for": "bob"}))] {
         let records = json!([{"key": "a", "value": "a", "headers": headers}]);
         let once = api.with_header("idempotency-key", key);
