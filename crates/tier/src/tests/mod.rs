@@ -1,6 +1,7 @@
 //! Uploads real logs to a store in memory, and reads them back.
 
 mod gate;
+mod gateway;
 mod reads;
 mod repair;
 mod simulation;

@@ -1,6 +1,7 @@
 //! The registry's rules on a plain map.
 
 mod identity;
+mod indexes;
 mod migration;
 
 use std::collections::BTreeMap;
