@@ -26,6 +26,28 @@ impl Node {
         epoch: LeaderEpoch,
         start: Offset,
     ) -> Result<bool, ApplyError> {
+        let mut controllers = self.store().leader();
+        let first = *controllers.borrow_and_update();
+        let replaced = async {
+            let other = controllers.wait_for(|now| now.is_some() && *now != first);
+            drop(other.await);
+        };
+        tokio::select! {
+            biased;
+            committed = self.propose_start(key, epoch, start) => return committed,
+            () = replaced => {}
+        }
+        // A controller that hangs never responds, and the edit is idempotent. The first attempt may still apply.
+        let retried = self.propose_start(key, epoch, start).await;
+        retried.map_err(|error| ApplyError::Unknown(error.to_string()))
+    }
+
+    async fn propose_start(
+        &self,
+        key: PartitionKey,
+        epoch: LeaderEpoch,
+        start: Offset,
+    ) -> Result<bool, ApplyError> {
         let PartitionKey { topic, partition } = key;
         let is_current = |view: &View| {
             let record = view.partition(topic, partition);
