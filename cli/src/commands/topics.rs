@@ -53,6 +53,9 @@ enum Action {
         name: TopicName,
         #[command(flatten)]
         settings: Settings,
+        /// Add partitions even if the topic has pending reminders or is a FIFO queue.
+        #[arg(long, requires = "partitions")]
+        force: bool,
     },
     /// Delete a topic and all its records.
     Delete {
@@ -69,6 +72,9 @@ enum Action {
     Compact {
         /// The topic's name.
         name: TopicName,
+        /// Also remove replaced records whose dead letters are still being copied. Those letters lack their contents.
+        #[arg(long)]
+        force: bool,
     },
     /// Upload a topic to the object store now, with all group offsets and metadata.
     Offload {
@@ -300,7 +306,11 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
                 },
             )
         }
-        Action::Alter { name, settings } => {
+        Action::Alter {
+            name,
+            settings,
+            force,
+        } => {
             let max_partitions = settings.max_partitions;
             let patch = settings.patch()?;
             if patch == TopicConfigPatch::default() && max_partitions.is_none() {
@@ -308,7 +318,10 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
                     "nothing to alter: name at least one setting",
                 ));
             }
-            let topic = client.alter_topic_with(&name, &patch).await?;
+            let topic = match force {
+                true => client.force_alter_topic(&name, &patch).await?,
+                false => client.alter_topic_with(&name, &patch).await?,
+            };
             topic_growth::set(&client, &name, max_partitions).await?;
             output.one(&topic, || {
                 format!("topic {name} altered\n{}", describe(&topic))
@@ -331,8 +344,11 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
                 format!("topic {name} deleted")
             })
         }
-        Action::Compact { name } => {
-            let result = client.compact_topic(&name).await?;
+        Action::Compact { name, force } => {
+            let result = match force {
+                true => client.force_compact_topic(&name).await?,
+                false => client.compact_topic(&name).await?,
+            };
             output.one(&result, || compaction::report(&name, &result))
         }
         Action::Offload { name } => {

@@ -15,7 +15,9 @@ use pilgrimage_api::v1::{
     CompactionStatusFields,
 };
 use pilgrimage_cluster::Lane;
-use pilgrimage_core::types::{InvalidSettings, NodeId, Partition, TopicId, TopicName, limits};
+use pilgrimage_core::types::{
+    Capability, InvalidSettings, NodeId, Partition, TopicId, TopicName, limits,
+};
 use pilgrimage_node::node::TopicError;
 use pilgrimage_node::node::rpc::{Ask, AskError, NotLeader, PartitionKey, Peering, ask, ask_at};
 use pilgrimage_node::node::{Node, Topic};
@@ -33,6 +35,9 @@ const CONCURRENT_PARTITIONS: usize = 8;
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct CompactPartition {
     key: PartitionKey,
+    /// From cluster level 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    force: bool,
 }
 
 type Outcome = Result<Result<CompactedPartition, MaintainError>, NotLeader>;
@@ -87,6 +92,20 @@ impl Compaction {
 
     /// Seals the active segments of a compacted topic and compacts all its partitions, wherever they are led.
     pub async fn compact_topic(&self, name: &TopicName) -> Result<Compacted, TopicError> {
+        self.compact_topic_with(name, false).await
+    }
+
+    /// As [`compact_topic`](Self::compact_topic). With `force`, it does not spare the records of uncopied dead letters.
+    pub async fn compact_topic_with(
+        &self,
+        name: &TopicName,
+        force: bool,
+    ) -> Result<Compacted, TopicError> {
+        if force && !self.node.allows_by_now(Capability::TopicOwners).await {
+            let why = "needs cluster level 6: run `pilgrimage cluster finalize`";
+            let (setting, why) = ("force".into(), why.into());
+            return Err(InvalidSettings { setting, why }.into());
+        }
         let topic = self.node.existing_topic(name).await?;
         if !topic.cleanup.compacts() {
             let why = format!(
@@ -97,7 +116,7 @@ impl Compaction {
         }
         let started = Instant::now();
         let runs = (0..topic.partitions.len() as u32)
-            .map(|index| self.compact_partition(&topic, Partition(index)));
+            .map(|index| self.compact_partition(&topic, Partition(index), force));
         let runs = stream::iter(runs.collect::<Vec<_>>()).buffered(CONCURRENT_PARTITIONS);
         let results: Vec<_> = runs.collect().await;
         let partitions = results.into_iter().collect::<Result<Vec<_>, _>>()?;
@@ -113,13 +132,14 @@ impl Compaction {
         &self,
         topic: &Arc<Topic>,
         partition: Partition,
+        force: bool,
     ) -> Result<CompactedPartition, TopicError> {
         let compacted = self.node.at_leader(
             topic,
             partition,
-            |key| CompactPartition { key },
+            |key| CompactPartition { key, force },
             &[],
-            |handle| async move { Ok((self.compact_led(&handle).await?, Bytes::new())) },
+            |handle| async move { Ok((self.compact_led(&handle, force).await?, Bytes::new())) },
         );
         Ok(compacted.await?.0?)
     }
@@ -127,13 +147,13 @@ impl Compaction {
     /// Serves [`CompactPartition`].
     pub(super) async fn serve_compact(&self, request: CompactPartition) -> Outcome {
         let (_, handle) = self.node.led_partition(request.key)?;
-        self.compact_led(&handle).await
+        self.compact_led(&handle, request.force).await
     }
 
-    async fn compact_led(&self, handle: &PartitionHandle) -> Outcome {
+    async fn compact_led(&self, handle: &PartitionHandle, force: bool) -> Outcome {
         let before = handle.reader().compaction_stats();
         self.tiering.upload_compacted(handle, false).await;
-        let compacted = self.replicas.compact_now(handle).await;
+        let compacted = self.replicas.compact_now(handle, force).await;
         if compacted.is_ok() {
             self.tiering.upload_compacted(handle, true).await;
         }

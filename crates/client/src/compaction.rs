@@ -56,4 +56,18 @@ impl Client {
             .json()
             .await
     }
+
+    /// As [`compact_topic`](Self::compact_topic), and also removes replaced records whose dead letters are still being
+    /// copied. Those letters lack their contents.
+    ///
+    /// # Errors
+    /// As [`compact_topic`](Self::compact_topic).
+    pub async fn force_compact_topic(&self, topic: &TopicName) -> Result<Compacted, ClientError> {
+        let call = self.request(Method::POST, &format!("/v1/topics/{topic}/compact"));
+        call.with(|request| request.query(&[("force", true)]))
+            .repeatable(true)
+            .waiting(limits::COMPACTION_TIMEOUT)
+            .json()
+            .await
+    }
 }

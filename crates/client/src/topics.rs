@@ -149,6 +149,21 @@ impl Client {
         call.json().await
     }
 
+    /// As [`alter_topic_with`](Self::alter_topic_with), and adds partitions even if the topic has pending reminders or
+    /// is a FIFO queue. `patch` may change nothing else.
+    ///
+    /// # Errors
+    /// As [`alter_topic_with`](Self::alter_topic_with).
+    pub async fn force_alter_topic(
+        &self,
+        topic: &TopicName,
+        patch: &TopicConfigPatch,
+    ) -> Result<TopicDetails, ClientError> {
+        let call = self.request(Method::PATCH, &path(topic));
+        let call = call.with(|request| request.query(&[("force", true)]).json(patch));
+        call.json().await
+    }
+
     /// Deletes a topic and all its records.
     ///
     /// # Errors

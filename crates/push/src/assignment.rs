@@ -90,10 +90,13 @@ impl Subscriptions {
     }
 
     fn lost_permission(&self, definition: &Definition) -> Option<String> {
-        match definition.paused {
-            Some(_) => None,
-            None => self.check_permitted(definition).err(),
+        if definition.paused.is_some() {
+            return None;
         }
+        self.check_permitted(definition).err().or_else(|| {
+            let (gate, topic) = (self.gate(definition)?, definition.dead_letter_topic()?);
+            Some(gate.check_letter_topic(&topic).err()?.to_string())
+        })
     }
 
     /// The owner with its OIDC provider, if it was stored without.

@@ -3,10 +3,12 @@
 use std::fmt::Write;
 
 use axum::Json;
+use serde::Deserialize;
+use utoipa::IntoParams;
 
 use crate::AdmittedApp;
 use crate::error::ApiError;
-use crate::extract::Topic;
+use crate::extract::{Params, Topic};
 use pilgrimage_api::v1::{Compacted, Problem};
 use pilgrimage_core::telemetry::{
     COMPACTION_LAST_RUN, COMPACTION_LAST_RUN_SECONDS, COMPACTION_REMOVED_RECORDS,
@@ -15,11 +17,21 @@ use pilgrimage_core::telemetry::{
 use pilgrimage_core::types::TopicName;
 use pilgrimage_storage::CompactionStats;
 
+/// The options of a compaction.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct CompactParams {
+    /// Also remove replaced records whose dead letters are still being copied. Those letters lack their contents.
+    #[serde(default)]
+    force: bool,
+}
+
 /// Seals the active segments of a compacted topic and compacts it now.
 ///
 /// The response comes when every partition is done. A retry is harmless.
 #[utoipa::path(post, path = "/v1/topics/{topic}/compact", tag = "Topics",
-    params(("topic" = String, Path, description = "Name of the topic")),
+    params(("topic" = String, Path, description = "Name of the topic"), CompactParams),
     responses(
         (status = 200, body = Compacted),
         (status = 400, description = "The topic is not compacted", body = Problem, content_type = "application/problem+json"),
@@ -30,8 +42,10 @@ use pilgrimage_storage::CompactionStats;
 pub(crate) async fn compact_topic(
     app: AdmittedApp,
     Topic(name): Topic,
+    Params(params): Params<CompactParams>,
 ) -> Result<Json<Compacted>, ApiError> {
-    Ok(Json(app.compaction.compact_topic(&name).await?))
+    let compacted = app.compaction.compact_topic_with(&name, params.force);
+    Ok(Json(compacted.await?))
 }
 
 /// Writes the metrics of up to `limit` topics, those that saved most.

@@ -182,9 +182,19 @@ pub(crate) async fn get_topic(
     Ok(response)
 }
 
+/// The options of a change.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct AlterParams {
+    /// Add partitions even if the topic has pending reminders or is a FIFO queue. The body names only `partitions`.
+    #[serde(default)]
+    force: bool,
+}
+
 /// Changes settings of a topic; omitted settings keep their values.
 #[utoipa::path(patch, path = "/v1/topics/{topic}", tag = "Topics",
-    params(("topic" = String, Path, description = "Name of the topic")),
+    params(("topic" = String, Path, description = "Name of the topic"), AlterParams),
     request_body(content = TopicPatch),
     responses(
         (status = 200, body = v1::Topic),
@@ -194,6 +204,7 @@ pub(crate) async fn get_topic(
 pub(crate) async fn patch_topic(
     app: AdmittedApp,
     Topic(name): Topic,
+    Params(params): Params<AlterParams>,
     Settings(change): Settings<TopicConfigPatch>,
 ) -> Result<(Warning, axum::Json<TopicDetails>), ApiError> {
     let change = change.ok_or_else(|| {
@@ -203,7 +214,10 @@ pub(crate) async fn patch_topic(
         )
     })?;
     let before = app.topics.cleanup_policy(&name).unwrap_or_default();
-    let altered = app.topics.alter_topic_with(&name, &change).await?;
+    let altered = match params.force {
+        true => app.topics.force_growth(&name, &change).await?,
+        false => app.topics.alter_topic_with(&name, &change).await?,
+    };
     let after = change.cleanup.cleanup.unwrap_or(before);
     let warning = Warning::of_cleanup(before, after, &altered.settings);
     let forgotten = app

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::Topics;
+use super::{TopicDescription, Topics};
 use crate::coordinators::question;
 use pilgrimage_core::types::{
-    Capability, GroupName, InvalidSettings, Offset, Partition, Timestamp, TopicId, TopicName,
+    Capability, GroupName, InvalidSettings, Offset, Partition, Timestamp, TopicConfigPatch,
+    TopicId, TopicName,
 };
-use pilgrimage_metadata::{Catalog, CatalogEntry};
+use pilgrimage_metadata::{ApplyError, Catalog, CatalogEntry, Command, Rejected};
 use pilgrimage_node::coordinator::Held;
 use pilgrimage_node::node::TopicError;
 
@@ -70,6 +71,36 @@ question!(
 );
 
 impl Topics {
+    /// Adds partitions, whatever queues consume the topic. `patch` may change nothing else.
+    pub async fn force_growth(
+        &self,
+        name: &TopicName,
+        patch: &TopicConfigPatch,
+    ) -> Result<TopicDescription, TopicError> {
+        let mut growth = TopicConfigPatch::default();
+        growth.settings.partitions = patch.settings.partitions;
+        let topic = self.node.existing_topic(name).await?;
+        let present = topic.entry.settings.partitions;
+        if growth != *patch || growth.settings.partitions < Some(present) {
+            let why = "applies only to a change that adds partitions, and names no other setting";
+            let (setting, why) = ("force".into(), why.into());
+            return Err(InvalidSettings { setting, why }.into());
+        }
+        let alter = Command::AlterTopic {
+            name: name.clone(),
+            patch: growth.settings,
+            at: self.node.now(),
+        };
+        match self.node.change(alter).await {
+            Ok(_) => {}
+            Err(ApplyError::Rejected(Rejected::InvalidSettings(error))) => return Err(error.into()),
+            Err(error) => return Err(TopicError::from_apply(name, &error)),
+        }
+        // Writes place keys by the local topic table.
+        let _ = self.node.catch_up_all().await;
+        self.topic(name).await
+    }
+
     /// Refuses more partitions while the topic has pending reminders or is a FIFO queue. Tombstones would miss their keys.
     pub(super) async fn check_growth(
         &self,
@@ -82,7 +113,7 @@ impl Topics {
         };
         if self.sqs().is_fifo(name) {
             let why = "cannot grow, because SQS sends all messages of a FIFO queue to partition 0: other producers \
-                       would write their keys elsewhere, and could neither follow nor cancel them";
+                       would write their keys elsewhere, and could neither follow nor cancel them; force accepts that";
             let (setting, why) = ("partitions".into(), why.into());
             return Err(InvalidSettings { setting, why }.into());
         }
@@ -104,7 +135,8 @@ impl Topics {
                     .map_or(("queue", queue.as_str()), |name| ("subscription", name));
                 format!(
                     "cannot grow while {kind} {name}, which has latest_per_key, has unfinished messages here: their \
-                     keys would move to other partitions, where nothing could cancel them"
+                     keys would move to other partitions. With force it grows, and a tombstone cancels such a message only \
+                     if it is still in the topic when the message is due"
                 )
             }
             (None, Some(error)) => {

@@ -11,9 +11,10 @@ use tokio::time::{Instant, MissedTickBehavior, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Replicas;
+use crate::node::Node;
 use crate::node::rpc::{PartitionKey, ask};
 use crate::partition::{MaintainError, PartitionHandle, chain};
-use pilgrimage_core::types::{CleanupSettings, Clock, NodeId, Offset, Timestamp};
+use pilgrimage_core::types::{CleanupSettings, NodeId, Offset, Timestamp};
 use pilgrimage_storage::{
     CompactionRules, CompactionStats, Horizon, INDEX_BYTES, LogOwner, ReadError, Recompressed,
     StorageError,
@@ -42,15 +43,45 @@ pub struct GetHorizon {
 
 ask!(GetHorizon, "/partition/horizon", Bulk, Option<Horizon>);
 
-/// Has a follower compact now. Carries the settings, because its metadata may lag.
+/// Has a follower compact now.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct CompactReplica {
     key: PartitionKey,
+    /// Only older versions use these.
     settings: CleanupSettings,
     seals: bool,
+    /// From cluster level 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    force: bool,
 }
 
 ask!(CompactReplica, "/partition/compact-replica", Bulk, ());
+
+/// Why a run takes place.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Trigger {
+    Due,
+    Requested,
+    /// As `Requested`, and it does not spare the records of uncopied dead letters.
+    Forced,
+}
+
+impl Trigger {
+    fn of_request(force: bool) -> Self {
+        if force { Self::Forced } else { Self::Requested }
+    }
+}
+
+/// The present settings of the partition's topic, if it is compacted.
+fn settings_of(node: &Node, partition: &PartitionHandle) -> Option<CleanupSettings> {
+    let settings = node.view().cleanup_of(partition.reader().topic_id());
+    Some(settings).filter(|it| it.compacts())
+}
+
+/// Whether these are still the settings, by everything that any node has acknowledged.
+async fn is_confirmed(node: &Node, partition: &PartitionHandle, used: CleanupSettings) -> bool {
+    node.confirmed_catalog().await.1 && settings_of(node, partition) == Some(used)
+}
 
 /// Compacts the replicas on this node that are due, one at a time.
 pub(super) async fn run(replicas: Arc<Replicas>) {
@@ -73,14 +104,12 @@ async fn schedule(replicas: &Replicas) {
         drop(topics);
         for partition in partitions {
             let key = PartitionKey::of(&partition);
-            let skips = failed.contains_key(&key) || partition.reader().stats().bytes == 0;
-            // Read now: earlier partitions may have taken long.
-            let Some(settings) = replicas.compaction_settings(&partition).filter(|_| !skips) else {
+            if failed.contains_key(&key) || partition.reader().stats().bytes == 0 {
                 continue;
-            };
+            }
             let started = Instant::now();
             if let Err(error @ MaintainError::Storage { .. }) =
-                replicas.compact(&partition, settings, false).await
+                replicas.compact(&partition, Trigger::Due).await
             {
                 tracing::warn!(%error, "compaction failed");
                 let backoff = RETRY_BACKOFF.max(10 * started.elapsed());
@@ -97,12 +126,14 @@ impl Replicas {
     }
 
     /// Seals and compacts a partition here and on its in-sync followers. Returns this replica's totals.
+    /// With `force`, it does not spare the records of uncopied dead letters.
     pub async fn compact_now(
         &self,
         partition: &PartitionHandle,
+        force: bool,
     ) -> Result<CompactionStats, MaintainError> {
         let key = PartitionKey::of(partition);
-        if let Some(settings) = self.compaction_settings(partition) {
+        if let Some(settings) = settings_of(&self.node, partition) {
             self.seal(partition).await?;
             // Tombstones can go only after every replica has compacted, which takes a second round.
             for seals in [true, false] {
@@ -110,6 +141,7 @@ impl Replicas {
                     key,
                     settings,
                     seals,
+                    force,
                 };
                 let view = self.node.view();
                 let record = view.partition(key.topic, key.partition);
@@ -118,7 +150,7 @@ impl Replicas {
                 // A follower that fails or is slow catches up in the background.
                 let requests = followers.into_iter();
                 let requests = requests.map(|node| self.node.peering().ask(node, &request, &[]));
-                let own = self.compact(partition, settings, true);
+                let own = self.compact(partition, Trigger::of_request(force));
                 tokio::join!(own, join_all(requests)).0?;
             }
         }
@@ -130,10 +162,13 @@ impl Replicas {
             return;
         };
         let compacted = async {
+            // This node may not know yet that the topic is compacted.
+            self.node.latest_catalog().await;
             if request.seals {
                 self.seal(&partition).await?;
             }
-            self.compact(&partition, request.settings, true).await
+            self.compact(&partition, Trigger::of_request(request.force))
+                .await
         };
         if let Err(error) = compacted.await {
             tracing::warn!(%error, "compaction failed");
@@ -142,13 +177,6 @@ impl Replicas {
 
     pub async fn horizon(&self, request: GetHorizon) -> Option<Horizon> {
         Some(self.node.hosted(request.key)?.reader().horizon())
-    }
-
-    /// The settings of the partition's topic, if it is compacted.
-    fn compaction_settings(&self, partition: &PartitionHandle) -> Option<CleanupSettings> {
-        let topic = self.node.find_topic(&partition.name().topic)?;
-        let is_same = topic.entry.id == partition.reader().topic_id();
-        Some(topic.cleanup).filter(|settings| is_same && settings.compacts())
     }
 
     async fn seal(&self, partition: &PartitionHandle) -> Result<(), MaintainError> {
@@ -166,12 +194,11 @@ impl Replicas {
     async fn compact(
         &self,
         partition: &PartitionHandle,
-        settings: CleanupSettings,
-        is_requested: bool,
+        trigger: Trigger,
     ) -> Result<(), MaintainError> {
         let mut failure = ReadError::Closed;
         for _ in 0..ATTEMPTS {
-            failure = match self.attempt(partition, settings, is_requested).await? {
+            failure = match self.attempt(partition, trigger).await? {
                 Ok(()) => return Ok(()),
                 Err(error) => error,
             };
@@ -195,9 +222,12 @@ impl Replicas {
     async fn attempt(
         &self,
         partition: &PartitionHandle,
-        settings: CleanupSettings,
-        is_requested: bool,
+        trigger: Trigger,
     ) -> Result<Result<(), ReadError>, MaintainError> {
+        let Some(settings) = settings_of(&self.node, partition) else {
+            return Ok(Ok(()));
+        };
+        let is_requested = trigger != Trigger::Due;
         // C3: without an agreed time, nothing has reached any age but 0.
         let cutoff = self.node.clock().cutoff();
         let aged = |ms: u64| match (ms, cutoff) {
@@ -215,6 +245,7 @@ impl Replicas {
         let lookup = self
             .first_uncopied
             .get()
+            .filter(|_| trigger != Trigger::Forced)
             .map(|it| it(PartitionKey::of(partition)));
         match OptionFuture::from(lookup).await.flatten() {
             Some(first) => compaction.stop_before(first),
@@ -234,6 +265,9 @@ impl Replicas {
         }
         // One rewrite per node at a time, which also bounds the memory of key indexes.
         let permit = self.compressors.clone().acquire_owned().await;
+        if !is_confirmed(&self.node, partition, settings).await {
+            return Ok(Err(ReadError::Closed));
+        }
         let expired = compaction.tombstones_compacted_by(aged(settings.tombstone_retention_ms));
         let purge_below = match expired {
             Some(expired) => expired.min(self.purge_limit(partition).await.unwrap_or(Offset::ZERO)),
@@ -248,7 +282,8 @@ impl Replicas {
         };
         let owner = Owner {
             partition: partition.clone(),
-            clock: self.node.clock().clone(),
+            node: self.node.clone(),
+            settings,
             stop: self.node.tasks().stopping(),
             runtime: tokio::runtime::Handle::current(),
         };
@@ -294,14 +329,16 @@ impl Replicas {
 /// Connects a run on a blocking thread to the partition's task.
 struct Owner {
     partition: PartitionHandle,
-    clock: Arc<dyn Clock>,
+    node: Arc<Node>,
+    /// The run removes nothing more once these have changed.
+    settings: CleanupSettings,
     stop: CancellationToken,
     runtime: tokio::runtime::Handle,
 }
 
 impl LogOwner for Owner {
     fn now(&self) -> Timestamp {
-        self.clock.now()
+        self.node.now()
     }
 
     fn topic(&self) -> &str {
@@ -313,6 +350,11 @@ impl LogOwner for Owner {
     }
 
     fn install(&self, segment: Recompressed) -> Result<bool, StorageError> {
+        let is_current = is_confirmed(&self.node, &self.partition, self.settings);
+        let is_current = self.stop.run_until_cancelled(is_current);
+        if self.runtime.block_on(is_current) != Some(true) {
+            return Ok(false);
+        }
         let installed = self
             .partition
             .with_log(|log| Ok(log.install_rewritten(segment)));

@@ -24,6 +24,13 @@ const BACKOFF: Duration = Duration::from_secs(15);
 /// How long a trim waits for its restore point.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The most milliseconds and bytes that a topic keeps in all, and on disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Limits {
+    total: (Option<u64>, Option<u64>),
+    local: (Option<u64>, Option<u64>),
+}
+
 impl Tiering {
     pub(super) async fn run_upkeep(self: Arc<Self>) {
         let retry_at = watch::Sender::new(Instant::now());
@@ -101,14 +108,23 @@ impl Tiering {
         let log_start = handle.reader().log_start();
         let cutoff = self.node.clock().cutoff();
         let keep = self.replicas.needed_from(PartitionKey::of(handle));
-        let (expired, evicted) = self.expired_on_disk(led, &pointer, cutoff, keep).await?;
+        // An upload may have taken long since `led` was made.
+        let Some(limits) = self.limits(led) else {
+            return Ok(());
+        };
+        let on_disk = self.expired_on_disk(led, limits, &pointer, cutoff, keep);
+        let (expired, evicted) = on_disk.await?;
         // A trim may have ended between its two commits.
         let trimmed = handle.learn_start(&self.node.store().catalog());
         let mut start = pointer.start.max(trimmed);
         if let Some(expired) = expired {
             start = start.max(expired);
         } else if start < log_start.min(keep) {
-            let cold = self.expired_in_store(led, &pointer, cutoff, log_start.min(keep), since);
+            let retention = Retention {
+                age: cutoff.zip(limits.total.0),
+                bytes: limits.total.1,
+            };
+            let cold = self.expired_in_store(led, &pointer, retention, log_start.min(keep), since);
             start = start.max(cold.await.unwrap_or_default());
         }
         let mut local_start = log_start;
@@ -125,6 +141,11 @@ impl Tiering {
         let is_colder =
             start.max(pointer.local_start) < cold_end && pointer.upload.manifest.is_some();
         if pointer.start < start || is_colder {
+            // The store may have been slow, and another node may have raised a limit.
+            self.node.latest_catalog().await;
+            if self.limits(led) != Some(limits) {
+                return Ok(());
+            }
             let local_start = if is_colder { cold_end } else { Offset::ZERO };
             self.commit(Commit {
                 start,
@@ -150,11 +171,22 @@ impl Tiering {
         stored
     }
 
+    /// The topic's present limits. None if it was deleted.
+    fn limits(&self, led: &Led) -> Option<Limits> {
+        let (view, id) = (self.node.view(), led.topic.entry.id);
+        let (settings, tier) = (&view.topic_by_id(id)?.settings, view.catalog.tier_of(id));
+        Some(Limits {
+            total: (settings.retention_ms, settings.retention_bytes),
+            local: (tier.local_retention_ms, tier.local_retention_bytes),
+        })
+    }
+
     /// Where the log on disk would start by the limits of the whole log, and by the local ones. None where they
     /// remove nothing: the log's own start may be the result of a concurrent eviction, which deletes no record.
     async fn expired_on_disk(
         &self,
         led: &Led,
+        Limits { total, local }: Limits,
         pointer: &Pointer,
         cutoff: Option<Cutoff>,
         keep: Offset,
@@ -162,10 +194,7 @@ impl Tiering {
         if led.handle.reader().stats().segments < 2 {
             return Ok((None, None));
         }
-        let (settings, uploaded) = (&led.topic.entry.settings, pointer.upload.end);
-        let tier = self.node.store().catalog().tier_of(led.topic.entry.id);
-        let total = (settings.retention_ms, settings.retention_bytes);
-        let local = (tier.local_retention_ms, tier.local_retention_bytes);
+        let uploaded = pointer.upload.end;
         let expired = led.handle.with_log(move |log| {
             Ok((
                 log.expired(total, cutoff, keep),
@@ -179,15 +208,11 @@ impl Tiering {
         &self,
         led: &Led,
         pointer: &Pointer,
-        cutoff: Option<Cutoff>,
+        retention: Retention,
         until: Offset,
         since: Instant,
     ) -> Result<Offset, StoreError> {
-        let (settings, upload) = (&led.topic.entry.settings, &pointer.upload);
-        let retention = Retention {
-            age: cutoff.zip(settings.retention_ms),
-            bytes: settings.retention_bytes,
-        };
+        let upload = &pointer.upload;
         if !upload.oldest.is_some_and(|oldest| {
             retention.drops(&oldest, upload.bytes) || retention.is_undated(&oldest)
         }) {

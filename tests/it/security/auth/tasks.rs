@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use crate::sqs::AccessKey;
 use crate::support::caller::{Caller, Reply};
+use crate::support::kafka_transactional::Transactional;
 use crate::support::server::Server;
 use crate::support::{Node, wait_for, wait_until};
 
@@ -88,4 +89,45 @@ async fn a_redrive_ends_when_its_caller_loses_a_right() {
     let redrive = ada.post("/v1/queues/t/redrive", json!({"max": COUNT}));
     tokio::join!(redrive, revoke).0.expect(403);
     assert!(sent().await < COUNT as u64);
+}
+
+#[tokio::test]
+async fn a_subscription_pauses_when_its_owner_is_denied_the_dead_letter_topic() {
+    let server = Server::start_with(&["--push-allow", "127.0.0.1"]).await;
+    let admin = &server.admin;
+    let ada = admin.user("ada", &["operator"]).await;
+    let hook = json!({"topics": ["t"], "url": format!("{}/healthz", server.node.url())});
+    ada.put("/v1/subscriptions/s", hook).await.success();
+    admin.acl("ada deny write topic s*").await;
+    wait_until("the pause", || async {
+        let described = admin.get("/v1/subscriptions/s").await;
+        described.json()["state"] == "paused" && described.body.contains("the dead-letter topic")
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_compaction_that_is_under_way_removes_nothing_once_it_is_switched_off() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start_in(&dir.path().join("data"), &["--kafka-listen", "0"]).await;
+    let api = &Caller::anonymous(&node);
+    let settings = json!({"cleanup": "compact", "partitions": 1});
+    api.put("/v1/topics/t", settings).await.success();
+    // The run waits for this transaction, after it has sealed the segment.
+    let mut producer = Transactional::start(api, "billing").await;
+    producer.write("t", "k", "old").await;
+    producer.write("t", "k", "new").await;
+    let switch_off = async {
+        wait_until("the sealed segment", || async {
+            api.get("/v1/topics/t/partitions").await.json()["partitions"][0]["segments"] == 2
+        })
+        .await;
+        alter(api, "t", json!({"cleanup": "delete"})).await;
+        assert_eq!(producer.end(true).await, 0);
+    };
+    tokio::join!(api.post("/v1/topics/t/compact", json!({})), switch_off);
+    wait_until("both records", || async {
+        api.read("t").await.values() == ["old", "new"]
+    })
+    .await;
 }
