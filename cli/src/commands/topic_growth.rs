@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use pilgrimage::client::Client;
-use pilgrimage::types::{CleanupPatch, TopicName, limits};
+use pilgrimage::types::{CleanupPatch, TopicConfigPatch, TopicName, limits};
 
 use crate::failure::Failure;
 use crate::output;
@@ -46,6 +46,34 @@ pub(crate) fn check_cleanup(
         (Some(_), Some(policy)) if policy.compacts() => Err(Failure::usage(
             "--max-partitions does not apply: a compacted topic cannot grow",
         )),
+        _ => Ok(()),
+    }
+}
+
+/// Has the node refuse a maximum before `patch` is applied, if it would refuse it afterwards.
+pub(crate) async fn check_on_node(
+    client: &Client,
+    topic: &TopicName,
+    given: Option<MaxPartitions>,
+    patch: &TopicConfigPatch,
+) -> Result<(), Failure> {
+    let Some(MaxPartitions(max)) = given else {
+        return Ok(());
+    };
+    let probe = match client.topic_details(topic).await {
+        // The node checks the caller's rights before it misses the topic.
+        Err(error) if error.status() == Some(404) => None,
+        found => {
+            let found = found?;
+            let cleanup = patch.cleanup.cleanup.unwrap_or(found.cleanup.cleanup);
+            match max {
+                Some(max) if max < found.topic.partitions || cleanup.compacts() => Some(max),
+                _ => return Ok(()),
+            }
+        }
+    };
+    match client.set_max_partitions(topic, probe).await {
+        Err(error) if error.status() != Some(404) => Err(error.into()),
         _ => Ok(()),
     }
 }

@@ -266,6 +266,7 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
         Action::Create { name, settings } => {
             let max_partitions = settings.max_partitions;
             let patch = settings.patch()?;
+            topic_growth::check_on_node(&client, &name, max_partitions, &patch).await?;
             let (topic, verb) = match client.create_topic_with(&name, &patch).await? {
                 (true, topic) => (topic, "created"),
                 (false, topic) => (topic, "already exists with the same settings:"),
@@ -318,6 +319,7 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
                     "nothing to alter: name at least one setting",
                 ));
             }
+            topic_growth::check_on_node(&client, &name, max_partitions, &patch).await?;
             let topic = match force {
                 true => client.force_alter_topic(&name, &patch).await?,
                 false => client.alter_topic_with(&name, &patch).await?,
@@ -329,7 +331,10 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
         }
         Action::Delete { name, yes, force } => {
             if !yes {
-                let question = format!("Delete topic {name} and all its records? Type its name: ");
+                let cluster = target.describe()?;
+                let question = format!(
+                    "Delete topic {name} and all its records from {cluster}? Type its name: "
+                );
                 input::confirm(
                     &question,
                     name.as_str(),

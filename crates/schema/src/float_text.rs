@@ -18,3 +18,33 @@ pub(crate) fn float_text(value: impl Display + LowerExp) -> String {
         false => decimal + ".0",
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn floats_have_their_released_spelling() {
+        let doubles = [
+            0.0,
+            -0.0,
+            1.0,
+            0.1,
+            1e-4,
+            9.9e-5,
+            1e15,
+            1e16,
+            -1.5e300,
+            f64::NEG_INFINITY,
+            f64::NAN,
+        ];
+        assert_eq!(
+            doubles.map(float_text).join(" "),
+            "0.0 -0.0 1.0 0.1 0.0001 9.9e-5 1000000000000000.0 1e16 -1.5e300 -inf NaN"
+        );
+        assert_eq!(
+            [0.1_f32, 1e-4, 1e16].map(float_text),
+            ["0.1", "0.0001", "1e16"]
+        );
+    }
+}

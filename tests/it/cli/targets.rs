@@ -64,7 +64,7 @@ async fn what_overrides_a_context_is_named_and_so_is_the_cluster_of_a_deletion()
         [&whoami["url"], &whoami["context"]],
         [staging.as_str(), "staging"]
     );
-    for kind in ["user", "schema"] {
+    for kind in ["topic", "user", "schema"] {
         let shown = on_terminal(dir, &format!("{kind} delete orders"));
         assert!(
             shown.contains(&format!("{staging} (context staging)?")),

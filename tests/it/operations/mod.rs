@@ -8,4 +8,5 @@ mod nodes;
 mod passing_conditions;
 mod procedures;
 mod recover;
+mod refusals;
 mod upgrade;

@@ -65,3 +65,65 @@ fn escaped(text: &str) -> String {
     }
     out
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pilgrimage_core::record::Fingerprint;
+    use pilgrimage_core::types::{Offset, Partition, TopicId};
+    use uuid::Uuid;
+
+    fn fingerprint(text: &str) -> u128 {
+        let mut sum = Fingerprint::default();
+        sum.add_bytes(text.as_bytes());
+        u128::from_le_bytes(sum.finish())
+    }
+
+    #[test]
+    fn offsets_have_their_released_fingerprint() {
+        let topic = |id| TopicId(Uuid::from_u128(id));
+        let offsets = Offsets::from([
+            (
+                topic(0xab),
+                [(Partition(0), Offset(7)), (Partition(2), Offset(0))].into(),
+            ),
+            (topic(u128::MAX), [(Partition(1), Offset(u64::MAX))].into()),
+        ]);
+        let text = of_offsets(&"g".parse().unwrap(), &offsets);
+        assert_eq!(
+            text,
+            "g/{TopicId(00000000-0000-0000-0000-0000000000ab): {Partition(0): Offset(7), Partition(2): Offset(0)}, TopicId(ffffffff-ffff-ffff-ffff-ffffffffffff): {Partition(1): Offset(18446744073709551615)}}"
+        );
+        assert_eq!(fingerprint(&text), 0x52b87ceb4debca9df4fda98276278a3e);
+        assert_eq!(of_offsets(&"g".parse().unwrap(), &Offsets::new()), "g/{}");
+    }
+
+    #[test]
+    fn acknowledgements_have_their_released_fingerprint() {
+        let token: Token = "a18bcfe56800010211e04".parse().unwrap();
+        let reason = "\0\t\r\n'\"\\\u{1}\u{7f} é\u{301}\u{a0}日本❤\u{fe0f}\u{10ffff}".to_owned();
+        let actions = [
+            Action::Accept,
+            Action::Release { delay_ms: None },
+            Action::Release { delay_ms: Some(5) },
+            Action::Renew { lock_ms: 9 },
+            Action::Reject { reason },
+        ];
+        let actions = actions.map(|action| (token, action));
+        let text = of_actions(&"q".parse().unwrap(), &actions);
+        assert_eq!(
+            fingerprint(&text),
+            0xc0e3e41eb3a4f0f2c16f473bf1fadcb3,
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn every_character_of_a_reason_is_escaped_as_released() {
+        let all = String::from_iter('\0'..=char::MAX);
+        assert_eq!(
+            fingerprint(&escaped(&all)),
+            0x6b48d7aacd0e66d9f61af955a19a15aa
+        );
+    }
+}

@@ -1,6 +1,7 @@
 //! What commands do to nodes and partitions.
 
 mod moves;
+mod topic_changes;
 
 use std::collections::BTreeSet;
 
