@@ -144,23 +144,29 @@ impl Subscriptions {
         {
             Box::pin(self.queues.check_topic_change(queue, topics, draft.start.0)).await?;
         }
+        let mut missing = Vec::new();
         if request.patch.topics.is_some() {
-            for topic in &draft.settings.topics {
+            let names = Vec::from_iter(&draft.settings.topics);
+            for topic in &names {
                 if let Some(user) = user {
                     user.authorize_creation(&self.topics, topic).await?;
                 }
-                self.topics
-                    .ensure_topic(topic)
-                    .await
-                    .map_err(GroupError::from)?;
             }
+            let planned = Box::pin(self.topics.plan_missing(&names)).await;
+            missing.extend(planned.map_err(GroupError::from)?.into_keys());
         }
         if draft.settings.latest_per_key {
             let known = store::find(&catalog, &request.name)?.map(|it| it.settings.topics);
             for topic in &draft.settings.topics - &known.unwrap_or_default() {
                 let start = draft.start_at(self.node.now());
-                Box::pin(self.queues.check_reminder_start(&topic, start)).await?;
+                if !missing.contains(&topic) {
+                    Box::pin(self.queues.check_reminder_start(&topic, start)).await?;
+                }
             }
+        }
+        for topic in &missing {
+            let created = self.topics.ensure_topic(topic).await;
+            created.map_err(GroupError::from)?;
         }
         self.coordinators.groups_topic().await?;
         let change_warning = self.change_warning(request, before.as_ref(), &draft).await;

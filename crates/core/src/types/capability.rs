@@ -16,7 +16,6 @@ macro_rules! capabilities {
 }
 
 capabilities! {
-    6 TopicOwners       "Reminders that leave a topic's keys as they are, and compaction by force."
     3 AnyRoleNames      "ACLs for roles that no local user could have. An older node may drop them and miss a deny."
     3 AppendStream      "The stream of forwarded appends."
     3 ExtendedSchemas   "Schemas that release 6db1ad5 cannot read, and Avro `bytes` without a length."
@@ -63,4 +62,6 @@ capabilities! {
     6 ExpiredBacklogs   "The request that expires a queue's messages below an offset."
     6 FilterHistory     "A subscription's earlier filters, and the request that prunes them."
     6 FinalTrims        "The start offsets that trims commit in the metadata."
+    6 TopicChanges      "One entry that changes the settings, replicas and configs of a topic, and the pause for it."
+    6 TopicOwners       "Reminders that leave a topic's keys as they are, and compaction by force."
 }

@@ -163,7 +163,7 @@ fn settings_for(
         }
         Err(failure) if !only_cancels => Err(failure),
         // As in Kafka, the finished partitions keep their new replicas, and the cancelled ones their old.
-        Err(_) if call.topics().allows(Capability::FinalTrims) => Ok(TopicConfigPatch::default()),
+        Err(_) if call.topics().allows(Capability::TopicChanges) => Ok(TopicConfigPatch::default()),
         Err(_) => refuse(
             "the partitions would differ in their number of replicas, which needs `pilgrimage cluster finalize`; \
              until then, reassign all of them to their former replicas",

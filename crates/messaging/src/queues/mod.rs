@@ -517,12 +517,22 @@ impl Queues {
         if !only_make {
             Box::pin(self.check_topic_change(queue, &settings.topics, start)).await?;
         }
+        let names = Vec::from_iter(&settings.topics);
+        let missing = Box::pin(self.topics.plan_missing(&names)).await?;
+        if let (From::Offset(asked @ Offset(1..)), Some(topic)) = (start, missing.values().next()) {
+            let (partition, end) = (topic.name_of(Partition(0)), Offset::ZERO);
+            return Err(GroupError::Fetch(crate::FetchError::OutOfRange {
+                partition,
+                asked,
+                end,
+            }));
+        }
         let mut starts = Vec::new();
-        for name in &settings.topics {
-            let topic = self.topics.topic_for_produce(name).await?;
-            if start == From::Earliest {
+        for name in names {
+            if start == From::Earliest || missing.contains_key(name) {
                 continue;
             }
+            let topic = self.node.existing_topic(name).await?;
             for partition in (0..topic.partitions.len() as u32).map(Partition) {
                 starts.push(Position {
                     topic: topic.entry.id,
@@ -541,7 +551,14 @@ impl Queues {
             only_make,
             latest_per_key,
         };
-        Box::pin(self.apply_settings(configure)).await
+        // The coordinator may refuse the settings, so it gets them before a topic is created, and then again to
+        // follow the new topics.
+        let is_first = !only_make && !missing.is_empty();
+        let is_new = is_first && Box::pin(self.apply_settings(configure.clone())).await?;
+        for name in missing.keys() {
+            self.topics.topic_for_produce(name).await?;
+        }
+        Ok(Box::pin(self.apply_settings(configure)).await? || is_new)
     }
 
     /// What the coordinator of a queue knows about it.

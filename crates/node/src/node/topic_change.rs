@@ -26,7 +26,7 @@ impl Node {
         entry: Option<EntryEdit<'_>>,
     ) -> Result<(), CatalogError> {
         let is_single = change.moves.is_empty() && entry.is_none();
-        if is_single || !self.allows(Capability::FinalTrims) {
+        if is_single || !self.allows(Capability::TopicChanges) {
             return self.change_topic_in_steps(change, entry).await;
         }
         // A refusal is left to the controller, whose metadata may be newer.

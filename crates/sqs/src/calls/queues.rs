@@ -13,7 +13,7 @@ use crate::protocol::requests::{List, Strings};
 use crate::service::Reply;
 use pilgrimage_broker::{From, ResetOffsets, SqsEntry};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::types::{GroupName, TimestampType, TopicId, TopicPatch};
+use pilgrimage_core::types::{GroupName, TimestampType, TopicConfigPatch, TopicId, TopicPatch};
 
 const SWAP_ATTEMPTS: usize = 10;
 
@@ -147,13 +147,9 @@ impl Call<'_> {
         );
         let mut wanted = defaults.with(attributes)?;
         // A queue can outlive its topic.
-        if let Some(settings) = if_exists(
-            queues
-                .queue_settings(&name.queue)
-                .await
-                .map_err(Error::from),
-        )? && settings != wanted.settings
-        {
+        let former = queues.queue_settings(&name.queue).await;
+        let former = if_exists(former.map_err(Error::from))?.filter(|it| *it != wanted.settings);
+        if let Some(settings) = &former {
             if settings.topics != wanted.settings.topics {
                 return Err(taken("and consumes other topics"));
             }
@@ -165,7 +161,8 @@ impl Call<'_> {
             Some(topic) => {
                 wanted.profile.owns_topic =
                     topics.sqs().get(topic.id, SqsEntry::Unclaimed).is_some();
-                self.change_retention(name, &defaults, &wanted).await?;
+                let retention = self.check_retention(name, &defaults, &wanted).await?;
+                self.change_retention(name, retention).await?;
                 topic.id
             }
             None => {
@@ -176,6 +173,15 @@ impl Call<'_> {
                     timestamp_type: Some(TimestampType::Append),
                     ..retention_patch(wanted.retention_ms, true)
                 };
+                topics
+                    .check_creation(&name.topic, &patch.clone().into())
+                    .await?;
+                if let Some(former) = former {
+                    // First, because its coordinator may refuse. Only the last step can turn key order on.
+                    let mut settings = wanted.settings.clone();
+                    settings.key_ordered &= former.key_ordered;
+                    queues.swap_settings(&name.queue, former, settings).await?;
+                }
                 wanted.profile.owns_topic = true;
                 topics.put_topic(&name.topic, &patch).await?.1.id
             }
@@ -200,17 +206,20 @@ impl Call<'_> {
             let current = Configuration::of(&queue, settings);
             let wanted = current.with(attributes)?;
             self.check_settings(name, &current, &wanted).await?;
+            let retention = self.check_retention(name, &current, &wanted).await?;
             self.expire_before_extension(&queue, &wanted).await?;
-            self.change_retention(name, &current, &wanted).await?;
-            self.store_profile(queue.topic_id, &wanted, attributes)
-                .await?;
+            // The coordinator may refuse for the queue's state, so it goes before the steps that are validated.
+            let (from, to) = (current.settings.clone(), wanted.settings.clone());
             if self
                 .features
                 .queues
-                .swap_settings(&name.queue, current.settings, wanted.settings)
+                .swap_settings(&name.queue, from, to)
                 .await?
             {
                 self.apply_redrive_policy(name, attributes).await?;
+                self.change_retention(name, retention).await?;
+                self.store_profile(queue.topic_id, &wanted, attributes)
+                    .await?;
                 return reply(Done {});
             }
         }
@@ -238,6 +247,7 @@ impl Call<'_> {
             self.require_level_5("RedriveAllowPolicy").await?;
         }
         let settings = &wanted.settings;
+        settings.check().map_err(|why| invalid(why.to_string()))?;
         if let Some(user) = self.user {
             user.authorize_queue(settings).await?;
         }
@@ -283,21 +293,35 @@ impl Call<'_> {
         Ok(())
     }
 
-    async fn change_retention(
+    /// The change of the topic that a new retention needs, if the caller may make it and the topic takes it.
+    async fn check_retention(
         &self,
         name: &QueueName,
         current: &Configuration,
         wanted: &Configuration,
+    ) -> Result<Option<TopicConfigPatch>> {
+        if wanted.retention_ms == current.retention_ms {
+            return Ok(None);
+        }
+        self.require(Operation::Alter, Resource::Topic(name.topic.clone()))
+            .await?;
+        let patch = retention_patch(wanted.retention_ms, wanted.profile.owns_topic).into();
+        self.features
+            .topics
+            .check_alteration(&name.topic, &patch, &[])
+            .await?;
+        Ok(Some(patch))
+    }
+
+    async fn change_retention(
+        &self,
+        name: &QueueName,
+        patch: Option<TopicConfigPatch>,
     ) -> Result<()> {
-        if wanted.retention_ms != current.retention_ms {
-            self.require(Operation::Alter, Resource::Topic(name.topic.clone()))
-                .await?;
+        if let Some(patch) = patch {
             self.features
                 .topics
-                .alter_topic(
-                    &name.topic,
-                    &retention_patch(wanted.retention_ms, wanted.profile.owns_topic),
-                )
+                .alter_topic_with(&name.topic, &patch)
                 .await?;
         }
         Ok(())
@@ -416,7 +440,17 @@ impl Call<'_> {
         if let Some(user) = self.user {
             user.authorize_queue_reset(&name.queue, &reset).await?;
         }
-        // First, so that a message that survives the purge keeps its deduplication id.
+        if queue.profile.is_fifo {
+            let dry_run = ResetOffsets {
+                dry_run: true,
+                ..reset.clone()
+            };
+            self.features
+                .consumers
+                .reset_queue(&name.queue, &dry_run)
+                .await?;
+        }
+        // Before the reset, so that a message that survives the purge keeps its deduplication id.
         if queue.profile.is_fifo && store.allows_redrive().await {
             let forget_ids = |stored: Option<&str>| -> Result<_> {
                 let mut profile: Profile =
