@@ -8,7 +8,7 @@ cache=$(realpath -m "${XDG_CACHE_HOME:-$HOME/.cache}/pilgrimage")
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-$cache/target}")
 export CARGO_TARGET_DIR
 # Both make a build slower, and the cache several times as large.
-export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} CARGO_PROFILE_DEV_DEBUG=false
 # With huge pages for their allocator, rustc, Clippy and rustdoc run faster.
 export MALLOC_CONF=${MALLOC_CONF:-thp:always,metadata_thp:always}
 
