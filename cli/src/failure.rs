@@ -235,6 +235,11 @@ impl From<InvalidPosition> for Failure {
     }
 }
 
+/// Whether a node said that the resource does not exist. A proxy's 404 page proves nothing.
+pub(crate) fn is_absent(error: &ClientError) -> bool {
+    matches!(error, ClientError::Problem { problem, .. } if problem.status == 404)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

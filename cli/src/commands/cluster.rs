@@ -10,7 +10,7 @@ use crate::commands::moving::{self, Wait};
 use crate::commands::object_storage;
 use crate::commands::recover::{self, RecoverArgs};
 use crate::connection::target::Target;
-use crate::failure::Failure;
+use crate::failure::{Failure, is_absent};
 use crate::output::{self, Output, bytes};
 
 /// Show the cluster, reassign replicas, elect leaders and finalize upgrades.
@@ -73,11 +73,11 @@ pub(crate) async fn run(args: ClusterArgs, target: &Target, output: Output) -> R
             );
             let level = match level {
                 // A node of an older version has no such route.
-                Err(error) if error.status() == Some(404) => None,
+                Err(error) if is_absent(&error) => None,
                 level => Some(level),
             };
             let store = match store {
-                Err(error) if error.status() == Some(404) => Ok(None),
+                Err(error) if is_absent(&error) => Ok(None),
                 store => store.map(|store| store.state),
             };
             let status = Status {

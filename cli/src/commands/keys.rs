@@ -14,7 +14,7 @@ use pilgrimage::types::TopicName;
 use serde_json::json;
 
 use crate::connection::target::Target;
-use crate::failure::Failure;
+use crate::failure::{Failure, is_absent};
 use crate::output::{self, Output};
 
 /// Generate, rotate and replace the keys for encryption at rest.
@@ -206,7 +206,7 @@ pub(crate) async fn of_topic(
     topic: &TopicName,
 ) -> Result<Option<TopicEncryption>, Failure> {
     match client.topic_encryption(topic).await {
-        Err(error) if error.status() == Some(404) => Ok(None),
+        Err(error) if is_absent(&error) => Ok(None),
         found => Ok(Some(found?).filter(|found| found.enabled)),
     }
 }

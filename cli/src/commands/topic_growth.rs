@@ -5,7 +5,7 @@ use std::str::FromStr;
 use pilgrimage::client::Client;
 use pilgrimage::types::{CleanupPatch, TopicConfigPatch, TopicName, limits};
 
-use crate::failure::Failure;
+use crate::failure::{Failure, is_absent};
 use crate::output;
 
 /// A maximum, or none.
@@ -62,7 +62,7 @@ pub(crate) async fn check_on_node(
     };
     let probe = match client.topic_details(topic).await {
         // The node checks the caller's rights before it misses the topic.
-        Err(error) if error.status() == Some(404) => None,
+        Err(error) if is_absent(&error) => None,
         found => {
             let found = found?;
             let cleanup = patch.cleanup.cleanup.unwrap_or(found.cleanup.cleanup);
@@ -73,7 +73,7 @@ pub(crate) async fn check_on_node(
         }
     };
     match client.set_max_partitions(topic, probe).await {
-        Err(error) if error.status() != Some(404) => Err(error.into()),
+        Err(error) if !is_absent(&error) => Err(error.into()),
         _ => Ok(()),
     }
 }
@@ -98,7 +98,7 @@ pub(crate) async fn set(
 /// The topic's maximum; none on a node that predates the autoscaler.
 pub(crate) async fn get(client: &Client, topic: &TopicName) -> Result<Option<u32>, Failure> {
     match client.max_partitions(topic).await {
-        Err(error) if error.status() == Some(404) => Ok(None),
+        Err(error) if is_absent(&error) => Ok(None),
         max => Ok(max?),
     }
 }

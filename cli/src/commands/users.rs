@@ -6,7 +6,7 @@ use pilgrimage::client::Client;
 use serde_json::json;
 
 use crate::connection::target::Target;
-use crate::failure::{Exit, Failure};
+use crate::failure::{Exit, Failure, is_absent};
 use crate::input;
 use crate::input::prompt;
 use crate::output::{self, Output};
@@ -208,7 +208,7 @@ pub(crate) async fn run(args: UserArgs, target: &Target, output: Output) -> Resu
 async fn find(client: &Client, name: &str) -> Result<Option<User>, Failure> {
     match client.user(name).await {
         Ok(user) => Ok(Some(user)),
-        Err(error) if error.status() == Some(404) => Ok(None),
+        Err(error) if is_absent(&error) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }

@@ -312,7 +312,9 @@ async fn delete(
             let version = args.version.and(versions.first().map(|&n| n.into()));
             delete(version, true).await?
         }
-        Err(error) if args.permanent && error.status() == Some(404) => {
+        Err(error)
+            if args.permanent && error.status() == Some(404) && error.error_code().is_some() =>
+        {
             delete(args.version, true).await?
         }
         other => other?,
