@@ -84,6 +84,7 @@ impl Messaging {
             &writer,
             &groups,
         );
+        topics.expire_backlogs_with(queues.backlog_expiry());
         let transactions =
             Transactions::new(node, coordinators, &topics, &enforcement, &writer, &groups);
         let kafka_transactions = KafkaTransactions::new(node, replicas, coordinators, &writer);

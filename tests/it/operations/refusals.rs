@@ -72,6 +72,30 @@ async fn a_refused_sqs_queue_leaves_no_topic() {
 }
 
 #[tokio::test]
+async fn a_refused_sqs_deletion_keeps_the_topic_of_the_queue() {
+    let node = Node::start().await;
+    let (http, key) = (Caller::anonymous(&node), AccessKey::default());
+    let create = json!({"QueueName": "jobs"});
+    key.call(&http, "CreateQueue", create).await.success();
+    http.topic("other", &["doomed"]).await;
+    // One node cannot write to this topic, so a letter stays uncopied.
+    let unwritable = json!({"replication_factor": 2, "min_insync_replicas": 2});
+    http.put("/v1/topics/dead", unwritable).await.success();
+    let settings = json!({"topics": ["jobs", "other"], "dead_letter": "dead"});
+    http.put("/v1/queues/jobs", settings).await.success();
+    let acquire = json!({"wait": "30s"});
+    let acquired = http.post("/v1/queues/jobs/acquire", acquire).await;
+    let reject = json!({"reject": [{"token": acquired.each("messages", "token")[0]}]});
+    let rejected = http.post("/v1/queues/jobs/acknowledge", reject).await;
+    rejected.success();
+    http.publish("jobs", "kept").await.success();
+
+    let deleted = key.call(&http, "DeleteQueue", json!({"QueueUrl": "jobs"}));
+    is_refused(&deleted.await);
+    assert_eq!(http.read("jobs").await.success().values(), ["kept"]);
+}
+
+#[tokio::test]
 async fn a_topic_command_with_a_refused_maximum_changes_no_setting() {
     let shell = Shell::start(&[]).await;
     shell

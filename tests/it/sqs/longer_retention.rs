@@ -36,9 +36,12 @@ async fn an_expired_message_stays_expired_when_the_retention_grows() {
     wait_until("the old message has expired", || async {
         // After a late start, deletion by age is on hold.
         Reply::to(http.request(Method::POST, "/v1/cluster/resume-retention")).await;
-        for seconds in [120, 3_600] {
-            call(&http, "SetQueueAttributes", retention(seconds)).await;
-        }
+        call(&http, "SetQueueAttributes", retention(120)).await;
+        // SQS changes the topic's retention in the same way.
+        let longer = http.request(Method::PATCH, "/v1/topics/q");
+        Reply::to(longer.json(&json!({"retention_ms": 3_600_000})))
+            .await
+            .success();
         http.get("/v1/queues/q").await.json()["counts"]["expired"] == 1
     })
     .await;

@@ -1,6 +1,7 @@
 //! The changes that take messages from a queue: each waits for uncopied letters, and is counted (PROTOCOL Q13, Q14).
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -11,6 +12,7 @@ use crate::GroupError;
 use crate::coordinators::error::Denial;
 use crate::coordinators::{Question, question};
 use crate::topics::letters::{CopyWait, drain};
+use crate::topics::sqs::ExpireBacklog;
 use pilgrimage_core::queue::{
     Action, Exits, Extent, LockLost, Position, Refusal, Settings, Token, Uncopied,
 };
@@ -237,6 +239,24 @@ impl Queues {
         self.after_letters(queue, request).await
     }
 
+    /// Waits until the queue's dead letters are copied, or fails as its deletion would. A missing queue has none.
+    pub async fn await_letters(&self, queue: &GroupName) -> Result<(), GroupError> {
+        let mut wait = CopyWait::new();
+        loop {
+            let uncopied = match self.exits(queue).await {
+                Ok(Some((_, uncopied))) => uncopied,
+                Ok(None) | Err(GroupError::Denied(Denial::NoQueue(_))) => return Ok(()),
+                Err(error) => return Err(error),
+            };
+            let Err(refusal) = uncopied.check(queue) else {
+                return Ok(());
+            };
+            if !wait.retries(&refusal).await {
+                return Err(GroupError::Denied(Denial::Queue(refusal.into())));
+            }
+        }
+    }
+
     /// Deletes a queue once its dead letters are copied.
     pub async fn delete_queue(&self, queue: &GroupName) -> Result<(), GroupError> {
         self.delete_queue_with(queue, false).await
@@ -299,8 +319,20 @@ impl Queues {
         self.acknowledge(queue, accepted).await.map(drop)
     }
 
+    /// The call by which a topic's SQS queue finishes its expired messages before the retention grows.
+    pub(crate) fn backlog_expiry(self: &Arc<Self>) -> ExpireBacklog {
+        let queues = Arc::downgrade(self);
+        Box::new(move |topic, time| {
+            let queues = queues.upgrade();
+            Box::pin(async move {
+                let (queues, queue) = (queues?, topic.as_str().parse().ok()?);
+                queues.expire_older(&queue, &topic, time).await.ok()
+            })
+        })
+    }
+
     /// Finishes the messages of a topic that are older than `time` as expired. Below level 6 it does nothing.
-    pub async fn expire_older(
+    async fn expire_older(
         &self,
         queue: &GroupName,
         topic: &TopicName,

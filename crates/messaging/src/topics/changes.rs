@@ -339,6 +339,9 @@ impl Topics {
         change: TopicChange,
         entry: Option<EntryEdit<'_>>,
     ) -> Result<(), TopicError> {
+        if let Some(retention_ms) = patch.settings.retention_ms {
+            Box::pin(self.expire_before_extension(change.topic, retention_ms)).await;
+        }
         let changed = Box::pin(self.node.change_topic(change, entry)).await;
         changed.map_err(|error| failure(name, error))?;
         if patch.cleanup.cleanup.is_some() || patch.settings.partitions.is_some() {

@@ -5,7 +5,7 @@ mod health;
 pub(crate) mod letters;
 mod rehearsal;
 pub(crate) mod reminders;
-mod sqs;
+pub(crate) mod sqs;
 mod trim;
 
 pub use changes::Alongside;
@@ -13,7 +13,7 @@ pub use sqs::{MoveStatus, SqsEntry, SqsStore};
 pub(crate) use trim::Trim;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -181,6 +181,8 @@ pub struct Topics {
     node: Arc<Node>,
     tiering: Arc<Tiering>,
     coordinators: Arc<Coordinators>,
+    /// Set once the queues exist, which build on the topics.
+    expire_backlog: OnceLock<sqs::ExpireBacklog>,
 }
 
 impl Topics {
@@ -193,6 +195,7 @@ impl Topics {
             node: node.clone(),
             tiering: tiering.clone(),
             coordinators: coordinators.clone(),
+            expire_backlog: OnceLock::new(),
         })
     }
 

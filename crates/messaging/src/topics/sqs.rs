@@ -2,14 +2,24 @@
 
 use std::future::ready;
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
 use super::Topics;
 use super::reminders::has_one_key_form;
 use pilgrimage_core::types::{Capability, Timestamp, TimestampType, TopicId, TopicName};
 use pilgrimage_metadata::{Catalog, CatalogEntry, TopicEntry, data_keys};
 use pilgrimage_node::node::{CatalogError, Node, TopicError};
+
+/// How long a longer retention waits for its queue to finish the expired messages.
+const EXPIRY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Finishes the messages of a topic's SQS queue that are older than a time. None if that failed.
+pub(crate) type ExpireBacklog =
+    Box<dyn Fn(TopicName, Timestamp) -> BoxFuture<'static, Option<()>> + Send + Sync>;
 
 /// A catalog entry that is deleted with its topic or its queue.
 #[derive(Debug, Clone, Copy)]
@@ -65,6 +75,28 @@ impl MoveStatus {
 pub struct SqsStore<'a>(&'a Node);
 
 impl Topics {
+    pub(crate) fn expire_backlogs_with(&self, expire: ExpireBacklog) {
+        let _ = self.expire_backlog.set(expire);
+    }
+
+    /// An SQS message expires only when a receive reaches it, so a longer retention would bring it back. A failure does
+    /// not prevent the change, without which further messages would be deleted.
+    pub(super) async fn expire_before_extension(&self, topic: TopicId, wanted_ms: Option<u64>) {
+        let Some(entry) = self.node.view().topic_by_id(topic).cloned() else {
+            return;
+        };
+        let present_ms = entry.settings.retention_ms;
+        if wanted_ms.is_none_or(|ms| present_ms < Some(ms))
+            && let Some(time) = self.sqs().expiry(topic, Timestamp(0))
+            && let Some(expire) = self.expire_backlog.get()
+        {
+            let expired = timeout(EXPIRY_TIMEOUT, expire(entry.name.clone(), time)).await;
+            if !matches!(expired, Ok(Some(()))) {
+                tracing::warn!(topic = %entry.name, "expired SQS messages may be delivered under the longer retention");
+            }
+        }
+    }
+
     /// The metadata of SQS queues.
     pub fn sqs(&self) -> SqsStore<'_> {
         SqsStore(&self.node)
@@ -121,7 +153,7 @@ impl SqsStore<'_> {
     }
 
     /// The time before which records have outlived this retention; none while deletion by age is on hold.
-    pub fn expired_before(self, retention_ms: u64) -> Option<Timestamp> {
+    fn expired_before(self, retention_ms: u64) -> Option<Timestamp> {
         Some(self.0.clock().cutoff()?.ago(retention_ms))
     }
 

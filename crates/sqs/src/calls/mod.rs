@@ -18,7 +18,6 @@ use crate::service::{Reply, Sqs};
 use pilgrimage_broker::{Admitted, Authenticated, SqsEntry, SqsFeatures};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::queue::Settings;
-use pilgrimage_core::types::TimestampType;
 
 pub(crate) struct Call<'a> {
     pub(crate) sqs: &'a Sqs,
@@ -168,7 +167,6 @@ impl Call<'_> {
             topic_id: topic.id,
             created_at: topic.created_at,
             retention_ms: topic.settings.retention_ms,
-            has_append_times: topic.settings.timestamp_type == TimestampType::Append,
             profile,
         }))
     }

@@ -207,7 +207,6 @@ impl Call<'_> {
             let wanted = current.with(attributes)?;
             self.check_settings(name, &current, &wanted).await?;
             let retention = self.check_retention(name, &current, &wanted).await?;
-            self.expire_before_extension(&queue, &wanted).await?;
             // The coordinator may refuse for the queue's state, so it goes before the steps that are validated.
             let (from, to) = (current.settings.clone(), wanted.settings.clone());
             if self
@@ -278,19 +277,6 @@ impl Call<'_> {
         Err(invalid(format!(
             "RedrivePolicy: the dead-letter queue {target} {why}"
         )))
-    }
-
-    /// A message expires only when a receive reaches it, so a longer retention would bring it back.
-    async fn expire_before_extension(&self, queue: &Queue, wanted: &Configuration) -> Result<()> {
-        let sqs = self.features.topics.sqs();
-        let shorter = queue
-            .expiry_ms()
-            .filter(|ms| Some(*ms) < wanted.retention_ms);
-        if let Some(time) = shorter.and_then(|ms| sqs.expired_before(ms)) {
-            let (name, queues) = (&queue.name, &self.features.queues);
-            queues.expire_older(&name.queue, &name.topic, time).await?;
-        }
-        Ok(())
     }
 
     /// The change of the topic that a new retention needs, if the caller may make it and the topic takes it.
@@ -469,12 +455,13 @@ impl Call<'_> {
         reply(Done {})
     }
 
-    /// The topic goes first: if it remained, a new queue would deliver its messages again. Its deletion waits for
-    /// uncopied dead letters.
+    /// The topic goes first: if it remained, a new queue would deliver its messages again. Uncopied dead letters
+    /// of any of the queue's topics refuse the call before that.
     pub(super) async fn delete(&self, Queue { name, profile, .. }: &Queue) -> Result<Reply> {
         if profile.owns_topic {
             self.require(Operation::Delete, Resource::Topic(name.topic.clone()))
                 .await?;
+            self.features.queues.await_letters(&name.queue).await?;
             self.features.topics.delete_topic(&name.topic).await?;
         }
         self.features.queues.delete_queue(&name.queue).await?;

@@ -72,8 +72,6 @@ pub(crate) struct Queue {
     pub(crate) topic_id: TopicId,
     pub(crate) created_at: Timestamp,
     pub(crate) retention_ms: Option<u64>,
-    /// Whether the timestamps of records are those by which retention goes.
-    pub(crate) has_append_times: bool,
     pub(crate) profile: Profile,
 }
 
@@ -259,12 +257,6 @@ pub(crate) fn coordinated(
 }
 
 impl Queue {
-    /// The age from which a message is skipped, although its segment is still there.
-    pub(crate) fn expiry_ms(&self) -> Option<u64> {
-        self.retention_ms
-            .filter(|_| self.profile.owns_topic && self.has_append_times)
-    }
-
     /// Those of the `wanted` attributes that the queue has.
     pub(crate) fn attributes(
         &self,
