@@ -113,7 +113,7 @@ fn blank(name: &GroupName, now: Timestamp) -> Result<(Definition, Secrets)> {
         created_at: now,
         previous_secret_expires_at: None,
         start: (Start::Earliest, now),
-        secrets: StoredSecrets::Plain(secrets.clone()),
+        secrets: StoredSecrets::Plain(Box::new(secrets.clone())),
     };
     Ok((definition, secrets))
 }

@@ -58,7 +58,7 @@ pub struct Definition {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum StoredSecrets {
-    Plain(Secrets),
+    Plain(Box<Secrets>),
     Encrypted(String),
 }
 
@@ -202,7 +202,7 @@ impl Subscriptions {
             serde_json::from_slice(&json).ok()
         };
         let mut secrets = match &definition.secrets {
-            StoredSecrets::Plain(secrets) => secrets.clone(),
+            StoredSecrets::Plain(secrets) => Secrets::clone(secrets),
             StoredSecrets::Encrypted(text) => {
                 decrypt(text).ok_or_else(|| unreadable(definition.name.as_str()))?
             }
@@ -228,7 +228,7 @@ impl Subscriptions {
         };
         definition.header_count = secrets.headers.len() as u32;
         if catalog.get(SUBSCRIPTION_KEY).is_none() {
-            definition.secrets = StoredSecrets::Plain(secrets);
+            definition.secrets = StoredSecrets::Plain(Box::new(secrets));
             return Ok(());
         }
         let json = serde_json::to_vec(&secrets).ok().map(Zeroizing::new);
