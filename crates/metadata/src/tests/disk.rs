@@ -215,14 +215,14 @@ async fn a_database_of_a_newer_version_is_refused() {
     tamper(
         &place.path(),
         "INSERT INTO _sqlx_migrations (version, description, success, checksum, execution_time) \
-         VALUES (8, 'later', 1, x'00', 0)",
+         VALUES (9, 'later', 1, x'00', 0)",
     )
     .await;
-    let known = 7;
+    let known = 8;
     assert_eq!(
         refusal(&place.path()).await,
         format!(
-            "{} was written by a newer version: it is at schema 8, this version knows up to {known}",
+            "{} was written by a newer version: it is at schema 9, this version knows up to {known}",
             place.path().display()
         )
     );
@@ -502,7 +502,8 @@ fn a_migration_never_changes_once_it_is_there() {
             (4, 4_072_907_902),
             (5, 1_538_133_442),
             (6, 2_120_185_575),
-            (7, 1_913_939_248)
+            (7, 1_913_939_248),
+            (8, 1_724_469_577)
         ]
     );
 }
