@@ -180,6 +180,16 @@ async fn a_restore_from_the_bucket_keeps_a_trim_that_came_after_the_last_upload(
     ok(&node, Method::PUT, "/v1/topics/t", json!({"partitions": 1})).await;
     write(&node, &["erased", "kept"]).await;
     ok(&node, Method::POST, "/v1/topics/t/offload", Value::Null).await;
+    // A trim that the bucket lacks is not confirmed.
+    let unmounted = dir.path().join("unmounted");
+    std::fs::rename(&bucket, &unmounted).unwrap();
+    std::fs::write(&bucket, "").unwrap();
+    let path = format!("{PARTITION}/records?before=1");
+    let (status, problem) = call(&node, Method::DELETE, &path, Value::Null).await;
+    assert_eq!(status, 504, "{problem}");
+    assert!(problem.to_string().contains("bucket"), "{problem}");
+    std::fs::remove_file(&bucket).unwrap();
+    std::fs::rename(&unmounted, &bucket).unwrap();
     trim(&node, 1).await;
     node.kill();
     let restoring = [&store[..], &["--restore"]].concat();

@@ -231,7 +231,12 @@ pub(super) async fn delete_records(
             .topics
             .push(DeleteRecordsResponseTopic { name, partitions });
     }
-    call.features.topics.save_trims(&trimmed).await;
+    if call.features.topics.save_trims(&trimmed).await.is_err() {
+        let partitions = response.topics.iter_mut().flat_map(|it| &mut it.partitions);
+        for at in partitions.filter(|it| it.error_code == ErrorCode::NONE) {
+            (at.low_watermark, at.error_code) = (-1, ErrorCode::REQUEST_TIMED_OUT);
+        }
+    }
     response
 }
 

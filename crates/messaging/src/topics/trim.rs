@@ -56,7 +56,7 @@ impl Topics {
     ) -> Result<Offset, TopicError> {
         let trimmed = self.trim_sparing(topic, partition, before, |_| true);
         let start = trimmed.await?;
-        self.save_trims(std::slice::from_ref(topic)).await;
+        self.save_trims(std::slice::from_ref(topic)).await?;
         Ok(start)
     }
 
@@ -69,20 +69,25 @@ impl Topics {
     ) -> Result<Offset, TopicError> {
         let found = self.node.existing_topic(topic).await?;
         let start = self.trim_at_leader(&found, partition, before).await?;
-        self.save_trims(std::slice::from_ref(topic)).await;
+        self.save_trims(std::slice::from_ref(topic)).await?;
         Ok(start)
     }
 
-    /// Stores the trims of these topics in the object store, if it has their records.
-    pub async fn save_trims(&self, topics: &[TopicName]) {
+    /// Stores the trims of these topics in the object store, if it has their records. Until then they are not final.
+    pub async fn save_trims(&self, topics: &[TopicName]) -> Result<(), TopicError> {
         let view = self.node.view();
         let is_tiered = |name| {
             let topic = view.topic(name);
             topic.is_some_and(|topic| view.catalog.tier_of(topic.id).tiered)
         };
-        if topics.iter().any(is_tiered) {
-            self.tiering.save_trims().await;
+        if !topics.iter().any(is_tiered) {
+            return Ok(());
         }
+        self.tiering.save_trims().await.map_err(|error| {
+            TopicError::Apply(ApplyError::Unknown(format!(
+                "the records are trimmed, but a restore from the bucket could bring them back, so retry the trim: {error}"
+            )))
+        })
     }
 
     /// As [`trim`](Self::trim). After the wait, only the letters of a queue that `is_spared` make it fail. The caller
@@ -147,6 +152,11 @@ impl Topics {
         let last = Offset(before.0.saturating_sub(1));
         let end = self.coordinators.stable_end(handle, last).await;
         let end = end.map_err(|_| NotLeader::default())?;
+        let reader = handle.reader();
+        // A new leader may not know yet that the records in its log are committed.
+        if reader.high_watermark() < before && before <= reader.log_end() {
+            return Ok(Err(unconfirmed(handle)));
+        }
         if end < before {
             return Ok(Err(TrimError::BeyondEnd(end)));
         }

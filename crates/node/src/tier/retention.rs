@@ -21,8 +21,9 @@ use pilgrimage_tier::StoreError;
 
 /// After a failed upload, others wait so long. Rounds try in any case.
 const BACKOFF: Duration = Duration::from_secs(15);
-/// How long a trim waits for its restore point.
-const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a trim waits for its restore point, and between its attempts to write it.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
+const SAVE_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The most milliseconds and bytes that a topic keeps in all, and on disk.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -258,16 +259,23 @@ impl Tiering {
         Ok(handle.start())
     }
 
-    /// Writes a restore point, so that a restore does not undo the trims so far. A trim must work without the store,
-    /// so a failure is left to the next round, which retries and reports it.
+    /// Writes a restore point, so that a restore does not undo the trims so far. After a failure, the next round does.
     #[boxed]
-    pub async fn save_trims(&self) {
+    pub async fn save_trims(&self) -> Result<(), StoreError> {
+        let mut failure = StoreError::Unavailable("it did not respond in time".to_owned());
         let save = async {
-            let _permit = self.trim_saves.acquire().await;
-            self.save(false).await
+            loop {
+                let permit = self.trim_saves.acquire().await;
+                match self.save(false).await {
+                    // A bucket that another cluster has taken over no longer restores this one.
+                    Ok(_) | Err(StoreError::TakenOver) => return,
+                    Err(error) => failure = error,
+                }
+                drop(permit);
+                tokio::time::sleep(SAVE_RETRY_INTERVAL).await;
+            }
         };
-        if !matches!(tokio::time::timeout(SAVE_TIMEOUT, save).await, Ok(Ok(_))) {
-            tracing::warn!("the object store does not have the last trim yet");
-        }
+        let saved = tokio::time::timeout(SAVE_TIMEOUT, save).await;
+        saved.map_err(|_| failure)
     }
 }
