@@ -179,6 +179,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/messaging/src/queues/read_cache.rs", 1),
     // The key index of a partition: each lookup extends it, on a blocking thread.
     ("crates/messaging/src/read/keys/mod.rs", 1),
+    // When a read last waited in vain for the metadata: each read of a stale node looks, and may set it.
+    ("crates/messaging/src/read/trimmed.rs", 1),
     // What a long request was allowed: its handler adds to it while its response is checked again.
     ("crates/messaging/src/auth/authenticated.rs", 1),
     // The points of the segment that grows: the writer adds one per 4 KiB while readers look.
