@@ -46,7 +46,7 @@ async fn the_level_rises_when_an_operator_finalizes_with_all_nodes_there() {
     };
     let (_, said) = cluster("status");
     assert!(
-        said.contains("2; all nodes support 5: run `pilgrimage cluster finalize`"),
+        said.contains("2; all nodes support 6: run `pilgrimage cluster finalize`"),
         "{said}"
     );
 
