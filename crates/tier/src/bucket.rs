@@ -228,7 +228,7 @@ impl Bucket {
         for paths in paths.chunks(DELETES) {
             let deleted = async {
                 match (
-                    delete_all(&self.store, paths).await,
+                    delete_all(&self.store, paths, self.without_bulk_delete.is_some()).await,
                     &self.without_bulk_delete,
                 ) {
                     // Some servers and gateways refuse every POST.
@@ -237,7 +237,7 @@ impl Bucket {
                             || has_status(&error, 403)
                             || has_status(&error, 404) =>
                     {
-                        delete_all(store, paths).await
+                        delete_all(store, paths, false).await
                     }
                     (deleted, _) => deleted,
                 }
@@ -291,11 +291,17 @@ impl Sink for Bucket {
     }
 }
 
-async fn delete_all(store: &Arc<dyn ObjectStore>, paths: &[String]) -> Result<(), Error> {
+async fn delete_all(
+    store: &Arc<dyn ObjectStore>,
+    paths: &[String],
+    is_bulk: bool,
+) -> Result<(), Error> {
     let all: Vec<_> = paths.iter().map(|path| Ok(Path::from(&**path))).collect();
     let mut results = store.delete_stream(stream::iter(all).boxed());
     while let Some(result) = results.next().await {
         match result {
+            // A 404 for the whole request says nothing about its objects.
+            Err(error) if is_bulk && is_bare_not_found(&error) => return Err(error),
             // S3 deletes a missing object without an error. A directory does not, nor do some other servers.
             Err(error @ Error::NotFound { .. }) if !has_code(&error, "NoSuchBucket") => {}
             result => drop(result?),
