@@ -187,10 +187,7 @@ pub(super) fn survivors(bytes: &[u8], from: usize) -> impl Iterator<Item = Recor
     std::iter::from_fn(move || {
         loop {
             let rest = bytes.get(at..)?;
-            let next = rest
-                .windows(4)
-                .position(|four| four == MAGIC.to_le_bytes().as_slice())?;
-            at += next;
+            at += memchr::memmem::find(rest, &MAGIC.to_le_bytes())?;
             if let Some(decoded) = whole(bytes, at) {
                 at = decoded.end;
                 return Some(decoded.record);
