@@ -65,6 +65,7 @@ run_tests() {
   while read -r name reason; do
     case $reason in
       'needs root') ((EUID == 0)) && continue ;;
+      soak:*'needs root') [[ -v PILGRIMAGE_SOAK ]] && ((EUID == 0)) && continue ;;
       soak:*) [[ -v PILGRIMAGE_SOAK ]] && continue ;;
     esac
     echo "SKIP $name ($reason)"

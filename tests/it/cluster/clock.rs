@@ -6,8 +6,8 @@ use std::time::Duration;
 use pilgrimage::types::TopicPatch;
 use serde_json::json;
 
-use super::run::{Run, rounds};
-use crate::support::cluster::{Cluster, NAMES, NODES, Seat, loopback};
+use super::run::Run;
+use crate::support::cluster::{Cluster, NAMES, NODES, Seat, loopback, rounds};
 use crate::support::fake_clock::{FakeClock, clock_findings, retention_runs, stamp_error_s};
 use crate::support::{INTERVAL, wait_until};
 
@@ -59,6 +59,7 @@ async fn wall_clocks_that_jump_by_years_lose_nothing_and_delete_nothing_early() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a further kind of clock jump"]
 async fn machines_that_stood_still_for_hours_lose_nothing() {
     let offset = |round: usize| format!("+{}h", round + 1);
     jumps("all clocks of a node jump forward", true, offset).await;

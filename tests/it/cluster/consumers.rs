@@ -11,9 +11,8 @@ use super::PARTITIONS;
 use super::apart::{apart, done};
 use super::clock;
 use super::network::{self, CUTS};
-use super::run::rounds;
 use crate::consumers::pipeline::{Pipeline, fill, topics};
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{Cluster, rounds};
 use crate::support::{Node, wait_until};
 
 async fn pipeline(cluster: &Cluster) -> Pipeline {
@@ -30,7 +29,7 @@ async fn pipeline(cluster: &Cluster) -> Pipeline {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "soak: combines a drill and a workload that have their own tests; needs root"]
 fn a_pipeline_over_cut_networks_makes_one_record_of_each() {
     let name = "cluster::consumers::a_pipeline_over_cut_networks_makes_one_record_of_each";
     apart(name, network::TOOLS, || async {

@@ -11,9 +11,9 @@ use pilgrimage::types::{Acks, Code, Offset, Partition, TopicName, TopicPatch, Un
 
 use super::PARTITIONS;
 use super::history::Dice;
-use super::run::{Run, rounds};
+use super::run::Run;
 use crate::storage::crash::read_all;
-use crate::support::cluster::{Cluster, NODES, loopback};
+use crate::support::cluster::{Cluster, NODES, loopback, rounds};
 use crate::support::wait_until;
 
 /// Nodes that read everything again all the time.

@@ -12,8 +12,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::run::{Run, rounds};
-use crate::support::cluster::{Cluster, loopback};
+use super::run::Run;
+use crate::support::cluster::{Cluster, loopback, rounds};
 
 /// How long one way takes.
 type Delay = watch::Receiver<Duration>;
@@ -58,6 +58,7 @@ pub(super) async fn relay(listener: TcpListener, node: String, delay: Delay) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a further kind of network fault"]
 async fn links_that_take_long_slow_the_nodes_down_and_lose_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let (mut seats, mut relays) = (loopback(dir.path()), JoinSet::new());

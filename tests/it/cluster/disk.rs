@@ -12,8 +12,8 @@ use pilgrimage::types::{Offset, Partition, TopicName, TopicPatch};
 use super::PARTITIONS;
 use super::apart::{apart, done};
 use super::meddler::Meddler;
-use super::run::{Run, rounds};
-use crate::support::cluster::{Cluster, NAMES, NODES, loopback};
+use super::run::Run;
+use crate::support::cluster::{Cluster, NAMES, NODES, loopback, rounds};
 use crate::support::wait_until;
 
 /// What the file system of a node holds.

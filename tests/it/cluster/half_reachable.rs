@@ -5,8 +5,8 @@ use serde_json::json;
 use super::PARTITIONS;
 use super::apart::{apart, done};
 use super::network::{TOOLS, cluster, cluster_with, host, others, whole};
-use super::run::{Run, rounds};
-use crate::support::cluster::{NAMES, NODES, PEERS, Seat, replicated};
+use super::run::Run;
+use crate::support::cluster::{NAMES, NODES, PEERS, Seat, replicated, rounds};
 use crate::support::wait_until;
 
 /// Drops the packets of other nodes that match `rule`.

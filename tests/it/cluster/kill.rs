@@ -2,8 +2,8 @@
 
 use super::PARTITIONS;
 use super::history::Dice;
-use super::run::{Run, rounds};
-use crate::support::cluster::{Cluster, NODES};
+use super::run::Run;
+use crate::support::cluster::{Cluster, NODES, rounds};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_is_killed_is_replaced_and_nothing_it_acknowledged_is_lost() {

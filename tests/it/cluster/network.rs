@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::PARTITIONS;
 use super::apart::{apart, done};
-use super::run::{Run, rounds};
-use crate::support::cluster::{Cluster, NAMES, NODES, Seat};
+use super::run::Run;
+use crate::support::cluster::{Cluster, NAMES, NODES, Seat, rounds};
 
 pub(super) const TOOLS: &[&str] = &["ip", "iptables-legacy", "tc", "unshare"];
 
@@ -157,7 +157,7 @@ fn cut_networks_lose_nothing_and_let_the_majority_go_on() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "soak: a further kind of network fault; needs root"]
 fn a_network_that_comes_and_goes_loses_nothing() {
     let name = "cluster::network::a_network_that_comes_and_goes_loses_nothing";
     apart(name, TOOLS, || async {
@@ -184,7 +184,7 @@ fn a_network_that_comes_and_goes_loses_nothing() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "soak: a further kind of network fault; needs root"]
 fn bad_networks_slow_the_nodes_down_and_lose_nothing() {
     let name = "cluster::network::bad_networks_slow_the_nodes_down_and_lose_nothing";
     apart(name, TOOLS, || async {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::PARTITIONS;
 use super::history::Dice;
-use super::run::{Run, rounds};
-use crate::support::cluster::{Cluster, NODES, Seat};
+use super::run::Run;
+use crate::support::cluster::{Cluster, NODES, Seat, rounds};
 
 /// Some are over before anybody notices, some after the node was replaced; the longest come only
 /// in long runs.
@@ -37,6 +37,7 @@ async fn a_node_that_stops_and_goes_on_keeps_and_says_nothing_wrong() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: combines two faults that have their own drills"]
 async fn a_node_that_stops_while_another_is_killed_has_everything_that_was_acknowledged() {
     let what = "SIGSTOP of one node, kill -9 of another";
     let cluster = Cluster::adjusted(Seat::detect_failures_quickly).await;

@@ -4,12 +4,11 @@ use pilgrimage::types::{BrokerId, Code, Partition, TopicName};
 
 use super::PARTITIONS;
 use super::network::others;
-use super::run::rounds;
 use super::strict::{Producers, Sent};
 use super::strict_consumers::{Consumers, QUIET, RESULTS};
 use crate::storage::crash::read_all;
 use crate::support::caller::Caller;
-use crate::support::cluster::{Cluster, NAMES, NODES, replicated};
+use crate::support::cluster::{Cluster, NAMES, NODES, replicated, rounds};
 use crate::support::wait_until;
 
 fn topic() -> TopicName {

@@ -3,10 +3,9 @@
 use pilgrimage::types::{TopicName, TopicPatch};
 
 use super::PARTITIONS;
-use super::run::rounds;
 use crate::consumers::pipeline::RECORDS;
 use crate::queues::faults::Work;
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{Cluster, rounds};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_whose_nodes_die_and_sleep_hands_out_everything_until_it_is_done() {

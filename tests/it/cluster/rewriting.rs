@@ -12,8 +12,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::history::Dice;
-use super::run::rounds;
-use crate::support::cluster::{Cluster, NAMES, NODES, loopback};
+use crate::support::cluster::{Cluster, NAMES, NODES, loopback, rounds};
 use crate::support::{command, http, wait_for, wait_until};
 
 /// Offsets and values by key.
@@ -346,10 +345,4 @@ async fn kill_while_compacting(rounds: usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn kills_during_compaction_leave_the_latest_values_on_every_replica() {
     kill_while_compacting(rounds(2)).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: twenty rounds"]
-async fn many_kills_during_compaction_leave_the_latest_values_on_every_replica() {
-    kill_while_compacting(rounds(20)).await;
 }

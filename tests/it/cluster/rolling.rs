@@ -11,8 +11,7 @@ use super::PARTITIONS;
 use super::copies::same_everywhere;
 use super::history::value;
 use super::load::{Refusals, code};
-use super::run::rounds;
-use crate::support::cluster::{Cluster, NODES};
+use crate::support::cluster::{Cluster, NODES, rounds};
 use crate::support::wait_until;
 
 /// The only writer of its partition, so that it knows where each of its records must go, and may
@@ -95,6 +94,7 @@ impl Writer {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a further kind of client"]
 async fn a_rolling_restart_fails_no_request_of_a_client_that_tries_again() {
     let mut cluster = Cluster::start().await;
     let topic: TopicName = "kept".parse().unwrap();

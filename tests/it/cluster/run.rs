@@ -12,12 +12,6 @@ use super::load::{Load, Refusals};
 use crate::support::cluster::Cluster;
 use crate::support::wait_until;
 
-/// Rounds of a run: few in the default run, as many as `PILGRIMAGE_CLUSTER_ROUNDS` says on demand.
-pub(super) fn rounds(few: usize) -> usize {
-    let asked = std::env::var("PILGRIMAGE_CLUSTER_ROUNDS");
-    asked.ok().and_then(|n| n.parse().ok()).unwrap_or(few)
-}
-
 /// One fault: when it began, when it was done, and the partitions that lost their leaders by it.
 struct Strike {
     at: u64,

@@ -73,6 +73,7 @@ async fn check_all_pages(width: u32, height: u32, theme: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: the same pages in a further theme"]
 async fn axe_finds_nothing_on_a_desktop_in_the_light_theme() {
     check_all_pages(1280, 900, "light").await;
 }

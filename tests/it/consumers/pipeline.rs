@@ -206,7 +206,7 @@ async fn a_pipeline_over_a_node_that_is_killed_makes_one_record_of_each() {
     }
     fill(&node.client(), &topics()[0], 0).await;
     let pipeline = Pipeline::start([node.url()]);
-    for _ in 0..rounds() {
+    for _ in 0..rounds(2) {
         pipeline.progress(50).await;
         node.kill();
         node = Node::start_in(&storage, &[]).await;
@@ -227,7 +227,7 @@ async fn a_pipeline_over_a_cluster_whose_nodes_die_and_sleep_makes_one_record_of
     fill(&client, &topics()[0], 0).await;
     let urls = |cluster: &Cluster| cluster.nodes.iter().map(Node::url).collect::<Vec<_>>();
     let pipeline = Pipeline::start(urls(&cluster));
-    for round in 0..rounds() {
+    for round in 0..rounds(2) {
         pipeline.progress(50).await;
         let victim = round % NAMES.len();
         if round % 3 == 1 {

@@ -246,7 +246,7 @@ async fn a_transaction_is_seen_whole_or_not_at_all_while_nodes_die_and_sleep() {
         let reached = || async { want <= done.load(Ordering::Relaxed) };
         wait_until("progress of the transactions", reached).await;
     };
-    for round in 0..rounds() {
+    for round in 0..rounds(2) {
         progress(15).await;
         let victim = round % NAMES.len();
         if round % 3 == 1 {

@@ -13,6 +13,7 @@ fn run(arguments: &[&str]) {
 }
 
 #[test]
+#[ignore = "soak: a further client"]
 fn the_java_client_works_with_default_settings() {
     run(&["clients", "java"]);
 }
@@ -81,6 +82,7 @@ fn transactions_work_with_confluent_kafka_franz_go_and_kafkajs() {
 }
 
 #[test]
+#[ignore = "soak: a further client"]
 fn a_pipeline_has_one_result_per_input_through_kills_and_pauses() {
     run(&["exactly_once", "pipeline"]);
 }

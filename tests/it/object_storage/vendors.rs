@@ -62,6 +62,7 @@ async fn a_store_without_conditional_writes_and_bulk_deletion_works() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: takes most of a minute"]
 async fn a_backlog_of_records_and_transactions_gets_up_a_slow_link() {
     let (mut site, proxy) = Proxy::site().await;
     let store = site.store.take();

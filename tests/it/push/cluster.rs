@@ -123,7 +123,7 @@ async fn every_record_arrives_in_key_order_through_a_kill_loop() {
     let receiver =
         Receiver::start(move |request| status(if is_flaky(request) { 500 } else { 200 }));
     let mut cluster = start(&receiver).await;
-    let (topic, rounds) = ("t".parse().unwrap(), 2 * rounds() as u32);
+    let (topic, rounds) = ("t".parse().unwrap(), 2 * rounds(3) as u32);
     for round in 0..rounds {
         let name = ["ordered", "unordered"][round as usize % 2];
         let victim = runner_of(&Caller::anonymous(&cluster.nodes[0]), name).await;

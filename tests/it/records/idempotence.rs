@@ -258,7 +258,7 @@ async fn kill_9_of_a_node_under_senders_that_repeat_loses_nothing_and_doubles_no
     };
     node.client().create_topic(&topic, &patch).await.unwrap();
     let load = Load::start([node.url()], &topic);
-    for _ in 0..rounds() {
+    for _ in 0..rounds(3) {
         load.progress(100).await;
         node.kill();
         node = Node::start_in(&storage, &[]).await;
@@ -266,7 +266,7 @@ async fn kill_9_of_a_node_under_senders_that_repeat_loses_nothing_and_doubles_no
     }
     load.progress(100).await;
     let records = load.check(&topic).await;
-    println!("{} kills, {records} records, each there once", rounds());
+    println!("{} kills, {records} records, each there once", rounds(3));
     assert!(node.terminate().success());
 }
 
@@ -279,7 +279,7 @@ async fn kill_9_of_leaders_under_senders_that_repeat_loses_nothing_and_doubles_n
     all_in_sync(&client, &topic).await;
     let urls = |cluster: &Cluster| cluster.nodes.iter().map(Node::url).collect::<Vec<_>>();
     let load = Load::start(urls(&cluster), &topic);
-    for round in 0..rounds() {
+    for round in 0..rounds(3) {
         load.progress(100).await;
         // Whoever leads a partition at the moment.
         let alive = &cluster.nodes[(round + 1) % NAMES.len()].client();
@@ -299,7 +299,7 @@ async fn kill_9_of_leaders_under_senders_that_repeat_loses_nothing_and_doubles_n
     let records = load.check(&topic).await;
     println!(
         "{} leaders killed, {records} records, each there once",
-        rounds()
+        rounds(3)
     );
 }
 

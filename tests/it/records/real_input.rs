@@ -157,6 +157,7 @@ async fn a_real_file_comes_back_byte_for_byte_through_produce_and_consume() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: the same file through a further client"]
 async fn a_real_file_comes_back_byte_for_byte_through_a_curl_upload_of_ndjson() {
     let node = Node::start().await;
     let text = real_lines();

@@ -84,7 +84,7 @@ async fn each_due_time_has_one_record_across_a_failover() {
         .schedule("t", json!({"missed": "all"}))
         .await
         .expect(201);
-    for _ in 0..rounds() {
+    for _ in 0..rounds(3) {
         let caller = Caller::anonymous(&cluster.nodes[0]);
         for topic in ["t", "__groups"] {
             wait_until("three replicas in sync", || async {

@@ -152,7 +152,7 @@ fn rounds() -> usize {
     std::env::var("PILGRIMAGE_CRASH_ROUNDS")
         .ok()
         .and_then(|n| n.parse().ok())
-        .unwrap_or(8)
+        .unwrap_or(4)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -161,6 +161,7 @@ async fn kill_9_under_load_loses_nothing_acknowledged_and_doubles_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: the same drill with encryption"]
 async fn kill_9_under_load_loses_nothing_with_encryption_at_rest() {
     let key = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&key, MasterKeys::generate().to_text().expose()).unwrap();

@@ -16,9 +16,8 @@ use tokio::task::JoinHandle;
 
 use super::PARTITIONS;
 use super::history::Dice;
-use super::run::rounds;
 use crate::consumers::pipeline::{RECORDS, fill, may_pass};
-use crate::support::cluster::{Cluster, NODES};
+use crate::support::cluster::{Cluster, NODES, rounds};
 use crate::support::wait_until;
 use history::{Commit, History, Look, Polled, broken_promises};
 

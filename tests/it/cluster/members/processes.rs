@@ -12,9 +12,8 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::history::{Commit, Polled};
 use super::{Note, Run, Speaker};
-use crate::cluster::run::rounds;
 use crate::consumers::pipeline::fill;
-use crate::support::cluster::NODES;
+use crate::support::cluster::{NODES, rounds};
 use crate::support::{command, wait_until};
 
 /// How long members get on with their work before it is looked for one that is not there.
@@ -117,6 +116,7 @@ impl Speaker {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: takes most of a minute"]
 async fn what_the_command_line_has_printed_is_finished_and_the_rest_comes_again() {
     let mut run = Run::start("printers").await;
     let speaker = run.speaker.clone();

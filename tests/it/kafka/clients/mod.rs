@@ -51,16 +51,19 @@ async fn confluent_kafka_manages_topics_and_describes_groups() {
 }
 
 #[tokio::test]
+#[ignore = "soak: a further client"]
 async fn kafka_python_produces_consumes_and_administers() {
     run("use_kafka_python").await;
 }
 
 #[tokio::test]
+#[ignore = "soak: a further client"]
 async fn kafkajs_produces_consumes_and_administers() {
     run("use_kafkajs").await;
 }
 
 #[tokio::test]
+#[ignore = "soak: a further client"]
 async fn kcat_reads_to_the_end_of_plain_and_compacted_topics() {
     run("use_kcat").await;
 }

@@ -53,6 +53,7 @@ async fn a_single_node_opens_what_6db1ad5_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_cluster_opens_what_6db1ad5_stored() {
     cluster_opens("store-6db1ad5").await;
 }
@@ -63,6 +64,7 @@ async fn a_single_node_opens_what_a253101_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_cluster_opens_what_a253101_stored() {
     cluster_opens("store-a253101").await;
 }
@@ -73,6 +75,7 @@ async fn a_single_node_opens_what_0a894cf_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_cluster_opens_what_0a894cf_stored() {
     cluster_opens("store-0a894cf").await;
 }

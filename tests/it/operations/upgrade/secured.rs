@@ -21,11 +21,13 @@ async fn a_secured_node_opens_what_6db1ad5_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_secured_node_opens_what_a253101_stored() {
     secured_node_opens("secured-a253101").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_secured_node_opens_what_0a894cf_stored() {
     secured_node_opens("secured-0a894cf").await;
 }

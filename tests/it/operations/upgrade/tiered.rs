@@ -27,16 +27,19 @@ async fn a_node_is_restored_from_the_backup_of_a253101() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_node_opens_the_disk_and_the_bucket_of_0a894cf() {
     opens_disk_and_bucket("tiered-0a894cf").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_node_is_restored_from_the_bucket_of_0a894cf() {
     restores_bucket("tiered-0a894cf").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_node_is_restored_from_the_backup_of_0a894cf() {
     restores_backup("tiered-0a894cf").await;
 }

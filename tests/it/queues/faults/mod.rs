@@ -301,7 +301,7 @@ async fn a_queue_over_a_node_that_is_killed_hands_out_everything_until_it_is_don
     let topic = "work".parse().unwrap();
     node.client().create_topic(&topic, &patch).await.unwrap();
     let mut work = Work::start(&node.client(), [node.url()]).await;
-    for _ in 0..rounds() {
+    for _ in 0..rounds(3) {
         work.send(&node.client()).await;
         work.progress(RECORDS / 4).await;
         work.replace_one();

@@ -353,10 +353,8 @@ impl Drop for Cluster {
     }
 }
 
-/// How many rounds a run is asked for.
-pub fn rounds() -> usize {
-    std::env::var("PILGRIMAGE_CLUSTER_ROUNDS")
-        .ok()
-        .and_then(|n| n.parse().ok())
-        .unwrap_or(3)
+/// The number of faults in a drill: `few`, unless `PILGRIMAGE_CLUSTER_ROUNDS` sets it.
+pub fn rounds(few: usize) -> usize {
+    let asked = std::env::var("PILGRIMAGE_CLUSTER_ROUNDS");
+    asked.ok().and_then(|n| n.parse().ok()).unwrap_or(few)
 }
