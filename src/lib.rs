@@ -93,7 +93,7 @@ pub mod coordinator {
 
 /// The state machine of a consumer group.
 pub mod group {
-    pub use pilgrimage_core::group::{
+    pub use pilgrimage_engine::group::{
         Answer, Assigned, Change, Description, Group, MemberDescription, MemberId, Offsets, Phase,
         Poll, REDRIVE, RETENTION_MS, Refusal, Start, Subscription, Topics,
     };
@@ -147,7 +147,7 @@ pub mod producer {
 
 /// The state machine of a work queue.
 pub mod queue {
-    pub use pilgrimage_core::queue::{
+    pub use pilgrimage_engine::queue::{
         Action, Candidate, Cause, Change, Counts, DeadLetter, Found, InvalidToken, Lease, LockLost,
         Position, Prepared, Queue, Ranges, Read, Refusal, Reservation, Settings, Slot, Standing,
         Step, Token, Undecided,

@@ -6,11 +6,11 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 
 use super::Admin;
-use pilgrimage_core::group::Offsets;
 use pilgrimage_core::replication::control;
 use pilgrimage_core::replication::restore::awaits_election;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Offset, Partition, PartitionRecord, TopicId, UncleanElection};
+use pilgrimage_engine::group::Offsets;
 use pilgrimage_metadata::{Command, View};
 use pilgrimage_node::coordinator;
 

@@ -5,11 +5,9 @@
 
 pub mod auth;
 pub mod copy;
-pub mod group;
 pub mod health;
 pub mod placement;
 pub mod producer;
-pub mod queue;
 pub mod record;
 pub mod replication;
 pub mod scaling;

@@ -6,10 +6,10 @@ use pilgrimage_broker::{
     RouteError, TopicError,
 };
 use pilgrimage_core::auth::Resource;
-use pilgrimage_core::group::classic::Refusal;
 use pilgrimage_core::record::InvalidRecord;
 use pilgrimage_core::transaction;
 use pilgrimage_core::types::{Code, InvalidSettings, limits};
+use pilgrimage_engine::group::classic::Refusal;
 use pilgrimage_kafka_wire::{ApiKey, BatchError, ErrorCode};
 
 /// Longest message, in characters. Some quote what the client sent, and a string on the wire is bounded.

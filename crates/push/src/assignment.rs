@@ -8,8 +8,8 @@ use tokio::sync::watch;
 
 use super::store::{self, Definition};
 use super::{Endpoint, SubscriptionError, SubscriptionStatus, Subscriptions};
-use pilgrimage_core::group::REDRIVE;
 use pilgrimage_core::types::{Code, GroupName};
+use pilgrimage_engine::group::REDRIVE;
 use pilgrimage_messaging::GroupError;
 use pilgrimage_messaging::auth::Owner;
 use pilgrimage_messaging::coordinators::runner_of;

@@ -17,12 +17,12 @@ use crate::webhook::settings::{Settings, compile_filter, extra_headers, millis};
 use crate::webhook::signature;
 use pilgrimage_api::v1::{DeliveryAttempt, SubscriptionPatch};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::group::REDRIVE;
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::record::seal::random;
 use pilgrimage_core::types::{
     Capability, Code, GroupName, Offset, Partition, Secret, Timestamp, TopicName,
 };
+use pilgrimage_engine::group::REDRIVE;
 use pilgrimage_messaging::auth::Authenticated;
 use pilgrimage_messaging::gate::Metering;
 use pilgrimage_messaging::{DEAD_LETTER_HEADERS, From as Start, GroupError, Page, QueueMessages};

@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Schedules, store};
-use pilgrimage_core::group::{Group, ScheduleProgress};
-use pilgrimage_core::queue::Undecided;
 use pilgrimage_core::types::{GroupName, Partition, Timestamp};
+use pilgrimage_engine::group::{Group, ScheduleProgress};
+use pilgrimage_engine::queue::Undecided;
 use pilgrimage_messaging::transactions::requests::{Decide, Decided, Judge};
 use pilgrimage_messaging::{GroupError, question};
 use pilgrimage_metadata::Catalog;

@@ -33,8 +33,8 @@ const RULES: &[(&str, Rule, &[Sample])] = &[
                 1,
             ),
             (
-                "crates/core/src/queue/mod.rs",
-                "use crate::{types::Offset, record, group::{Poll, Start}};",
+                "crates/engine/src/queue/mod.rs",
+                "use crate::{ranges::Ranges, group::{Poll, Start}};",
                 1,
             ),
             (
@@ -44,7 +44,7 @@ const RULES: &[(&str, Rule, &[Sample])] = &[
             ),
             (
                 "crates/core/src/record/mod.rs",
-                "#[cfg(test)] mod tests { use crate::queue::Queue; }",
+                "#[cfg(test)] mod tests { use crate::auth::Policy; }",
                 1,
             ),
             (

@@ -5,11 +5,11 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use crate::{Broker, FinishedOffsets, GroupError, Place, Poll, Skipped};
-use pilgrimage_core::group::MemberId;
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tasks::in_key_order;
 use pilgrimage_core::tasks::member::{self, Member};
 use pilgrimage_core::types::{Code, GroupName, InvalidName, Partition, TopicName};
+use pilgrimage_engine::group::MemberId;
 
 /// A record, and where it stands.
 pub type GroupRecord = (TopicName, Partition, StoredRecord);

@@ -8,10 +8,10 @@ use crate::{
     Acquire, Broker, From, GroupDescription, GroupError, Lags, Listed, ListedGroup, ListedQueue,
     Message, OffsetReset, Page, Place, Poll, Polled, QueueDescription, QueueMessages, ResetOffsets,
 };
-use pilgrimage_core::group::MemberId;
-use pilgrimage_core::queue::{Action, LockLost, Settings, Token};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::types::{GroupName, Partition, TopicName};
+use pilgrimage_engine::group::MemberId;
+use pilgrimage_engine::queue::{Action, LockLost, Settings, Token};
 
 impl Broker {
     /// Keeps that everything before these places is finished: as a member, or for a group without

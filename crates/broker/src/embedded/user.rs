@@ -7,10 +7,10 @@ use crate::{
 };
 use pilgrimage_api::v1::{Identity, PasswordChange};
 use pilgrimage_core::auth::{AuthError, Operation, Resource, Scope};
-use pilgrimage_core::group::MemberId;
-use pilgrimage_core::queue::{Action, LockLost, Token};
 use pilgrimage_core::record::{Record, StoredRecord};
 use pilgrimage_core::types::{FetchPosition, GroupName, Partition, TopicName};
+use pilgrimage_engine::group::MemberId;
+use pilgrimage_engine::queue::{Action, LockLost, Token};
 use pilgrimage_messaging::auth::Authenticated;
 
 /// A broker that is limited to the rights of one caller; see [`Broker::authenticate`].

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::{Acquire, Broker, From, GroupError, Message};
-use pilgrimage_core::queue::{Action, Settings, Token};
 use pilgrimage_core::tasks::{Verdict, retry_while_locked, under_lock};
 use pilgrimage_core::types::GroupName;
+use pilgrimage_engine::queue::{Action, Settings, Token};
 
 /// Takes messages of a queue. What it has when it dies comes again, to whoever asks.
 #[derive(Debug)]

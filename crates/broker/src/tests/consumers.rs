@@ -18,8 +18,8 @@ use sqlx::{ConnectOptions, Connection, Row};
 use uuid::Uuid;
 
 use super::*;
-use pilgrimage_core::queue::{Action, Settings};
 use pilgrimage_core::types::{GroupName, Timestamp, TopicId};
+use pilgrimage_engine::queue::{Action, Settings};
 use pilgrimage_messaging::coordinators::error::Denial;
 
 const PATIENCE: Duration = Duration::from_secs(30);

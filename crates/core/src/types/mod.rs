@@ -17,7 +17,6 @@ pub mod limits;
 pub mod memory;
 mod name;
 mod position;
-mod ranges;
 mod secret;
 mod settings;
 mod tier;
@@ -45,7 +44,6 @@ pub use name::{BrokerId, GroupName, InvalidName, TopicName};
 pub use position::{
     FetchPosition, LeaderEpoch, Offset, Partition, Shape, Timestamp, TopicId, TopicPartition,
 };
-pub use ranges::Ranges;
 pub use secret::Secret;
 pub use settings::{
     Acks, COPIES, Compression, Durability, InvalidSettings, ReadReplica, TimestampType, TopicPatch,

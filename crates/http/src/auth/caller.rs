@@ -14,8 +14,8 @@ use crate::error::ApiError;
 use crate::router::known_peer;
 use pilgrimage_broker::{Authenticated, Features, Place, Poll};
 use pilgrimage_core::auth::{self, AuthError, Operation, Resource, Scope};
-use pilgrimage_core::group::MemberId;
 use pilgrimage_core::types::{Code, GroupName, Outcome, TopicName};
+use pilgrimage_engine::group::MemberId;
 
 /// The authenticated caller's name on a write. Only the gate sets it; it travels with a forwarded request.
 pub(crate) const PRINCIPAL: HeaderName = HeaderName::from_static("pilgrimage-principal");

@@ -12,8 +12,8 @@ use crate::extract::{duration, group_name};
 use pilgrimage_api::v1::{Reject, ReleaseWithReason, Renew, tokens_or};
 use pilgrimage_broker::FinishedMessages;
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::queue::{Action, Settings, Token};
 use pilgrimage_core::types::{GroupName, limits};
+use pilgrimage_engine::queue::{Action, Settings, Token};
 
 const DELAY_MAX: Duration = Duration::from_millis(limits::QUEUE_DELAY_MS_MAX);
 

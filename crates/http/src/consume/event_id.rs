@@ -6,8 +6,8 @@ use super::groups::member;
 use crate::error::ApiError;
 use crate::extract::cut;
 use pilgrimage_broker::Place;
-use pilgrimage_core::group::MemberId;
 use pilgrimage_core::types::{Offset, Partition, TopicName};
+use pilgrimage_engine::group::MemberId;
 
 /// Who reads, and what it has had: `MEMBER.GENERATION`, and for each topic `;TOPIC/` and
 /// `PARTITION:OFFSET` of each of its partitions, with commas between them.

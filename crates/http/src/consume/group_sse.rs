@@ -30,8 +30,8 @@ use crate::warnings::{AUTO_COMMIT, Warning};
 use pilgrimage_api::v1::{Problem, SSE};
 use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::{Admitted, GroupError, Place, Poll, Polled};
-use pilgrimage_core::group::{MemberId, Subscription};
 use pilgrimage_core::types::{Code, GroupName, Offset};
+use pilgrimage_engine::group::{MemberId, Subscription};
 use pilgrimage_render::Decoded;
 use pilgrimage_render::json_out::{Layout, put, put_fields};
 

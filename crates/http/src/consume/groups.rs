@@ -30,8 +30,8 @@ use pilgrimage_broker::{
     Features, From as Begin, Listed, Page, PartitionOffset, Place, Poll, Polled, Portion, SESSION,
 };
 use pilgrimage_core::auth::Resource;
-use pilgrimage_core::group::{MemberId, Phase, Subscription};
 use pilgrimage_core::types::{Code, GroupName, Offset, Outcome, Partition, TopicName, limits};
+use pilgrimage_engine::group::{MemberId, Phase, Subscription};
 use pilgrimage_render::Decoded;
 use pilgrimage_render::json_out::{Layout, put, put_fields};
 

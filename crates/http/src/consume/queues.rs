@@ -38,8 +38,8 @@ use pilgrimage_broker::{
     Acquire, Authenticated, GroupError, ListedQueue, Message, QueueDescription, TopicError,
 };
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::queue::{Settings, Token};
 use pilgrimage_core::types::{Code, GroupName, TopicName, limits};
+use pilgrimage_engine::queue::{Settings, Token};
 use pilgrimage_render::Decoded;
 use pilgrimage_render::json_out::{Layout, put, put_stored};
 

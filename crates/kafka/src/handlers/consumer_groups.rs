@@ -7,10 +7,12 @@ use uuid::Uuid;
 use super::Call;
 use super::call::topic_name;
 use pilgrimage_broker::KafkaGroupError;
-use pilgrimage_core::group::Subscription;
-use pilgrimage_core::group::classic::Refusal;
-use pilgrimage_core::group::consumer::{Described, Heartbeat, Partitions, Pattern, RANGE_ASSIGNOR};
 use pilgrimage_core::types::{Capability, Partition, TopicId};
+use pilgrimage_engine::group::Subscription;
+use pilgrimage_engine::group::classic::Refusal;
+use pilgrimage_engine::group::consumer::{
+    Described, Heartbeat, Partitions, Pattern, RANGE_ASSIGNOR,
+};
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 

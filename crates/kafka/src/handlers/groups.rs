@@ -8,10 +8,10 @@ use super::{Call, consumer_groups, transactions};
 use crate::error::{Failure, refusal_code};
 use pilgrimage_broker::{KafkaBrokers, KafkaGroupError, kafka_group_id};
 use pilgrimage_core::auth::Operation;
-use pilgrimage_core::group::classic::{
+use pilgrimage_core::types::NodeId;
+use pilgrimage_engine::group::classic::{
     Assignment, Described, Join, Leaving, Protocol, Refusal, Sender, State, Summary, SyncRequest,
 };
-use pilgrimage_core::types::NodeId;
 use pilgrimage_kafka_wire::messages::*;
 use pilgrimage_kafka_wire::{self as wire, CONSUMER_PROTOCOL_TYPE, ErrorCode};
 

@@ -6,7 +6,7 @@ use super::Call;
 use crate::epochs;
 use pilgrimage_broker::{ByTopic, KafkaGroupError, kafka_group_name};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::group::classic::{Committed, Sender};
+use pilgrimage_engine::group::classic::{Committed, Sender};
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 

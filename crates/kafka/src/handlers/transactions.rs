@@ -5,10 +5,10 @@ use super::offsets::outcomes;
 use crate::error::{Failure, transaction_code};
 use pilgrimage_broker::{KafkaTransactionError, LedPartition, kafka_group_name};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::group::classic::{Committed, Sender};
 use pilgrimage_core::record::{Decision, TransactionKey};
 use pilgrimage_core::transaction::{OPEN, Participants, ProducerEpoch, Refusal, hash_id};
 use pilgrimage_core::types::{GroupName, NodeId, Partition};
+use pilgrimage_engine::group::classic::{Committed, Sender};
 use pilgrimage_kafka_wire::messages::*;
 use pilgrimage_kafka_wire::{self as wire, ErrorCode};
 

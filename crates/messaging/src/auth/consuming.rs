@@ -4,9 +4,9 @@ use super::{AccessError, Authenticated};
 use crate::groups::requests::DescribeGroup;
 use crate::{Acquire, GroupError, Message, Place, Poll, ResetOffsets};
 use pilgrimage_core::auth::{AuthError, Operation, Resource};
-use pilgrimage_core::group::{MemberId, Subscription};
-use pilgrimage_core::queue::Settings;
 use pilgrimage_core::types::{Code, GroupName, TopicName};
+use pilgrimage_engine::group::{MemberId, Subscription};
+use pilgrimage_engine::queue::Settings;
 
 impl Authenticated {
     /// Checks `read` on each topic.

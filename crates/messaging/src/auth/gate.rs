@@ -7,8 +7,8 @@ use super::limiter::BURST;
 use super::owner::{Owner, denied_letter_topic, lacks_permission};
 use super::{Access, AuditEvent, Authenticated};
 use pilgrimage_core::auth::{AuthError, Directory, Operation, Resource, Subject};
-use pilgrimage_core::group::Subscription;
 use pilgrimage_core::types::{GroupName, TopicName};
+use pilgrimage_engine::group::Subscription;
 
 /// Schedules and push get one of so many parts of a quota beside a client that takes all it can, unless their owner is
 /// further ahead than this.

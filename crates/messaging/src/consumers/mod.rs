@@ -21,10 +21,10 @@ use crate::queues::backlog::Backlog;
 use crate::queues::routing::Excluded;
 use crate::read::Reader;
 use crate::{GroupError, Listed, QueuePartition};
-use pilgrimage_core::group::{Description, Group, Phase, REDRIVE};
 use pilgrimage_core::health::{ConsumerKind, HealthState, Lane, Sample};
-use pilgrimage_core::queue::Standing;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName, TopicPartition};
+use pilgrimage_engine::group::{Description, Group, Phase, REDRIVE};
+use pilgrimage_engine::queue::Standing;
 use pilgrimage_node::coordinator::Held;
 use pilgrimage_node::node::Node;
 

@@ -8,11 +8,11 @@ use crate::groups::requests::Reset;
 use crate::queues::chosen_letters::cut_letters;
 use crate::queues::exits::CutQueue;
 use crate::{FetchError, From, GroupDescription, GroupError, Place};
-use pilgrimage_core::group::Offsets;
-use pilgrimage_core::queue::Position;
 use pilgrimage_core::types::{
     GroupName, Offset, Partition, TopicId, TopicName, TopicPartition, epoch_hint,
 };
+use pilgrimage_engine::group::Offsets;
+use pilgrimage_engine::queue::Position;
 use pilgrimage_node::node::TopicError;
 
 /// Which offsets are set, and to what.

@@ -4,11 +4,11 @@ use serde::{Deserialize, Serialize};
 
 use super::Coordinators;
 use crate::{FetchError, ProduceError};
-use pilgrimage_core::group;
-use pilgrimage_core::queue;
 use pilgrimage_core::types::{
     Code, GroupName, InvalidName, Partition, TopicId, TopicName, TopicPartition, limits,
 };
+use pilgrimage_engine::group;
+use pilgrimage_engine::queue;
 use pilgrimage_node::coordinator::Lost;
 use pilgrimage_node::node::{RouteError, TopicError};
 

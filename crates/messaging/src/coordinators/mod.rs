@@ -22,11 +22,11 @@ use uuid::Uuid;
 
 use self::error::Denial;
 use pilgrimage_cluster::Lane;
-use pilgrimage_core::queue::ParkingBudget;
 use pilgrimage_core::record::partition_for_key;
 use pilgrimage_core::types::{
     COPIES, Capability, GroupName, Partition, TopicId, TopicName, TopicPatch, TopicSettings, limits,
 };
+use pilgrimage_engine::queue::ParkingBudget;
 use pilgrimage_metadata::{ApplyError, Command, NodeEntry, NodeStatus, Rejected};
 use pilgrimage_node::coordinator::{self, Coordinator, Desk, Keeping, Lost};
 use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey};

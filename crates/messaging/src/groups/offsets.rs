@@ -12,8 +12,8 @@ use super::Groups;
 use super::requests::{Commit, DescribeGroup, Forget, Leave};
 use crate::coordinators::error::Denial;
 use crate::{FetchError, From, GroupError};
-use pilgrimage_core::group::{self, MemberId, Offsets};
 use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicId, TopicName};
+use pilgrimage_engine::group::{self, MemberId, Offsets};
 use pilgrimage_metadata::View;
 use pilgrimage_node::node::TopicError;
 

@@ -16,10 +16,10 @@ use crate::budget::Share;
 use crate::coordinators::Standing;
 use crate::read::any_changed;
 use crate::{FetchError, From, GroupError};
-use pilgrimage_core::group::{self, MemberId, Offsets, Start, Subscription};
 use pilgrimage_core::types::{
     GroupName, InvalidName, Offset, Partition, TopicId, TopicName, limits,
 };
+use pilgrimage_engine::group::{self, MemberId, Offsets, Start, Subscription};
 use pilgrimage_node::coordinator::Lost;
 
 /// What a member asks for.

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use super::offsets::Place;
 use super::poll::Cursor;
 use crate::FetchError;
-use pilgrimage_core::group::MemberId;
 use pilgrimage_core::record::{Batch, RecordRef, StoredRecord};
 use pilgrimage_core::types::{Offset, Partition, TopicName, TopicPartition};
+use pilgrimage_engine::group::MemberId;
 
 /// Records of one partition that stand side by side.
 #[derive(Debug, Clone)]

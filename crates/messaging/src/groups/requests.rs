@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::coordinators::error::Denial;
 use crate::coordinators::question;
-use pilgrimage_core::group::{self, Change, Group, MemberId, Offsets, Refusal, Topics};
 use pilgrimage_core::types::{GroupName, TopicId};
+use pilgrimage_engine::group::{self, Change, Group, MemberId, Offsets, Refusal, Topics};
 use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
 
 /// The group of that name.

@@ -3,8 +3,8 @@
 use super::{KafkaGroupError, KafkaGroups, Leadership, find};
 use crate::gate::Current;
 use pilgrimage_core::auth::{AuthError, Operation, Resource};
-use pilgrimage_core::group::consumer::{self, Assigned, Described, Heartbeat};
-use pilgrimage_core::group::{Group, Subscription};
+use pilgrimage_engine::group::consumer::{self, Assigned, Described, Heartbeat};
+use pilgrimage_engine::group::{Group, Subscription};
 
 impl KafkaGroups<'_> {
     /// Joins the group, stays in it or leaves it. Needs `read` on the group and on the named topics. A regular

@@ -2,7 +2,7 @@
 
 use crate::GroupError;
 use pilgrimage_core::auth::AuthError;
-use pilgrimage_core::group::classic::Refusal;
+use pilgrimage_engine::group::classic::Refusal;
 use pilgrimage_node::coordinator::Lost;
 
 /// Why a request of [`KafkaGroups`](super::KafkaGroups) failed. Each variant, and each variant of [`Refusal`], is

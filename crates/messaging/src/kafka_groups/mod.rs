@@ -1,6 +1,6 @@
 //! Consumer groups in Kafka's two protocols, without their wire format.
 //!
-//! The types of requests and responses are in `pilgrimage_core::group`: `classic` and `consumer`.
+//! The types of requests and responses are in `pilgrimage_engine::group`: `classic` and `consumer`.
 
 mod consumer;
 mod error;
@@ -19,12 +19,12 @@ use crate::auth::Authenticated;
 use crate::coordinators::Coordinators;
 use crate::coordinators::error::Denial;
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::group::classic::{
+use pilgrimage_core::types::{Capability, GroupName, NodeId, limits};
+use pilgrimage_engine::group::classic::{
     self, ClassicGroup, Described, Join, Joined, Leaving, Refusal, Reply, Sender, Summary,
     SyncRequest, Synced, Ticket,
 };
-use pilgrimage_core::group::{Group, MemberId, Topics};
-use pilgrimage_core::types::{Capability, GroupName, NodeId, limits};
+use pilgrimage_engine::group::{Group, MemberId, Topics};
 use pilgrimage_node::coordinator::{Desk, Held, Lost, Subject};
 use pilgrimage_node::node::{Node, Site};
 

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{ByTopic, KafkaGroupError, KafkaGroups, Leadership, find};
 use crate::groups::requests::hide_unfinished;
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::group::classic::{Commits, Committed, Refusal, Sender, commits_in};
 use pilgrimage_core::record::TransactionKey;
 use pilgrimage_core::types::{Capability, GroupName, Partition, Shape, TopicId, TopicName};
+use pilgrimage_engine::group::classic::{Commits, Committed, Refusal, Sender, commits_in};
 
 type Found = BTreeMap<(TopicId, Partition), Result<Committed, KafkaGroupError>>;
 

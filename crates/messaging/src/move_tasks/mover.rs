@@ -19,10 +19,10 @@ use crate::{
     TransactionRequest,
 };
 use pilgrimage_core::auth::{AuthError, Operation};
-use pilgrimage_core::queue::Action;
 use pilgrimage_core::record::{InvalidRecord, Record};
 use pilgrimage_core::tuning::{self, RarePath, threshold};
 use pilgrimage_core::types::{Code, GroupName, Partition, TopicName};
+use pilgrimage_engine::queue::Action;
 
 /// The most messages in a batch, and the bytes after which no further one joins its transaction.
 const BATCH: u64 = 100;

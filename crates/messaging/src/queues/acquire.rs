@@ -11,9 +11,9 @@ use crate::budget::{READ_COPIES, Share};
 use crate::coordinators::error::Denial;
 use crate::read::any_changed;
 use crate::{From, GroupError};
-use pilgrimage_core::queue::{Action, LockLost, Refusal, Reservation, Settings, Token};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
+use pilgrimage_engine::queue::{Action, LockLost, Refusal, Reservation, Settings, Token};
 use pilgrimage_node::coordinator::Lost;
 
 /// What a consumer asks a queue for.

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Queues;
 use crate::coordinators::question;
-use pilgrimage_core::queue::Position;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId};
+use pilgrimage_engine::queue::Position;
 use pilgrimage_node::coordinator::Held;
 
 const INTERVAL: Duration = Duration::from_secs(5);

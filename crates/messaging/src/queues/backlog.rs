@@ -18,12 +18,12 @@ use super::look::deliver_at;
 use super::{QueuePartition, Queues, find, keep};
 use crate::coordinators::question;
 use crate::groups::offsets::AT_ONCE;
-use pilgrimage_core::queue::{Position, Ranges, Standing};
 use pilgrimage_core::record::{Batch, RedrivenCopy};
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{
     Capability, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
 };
+use pilgrimage_engine::queue::{Position, Ranges, Standing};
 use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
 use pilgrimage_node::partition::PartitionHandle;
 

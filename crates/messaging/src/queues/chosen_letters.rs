@@ -11,10 +11,10 @@ use super::redrive::Redrive;
 use crate::coordinators::error::Denial;
 use crate::coordinators::question;
 use crate::{FetchError, GroupError};
-use pilgrimage_core::group::{Group, Offsets, REDRIVE, REMOVED_RUNS, Removed};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::telemetry::{QUEUE_DISCARDED, QUEUE_REDRIVEN};
 use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, TopicId, TopicName};
+use pilgrimage_engine::group::{Group, Offsets, REDRIVE, REMOVED_RUNS, Removed};
 use pilgrimage_node::coordinator::{Held, Subject};
 
 /// Which letters of a topic are removed, and up to where all are redriven.

@@ -11,11 +11,11 @@ use super::Queues;
 use super::dead_letters::is_letter_of;
 use crate::coordinators::error::Denial;
 use crate::{FetchError, GroupError};
-use pilgrimage_core::group::REDRIVE;
-use pilgrimage_core::queue::Standing;
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicName};
+use pilgrimage_engine::group::REDRIVE;
+use pilgrimage_engine::queue::Standing;
 
 /// Records of a partition that are looked at: several queues may have one topic for their letters.
 const LOOKED_AT: u64 = 100_000;

@@ -8,10 +8,10 @@ use futures_util::{FutureExt, StreamExt, stream};
 
 use super::{Queues, find, keep};
 use crate::{FetchError, GroupError};
-use pilgrimage_core::queue::DeadLetter;
 use pilgrimage_core::record::{Batch, DEAD_LETTER_QUEUE, RedrivenCopy, StoredRecord, says_when};
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName, TopicPartition};
+use pilgrimage_engine::queue::DeadLetter;
 use pilgrimage_node::coordinator::{Coordinator, Held};
 
 /// Headers of a dead letter: which queue gave the message up, where it stood and its time, after how many

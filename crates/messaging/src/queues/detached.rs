@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use super::{Queues, find, refuse};
 use crate::coordinators::question;
 use crate::{From, GroupError};
-use pilgrimage_core::group::Offsets;
-use pilgrimage_core::queue::Position;
 use pilgrimage_core::types::{Capability, Code, GroupName, TopicName};
+use pilgrimage_engine::group::Offsets;
+use pilgrimage_engine::queue::Position;
 use pilgrimage_node::coordinator::{Held, Subject};
 
 /// Tells a coordinator's queues that logs were truncated to these ends, and returns those that have forgotten

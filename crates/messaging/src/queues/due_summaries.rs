@@ -8,11 +8,11 @@ use quick_cache::sync::Cache;
 use tokio::time::Instant;
 
 use super::look::deliver_at;
-use pilgrimage_core::queue::Ranges;
 use pilgrimage_core::record::Batch;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::memory::MemoryPlan;
 use pilgrimage_core::types::{LeaderEpoch, Offset, Timestamp};
+use pilgrimage_engine::queue::Ranges;
 use pilgrimage_node::node::rpc::PartitionKey;
 use pilgrimage_node::partition::PartitionHandle;
 

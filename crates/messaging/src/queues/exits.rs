@@ -13,10 +13,10 @@ use crate::coordinators::error::Denial;
 use crate::coordinators::{Question, question};
 use crate::topics::letters::{CopyWait, drain};
 use crate::topics::sqs::ExpireBacklog;
-use pilgrimage_core::queue::{
+use pilgrimage_core::types::{Capability, GroupName, Partition, Timestamp, TopicName};
+use pilgrimage_engine::queue::{
     Action, Exits, Extent, LockLost, Position, Refusal, Settings, Token, Uncopied,
 };
-use pilgrimage_core::types::{Capability, GroupName, Partition, Timestamp, TopicName};
 use pilgrimage_node::coordinator::{Desk, Held, Subject};
 
 /// How long a rejection or release waits while its queue defers deaths, and how often it is retried.

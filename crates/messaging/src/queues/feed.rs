@@ -14,8 +14,8 @@ use super::routing::Route;
 use super::{Configure, Message, Queues, Reserve};
 use crate::read::any_changed;
 use crate::{From, GroupError, TopicError};
-use pilgrimage_core::queue::{Position, Settings};
 use pilgrimage_core::types::{Capability, Code, GroupName, Offset, Partition, TopicId};
+use pilgrimage_engine::queue::{Position, Settings};
 
 /// The longest sleep. A queue that is never asked stops holding back retention.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);

@@ -8,9 +8,9 @@ use super::record_cursor::RecordCursor;
 use super::{Queues, find};
 use crate::GroupError;
 use crate::coordinators::question;
-use pilgrimage_core::queue::{Position, Read};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::types::{Capability, GroupName, Offset, TopicName};
+use pilgrimage_engine::queue::{Position, Read};
 
 /// For each original and its copy, returns whether the queue has finished the original.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -8,10 +8,10 @@ use super::dead_letters::is_letter_of;
 use super::{QueuePartition, Queues};
 use crate::GroupError;
 use crate::coordinators::question;
-use pilgrimage_core::group::REDRIVE;
 use pilgrimage_core::health::{HealthState, Lane, Sample};
-use pilgrimage_core::queue::{Counts, Settings};
 use pilgrimage_core::types::{Capability, GroupName, Partition, TopicName};
+use pilgrimage_engine::group::REDRIVE;
+use pilgrimage_engine::queue::{Counts, Settings};
 
 /// Bytes that are read of a shared dead-letter topic's partition to tell whose letters it holds.
 const SCAN_BYTES: usize = 256 * 1024;

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use super::{Acknowledge, Queues, find};
 use crate::GroupError;
 use crate::coordinators::question;
-use pilgrimage_core::queue::{Action, LockLost, Token};
 use pilgrimage_core::types::{Capability, GroupName};
+use pilgrimage_engine::queue::{Action, LockLost, Token};
 use pilgrimage_node::coordinator::{Held, Subject};
 
 /// Acknowledges only the messages whose locks have not expired.

@@ -10,8 +10,8 @@ use tokio::time::Instant;
 use super::{Queues, find};
 use crate::GroupError;
 use crate::coordinators::question;
-use pilgrimage_core::queue::{Reservation, Token};
 use pilgrimage_core::types::{Capability, GroupName};
+use pilgrimage_engine::queue::{Reservation, Token};
 
 /// After this time, no further scan begins.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(1);

@@ -5,10 +5,10 @@ use bytes::Bytes;
 use super::dead_letters::{CUT, DEAD_LETTER_HEADERS, is_ours_or_due};
 use super::{Queues, dead_letter_topic};
 use crate::{FetchError, GroupError, ProduceError};
-use pilgrimage_core::queue::{Cause, DeadLetter, Token};
 use pilgrimage_core::record::{Batch, Fingerprint, Format, Record, StoredRecord, hash_key};
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{Capability, Code, GroupName, TopicName, TopicPartition, limits};
+use pilgrimage_engine::queue::{Cause, DeadLetter, Token};
 
 /// Bytes after which no further message joins an append.
 const APPEND_BYTES: usize = 1024 * 1024;

@@ -11,10 +11,10 @@ use super::dead_letters::{CUT, is_ours_or_due};
 use super::{Queues, find, keep};
 use crate::GroupError;
 use crate::coordinators::question;
-use pilgrimage_core::group::{REDRIVE, Removed};
-use pilgrimage_core::queue::{Position, Ranges};
 use pilgrimage_core::record::Record;
 use pilgrimage_core::types::{Capability, Code, GroupName, Offset, Partition, TopicId, TopicName};
+use pilgrimage_engine::group::{REDRIVE, Removed};
+use pilgrimage_engine::queue::{Position, Ranges};
 use pilgrimage_node::coordinator::Held;
 
 /// How long an empty receive waits for the letters that it has caused.

@@ -8,12 +8,12 @@ use futures_util::{StreamExt, stream};
 use super::acquire::{AT_ONCE, TAKE_BYTES};
 use super::{Queues, foreign_copies};
 use crate::FetchError;
-use pilgrimage_core::queue::{Candidate, Found, Read};
 use pilgrimage_core::record::{Batch, RecordRef, RedrivenCopy, StoredRecord, due, hash_key};
 use pilgrimage_core::tuning::{self, RarePath, threshold};
 use pilgrimage_core::types::{
     GroupName, Offset, Partition, Timestamp, TopicId, TopicName, TopicPartition,
 };
+use pilgrimage_engine::queue::{Candidate, Found, Read};
 
 /// Bytes read at a time from one partition; at first as many as small messages take.
 const READ_BYTES: usize = 1024 * 1024;

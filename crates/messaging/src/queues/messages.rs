@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 use super::{Queues, find, keep};
 use crate::coordinators::question;
 use crate::{FetchError, GroupError};
-use pilgrimage_core::queue::{Cancellation, Outlook, Position};
 use pilgrimage_core::record::{StoredRecord, due};
 use pilgrimage_core::telemetry::QUEUE_CANCELLED;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{
     Capability, Code, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
 };
+use pilgrimage_engine::queue::{Cancellation, Outlook, Position};
 use pilgrimage_node::shutdown::KeepOpen;
 
 /// Bytes of records that one page of delayed messages reads, and of one read.

@@ -54,12 +54,12 @@ use crate::groups::Groups;
 use crate::read::Reader;
 use crate::topics::Topics;
 use crate::write::Writer;
-use pilgrimage_core::queue::{
-    Action, Change, Found, Lease, LockLost, Position, Queue, Reservation, Settings, Standing, Token,
-};
 use pilgrimage_core::tuning::{self, RarePath};
 use pilgrimage_core::types::{
     Capability, GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName, limits,
+};
+use pilgrimage_engine::queue::{
+    Action, Change, Found, Lease, LockLost, Position, Queue, Reservation, Settings, Standing, Token,
 };
 use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
 use pilgrimage_node::node::Node;
@@ -501,7 +501,7 @@ impl Queues {
     ) -> Result<bool, GroupError> {
         // Before a topic is made for them.
         let sound = settings.check().and_then(|()| Settings::check_name(queue));
-        let sound = sound.map_err(pilgrimage_core::queue::Refusal::Settings);
+        let sound = sound.map_err(pilgrimage_engine::queue::Refusal::Settings);
         sound.map_err(|refusal| GroupError::Denied(refusal.into()))?;
         if settings.max_deliveries == limits::QUEUE_DELIVERIES_UNLIMITED
             && !self.topics.sqs().is_available().await

@@ -11,7 +11,7 @@ use super::look::Records;
 use super::reminder_topics::grown_at;
 use crate::FetchError;
 use crate::read::keys::{Search, partitions_of};
-use pilgrimage_core::queue::{Found, Read};
+use pilgrimage_engine::queue::{Found, Read};
 
 /// How long after a topic has grown a producer may still use its former partitions, in milliseconds. Kafka clients
 /// refresh their metadata every five minutes.

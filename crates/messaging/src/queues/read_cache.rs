@@ -12,10 +12,10 @@ use tokio::time::Instant;
 
 use super::Queues;
 use crate::FetchError;
-use pilgrimage_core::queue::Read;
 use pilgrimage_core::record::{Batch, HEADER_LEN, Header, Span};
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{LeaderEpoch, Offset, TopicName};
+use pilgrimage_engine::queue::Read;
 use pilgrimage_node::node::rpc::PartitionKey;
 
 const MAX_ENTRIES: usize = 32;

@@ -8,11 +8,11 @@ use super::{Queues, refuse};
 use crate::topics::reminders::{has_one_key_form, mark_writes, misplaced_at, reminders_entry};
 use crate::{From, GroupError};
 use pilgrimage_core::auth::directory;
-use pilgrimage_core::queue::{Position, Settings};
 use pilgrimage_core::record::{StoredRecord, partition_for_key};
 use pilgrimage_core::types::{
     Capability, Code, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
 };
+use pilgrimage_engine::queue::{Position, Settings};
 use pilgrimage_metadata::Catalog;
 use pilgrimage_node::node::{CatalogError, Node, Topic, TopicError};
 

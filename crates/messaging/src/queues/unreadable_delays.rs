@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use pilgrimage_core::queue::Candidate;
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::types::{GroupName, Partition, TopicName};
+use pilgrimage_engine::queue::Candidate;
 
 /// How long health reports such a record.
 const MAX_AGE: Duration = Duration::from_secs(3600);

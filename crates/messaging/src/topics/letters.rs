@@ -10,10 +10,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Topics;
 use crate::coordinators::question;
-use pilgrimage_core::queue::{Extent, Queue, Uncopied};
 use pilgrimage_core::types::{
     Capability, GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName,
 };
+use pilgrimage_engine::queue::{Extent, Queue, Uncopied};
 use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
 use pilgrimage_node::node::TopicError;
 use pilgrimage_node::replica::FirstUncopied;

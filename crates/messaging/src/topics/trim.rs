@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::Topics;
-use pilgrimage_core::queue::Extent;
 use pilgrimage_core::replication::TrimmedOn;
 use pilgrimage_core::types::{Capability, GroupName, LeaderEpoch, Offset, Partition, TopicName};
+use pilgrimage_engine::queue::Extent;
 use pilgrimage_metadata::ApplyError;
 use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
 use pilgrimage_node::node::{Topic, TopicError};

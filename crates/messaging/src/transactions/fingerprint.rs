@@ -4,9 +4,9 @@
 //! that of the `Debug` output which the versions up to 0.4.0 hashed.
 
 use super::escapes::is_escaped;
-use pilgrimage_core::group::Offsets;
-use pilgrimage_core::queue::{Action, Token};
 use pilgrimage_core::types::GroupName;
+use pilgrimage_engine::group::Offsets;
+use pilgrimage_engine::queue::{Action, Token};
 
 fn list(items: impl Iterator<Item = String>) -> String {
     Vec::from_iter(items).join(", ")

@@ -40,11 +40,11 @@ use crate::enforcement::Enforcement;
 use crate::groups::Groups;
 use crate::topics::Topics;
 use crate::write::Writer;
-use pilgrimage_core::queue::{Action, Token, Undecided};
 use pilgrimage_core::record::{Batch, Fingerprint, Mark, PartOf, Record, TraceContext, hash_key};
 use pilgrimage_core::types::{
     Acks, GroupName, Offset, Partition, Timestamp, TimestampType, TopicId, TopicName, limits,
 };
+use pilgrimage_engine::queue::{Action, Token, Undecided};
 use pilgrimage_node::coordinator::{Coordinator, TransactionAppend};
 use pilgrimage_node::node::{Node, Topic, TopicError};
 use pilgrimage_node::partition::{AppendError, AppendRequest, Appended};

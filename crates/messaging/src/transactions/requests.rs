@@ -13,9 +13,9 @@ use crate::coordinators::error::Denial;
 use crate::coordinators::question;
 use crate::groups::requests::Commit;
 use crate::queues::{Acknowledge, find};
-use pilgrimage_core::group::Offsets;
-use pilgrimage_core::queue::Undecided;
 use pilgrimage_core::types::GroupName;
+use pilgrimage_engine::group::Offsets;
+use pilgrimage_engine::queue::Undecided;
 use pilgrimage_node::coordinator::{Desk, Held, Subject, Transaction, TransactionAppend};
 use pilgrimage_node::partition::Appended;
 

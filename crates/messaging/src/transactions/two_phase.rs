@@ -14,8 +14,8 @@ use crate::GroupError;
 use crate::coordinators::error::Denial;
 use crate::coordinators::question;
 use crate::queues::{Acknowledge, find, keep};
-use pilgrimage_core::queue::Undecided;
 use pilgrimage_core::types::{GroupName, Outcome, limits};
+use pilgrimage_engine::queue::Undecided;
 use pilgrimage_node::coordinator::{Coordinator, Desk, Held, Lost, Subject};
 
 /// A queue holds messages for a transaction.

@@ -74,8 +74,8 @@ async fn fold(log: PartitionHandle) -> Option<Folded> {
 mod tests {
     use super::*;
     use crate::coordinator::{Held, Subject};
-    use pilgrimage_core::group::{Group, Offsets};
     use pilgrimage_core::types::{Partition, TopicId};
+    use pilgrimage_engine::group::{Group, Offsets};
 
     /// Groups by name, each with its committed offset and where the log says all of it.
     fn fold(groups: &[(&str, u64, u64)]) -> Fold {

@@ -11,9 +11,9 @@ use super::desk::Desk;
 use super::fold::{Entry, Fold, Held};
 use super::handle::Release;
 use super::logged::{Details, Logged, PendingOffsets};
-use pilgrimage_core::group::Group;
-use pilgrimage_core::group::classic::{self, ClassicGroup, Reply, Ticket};
 use pilgrimage_core::types::GroupName;
+use pilgrimage_engine::group::Group;
+use pilgrimage_engine::group::classic::{self, ClassicGroup, Reply, Ticket};
 
 /// The requests that wait, at most one for each member. Dropping this, as a coordinator does when it loses its
 /// leadership, fails them all.

@@ -7,9 +7,9 @@ use super::classic::Waiters;
 use super::fold::{Entry, Fold, Held};
 use super::logged::Logged;
 use super::transaction::Transaction;
-use pilgrimage_core::group::Topics;
-use pilgrimage_core::queue::ParkingBudget;
 use pilgrimage_core::types::{GroupName, LeaderEpoch, Timestamp};
+use pilgrimage_engine::group::Topics;
+use pilgrimage_engine::queue::ParkingBudget;
 use pilgrimage_metadata::View;
 
 /// The state, for as long as one request looks at it.

@@ -10,10 +10,10 @@ use super::logged::{Logged, parse};
 use super::lost::Stale;
 use super::transaction::Transaction;
 use super::transactional_ids::{IdIndex, state_of};
-use pilgrimage_core::group::{self, Group, Topics};
-use pilgrimage_core::queue::{self, Queue};
 use pilgrimage_core::record::{Batch, Record};
 use pilgrimage_core::types::{Cutoff, Offset, Timestamp, TopicId, limits};
+use pilgrimage_engine::group::{self, Group, Topics};
+use pilgrimage_engine::queue::{self, Queue};
 
 /// The state of one subject.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -404,8 +404,8 @@ pub(super) fn record(subject: &Subject, entry: &impl Serialize) -> Result<Record
 mod tests {
     use super::*;
     use crate::coordinator::TransactionAppend;
-    use pilgrimage_core::group::{Offsets, RETENTION_MS};
     use pilgrimage_core::types::{Partition, TopicId};
+    use pilgrimage_engine::group::{Offsets, RETENTION_MS};
 
     fn ended(decided_at: i64) -> Held {
         Held::Transaction(Transaction {

@@ -4,11 +4,11 @@ use serde::{Deserialize, Serialize};
 
 use super::Subject;
 use super::fold::{self, Entry, Fold, Held};
-use pilgrimage_core::group::PendingChange;
-use pilgrimage_core::group::classic::{CommitDetails, apply_details};
-use pilgrimage_core::queue::Exits;
 use pilgrimage_core::record::{Record, RecordRef};
 use pilgrimage_core::types::Capability;
+use pilgrimage_engine::group::PendingChange;
+use pilgrimage_engine::group::classic::{CommitDetails, apply_details};
+use pilgrimage_engine::queue::Exits;
 
 /// What a record says of its subject. [`Entry`] is released, and cannot gain a variant.
 #[derive(Debug)]

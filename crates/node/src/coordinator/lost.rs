@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::Subject;
 use super::fold::{self, Entry, Fold};
-use pilgrimage_core::group::Change;
 use pilgrimage_core::record::Record;
+use pilgrimage_engine::group::Change;
 
 /// No transaction has this id, so older versions pass over the filler.
 const FILLER: Subject = Subject::Aborted(0);

@@ -2,7 +2,7 @@
 //! consumer groups, queues and transactions whose names lead there.
 //!
 //! Its state is a fold of the partition's records. A request is decided in memory by the pure cores
-//! ([`group`](pilgrimage_core::group), [`queue`](pilgrimage_core::queue)), what it changed is appended, and it is
+//! ([`group`](pilgrimage_engine::group), [`queue`](pilgrimage_engine::queue)), what it changed is appended, and it is
 //! answered once that is committed (PROTOCOL G1, Q1). What arrives while an append is under way
 //! goes into the next one. When an append fails or the leadership goes, everything is dropped and
 //! folded anew by whoever leads next: memory never knows more than the log for long.

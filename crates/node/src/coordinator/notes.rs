@@ -10,9 +10,9 @@ use super::fold::Fold;
 use super::table::{Note, Position, Table};
 use super::task::COMMIT;
 use crate::partition::PartitionHandle;
-use pilgrimage_core::group::Topics;
 use pilgrimage_core::record::Header;
 use pilgrimage_core::types::Offset;
+use pilgrimage_engine::group::Topics;
 
 /// Time between two notes, at the least; and at the least so many times what the last one took.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use pilgrimage_core::group;
 use pilgrimage_core::types::GroupName;
+use pilgrimage_engine::group;
 
 /// What a record is about: its key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -16,10 +16,10 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::Subject;
 use super::fold::{Held, Kept};
-use pilgrimage_core::group::Topics;
-use pilgrimage_core::group::classic::has_offset_metadata;
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::types::{Offset, Partition, TopicId};
+use pilgrimage_engine::group::Topics;
+use pilgrimage_engine::group::classic::has_offset_metadata;
 use pilgrimage_metadata::MasterKeys;
 
 /// Up to where a log is taken in.

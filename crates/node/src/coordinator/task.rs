@@ -20,11 +20,11 @@ use super::notes::Notes;
 use super::stopwatch::Stopwatch;
 use super::table::Table;
 use crate::partition::{AppendError, AppendRequest, Appended, PartitionHandle, Role};
-use pilgrimage_core::group::Topics;
 use pilgrimage_core::record::{BatchBuilder, Codec, Producer};
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::tuning::{self, RarePath, threshold};
 use pilgrimage_core::types::{Acks, Clock, LeaderEpoch, Offset, Shape, Timestamp, limits};
+use pilgrimage_engine::group::Topics;
 use pilgrimage_metadata::{TopicEntry, View};
 
 /// The time by which something may be forgotten for its age; none while no clock can be believed

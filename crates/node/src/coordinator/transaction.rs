@@ -4,8 +4,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::partition::Appended;
-use pilgrimage_core::group::Offsets;
 use pilgrimage_core::types::{GroupName, Partition, Timestamp, TopicId};
+use pilgrimage_engine::group::Offsets;
 
 /// A transaction of one request (PROTOCOL X1). That it stands in the log is the decision: whatever it
 /// is to append is appended from then on, again and again until every partition has it. Each batch

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Subject;
 use super::desk::Desk;
 use super::fold::Held;
-use pilgrimage_core::group::Group;
 use pilgrimage_core::transaction::{IDLE_MS, Phase, Rollback, TransactionalId};
 use pilgrimage_core::types::{Capability, Cutoff, Timestamp};
+use pilgrimage_engine::group::Group;
 
 /// Idle ids that are removed in one step.
 const REMOVED_AT_ONCE: usize = 1000;

@@ -9,10 +9,10 @@ use super::routing::RouteError;
 use crate::partition::{self, MaintainError};
 use pilgrimage_cluster::SecretError;
 use pilgrimage_core::auth::AuthError;
-use pilgrimage_core::queue::Uncopied;
 use pilgrimage_core::types::{
     Code, InvalidName, InvalidSettings, Offset, Partition, TopicName, TopicPartition,
 };
+use pilgrimage_engine::queue::Uncopied;
 use pilgrimage_metadata as metadata;
 
 /// Why a broker could not be opened.

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use pilgrimage_core::queue::Token;
 use pilgrimage_core::tuning::threshold;
+use pilgrimage_engine::queue::Token;
 use pilgrimage_messaging::Message;
 
 /// Most records that are remembered. Beyond them, the queue's count applies.

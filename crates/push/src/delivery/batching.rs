@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::is_event;
-use pilgrimage_core::queue::Token;
 use pilgrimage_core::tuning::threshold;
+use pilgrimage_engine::queue::Token;
 use pilgrimage_messaging::Message;
 
 /// The records of one request, unless a single one is larger.

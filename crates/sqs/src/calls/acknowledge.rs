@@ -5,7 +5,7 @@ use crate::protocol::error::{Kind, Result, invalid};
 use crate::protocol::queue_attributes::Queue;
 use crate::protocol::requests::{Entries, VISIBILITY, within};
 use crate::service::Reply;
-use pilgrimage_core::queue::{Action, Token};
+use pilgrimage_engine::queue::{Action, Token};
 
 impl Call<'_> {
     pub(super) async fn delete_messages(

@@ -17,7 +17,7 @@ use crate::protocol::requests::{Action, Request};
 use crate::service::{Reply, Sqs};
 use pilgrimage_broker::{Admitted, Authenticated, SqsEntry, SqsFeatures};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::queue::Settings;
+use pilgrimage_engine::queue::Settings;
 
 pub(crate) struct Call<'a> {
     pub(crate) sqs: &'a Sqs,

@@ -14,9 +14,9 @@ use crate::protocol::requests::Receive;
 use crate::service::Reply;
 use pilgrimage_broker::budget::{RESPONSE_TIMEOUT, Share};
 use pilgrimage_broker::{Acquire, AuthError, Message};
-use pilgrimage_core::queue::{Action, Token};
 use pilgrimage_core::record::hash_key;
 use pilgrimage_core::types::{Partition, Timestamp, TopicName};
+use pilgrimage_engine::queue::{Action, Token};
 
 /// How often a long poll checks its caller's key and rights.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);

@@ -3,9 +3,9 @@
 use std::fmt;
 
 use super::error::{Error, Kind, Result, invalid, missing};
-use pilgrimage_core::queue::Token;
 use pilgrimage_core::record::murmur2;
 use pilgrimage_core::types::{GroupName, TopicName};
+use pilgrimage_engine::queue::Token;
 
 /// The AWS account in URLs and ARNs.
 pub const ACCOUNT: &str = "000000000000";

@@ -7,8 +7,8 @@ use super::error::{Kind, Result, invalid};
 use super::names::{Endpoint, QueueName};
 use super::redrive_policies::{AllowPolicy, RedrivePolicy};
 use super::requests::{DELAY, Strings, VISIBILITY, WAIT, within};
-use pilgrimage_core::queue::Settings;
 use pilgrimage_core::types::{Timestamp, TopicId, limits};
+use pilgrimage_engine::queue::Settings;
 
 /// The largest message, and the largest batch.
 pub(crate) const MESSAGE_BYTES: u32 = 1024 * 1024;

@@ -3,11 +3,11 @@
 use super::*;
 use pilgrimage_api::v1::UserPatch;
 use pilgrimage_core::auth::{AclOperation, AclResource, AclRule, Effect};
-use pilgrimage_core::group::classic::{
+use pilgrimage_engine::group::classic::{
     Assignment, Committed, Join, Joined, Leaving, Protocol, Refusal, Sender, State, Summary,
     SyncRequest,
 };
-use pilgrimage_core::group::{MemberId, Phase};
+use pilgrimage_engine::group::{MemberId, Phase};
 use pilgrimage_metadata::level;
 
 const GROUP: &str = "billing";

@@ -1,9 +1,9 @@
 //! What would do harm to the state of groups and queues, and must not.
 
 use super::*;
-use pilgrimage_core::group::{Group, MemberId, Poll as GroupPoll, Subscription, Topics};
-use pilgrimage_core::queue::Undecided;
 use pilgrimage_core::record::{BatchBuilder, Codec, Extension, Key, Producer};
+use pilgrimage_engine::group::{Group, MemberId, Poll as GroupPoll, Subscription, Topics};
+use pilgrimage_engine::queue::Undecided;
 use pilgrimage_messaging::queues::Acknowledge;
 use pilgrimage_messaging::transactions::requests::{Decide, Decided, Judge};
 use pilgrimage_node::coordinator::{self, Held, Subject, TransactionAppend};

@@ -1,8 +1,8 @@
 //! Dead letters whose first copy may not have arrived, and those of queues with long names.
 
 use super::*;
-use pilgrimage_core::queue::{Cause, DeadLetter};
 use pilgrimage_core::record::Mark;
+use pilgrimage_engine::queue::{Cause, DeadLetter};
 
 #[tokio::test]
 async fn a_letter_that_was_sent_cut_and_did_not_arrive_is_sent_again() {

@@ -13,10 +13,10 @@ use super::record_cursor::RecordCursor;
 use crate::coordinators::error::Denial;
 use crate::enforcement::Checked;
 use crate::{GroupError, Once, Place, Produce, ProduceError};
-use pilgrimage_core::group::REDRIVE;
 use pilgrimage_core::telemetry::QUEUE_REDRIVEN;
 use pilgrimage_core::tuning::{self, RarePath, threshold};
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
+use pilgrimage_engine::group::REDRIVE;
 use pilgrimage_node::node::TopicError;
 
 /// Offsets after which progress is stored, because the caller may disconnect at any time.

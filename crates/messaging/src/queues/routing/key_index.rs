@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::table::Id;
-use pilgrimage_core::queue::{Claim, ParkingBudget};
+use pilgrimage_engine::queue::{Claim, ParkingBudget};
 
 /// A hint, or none for every key.
 type Key = Option<u32>;

@@ -13,8 +13,8 @@ use super::{Router, Subscriber};
 use crate::GroupError;
 use crate::coordinators::question;
 use crate::queues::{Nothing, Queues, Reserve, find, keep, set_filtered};
-use pilgrimage_core::queue::{Demand, Reservation, Stretch};
 use pilgrimage_core::types::GroupName;
+use pilgrimage_engine::queue::{Demand, Reservation, Stretch};
 
 /// The least time between two writes for partitions without a match. Until then, retention keeps their records.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(30);

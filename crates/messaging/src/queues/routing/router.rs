@@ -16,11 +16,11 @@ use super::table::{Chunk, Id, Table};
 use super::{Excluded, Route, Subscriber};
 use crate::budget::Share;
 use crate::queues::Queues;
-use pilgrimage_core::queue::{Demand, Position, Restart, Stretch};
 use pilgrimage_core::record::{RedrivenCopy, StoredRecord};
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::tuning::{self, RarePath};
 use pilgrimage_core::types::{GroupName, LeaderEpoch, Partition, TopicId};
+use pilgrimage_engine::queue::{Demand, Position, Restart, Stretch};
 use pilgrimage_metadata::{Catalog, View};
 use pilgrimage_node::node::rpc::PartitionKey;
 

@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use super::Subscriber;
 use super::key_index::KeyIndex;
-use pilgrimage_core::queue::{ParkingBudget, Restart, Stretch, key_hint};
 use pilgrimage_core::record::{RedrivenCopy, StoredRecord};
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{GroupName, Partition, TopicId};
+use pilgrimage_engine::queue::{ParkingBudget, Restart, Stretch, key_hint};
 use pilgrimage_render::Decoded;
 use pilgrimage_render::filter::Filter;
 

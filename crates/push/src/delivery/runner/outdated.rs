@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Event, Runner};
-use pilgrimage_core::queue::Action;
 use pilgrimage_core::record::due;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::Timestamp;
+use pilgrimage_engine::queue::Action;
 use pilgrimage_messaging::queues::latest::State;
 use pilgrimage_messaging::{GroupError, Message};
 

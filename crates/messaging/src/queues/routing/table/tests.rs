@@ -1,9 +1,9 @@
 //! Routing the records of one partition.
 
 use super::*;
-use pilgrimage_core::queue::{Claim, Position};
 use pilgrimage_core::record::Record;
 use pilgrimage_core::types::{Offset, Timestamp};
+use pilgrimage_engine::queue::{Claim, Position};
 
 fn record(offset: u64) -> StoredRecord {
     let record = Record::text(format!("v{}", offset % 5))

@@ -1,0 +1,14 @@
+//! The limits of a queue that several modules apply, and that a test may shrink.
+
+use pilgrimage_core::tuning::threshold;
+use pilgrimage_core::types::limits;
+
+/// The most messages that a queue tracks.
+pub(super) fn messages() -> usize {
+    threshold("queue_messages", 8, limits::QUEUE_MESSAGES)
+}
+
+/// The most ends, cancellations or unseen ranges that the partitions of a queue remember together.
+pub(super) fn ends() -> usize {
+    threshold("queue_ends", 16, limits::QUEUE_ENDS)
+}

@@ -1,0 +1,86 @@
+//! What is written down of a queue.
+
+use pilgrimage_core::types::{Offset, Timestamp, TopicId};
+use serde::{Deserialize, Serialize};
+
+use super::{Position, Prepared, Ranges, Settings, Slot};
+
+/// One durable transition. A queue is the fold of its changes.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Change {
+    /// The settings are these.
+    Configured(Settings),
+    /// Further partitions of a topic are consumed, each from there on.
+    Followed(TopicId, Vec<Offset>),
+    /// The topic is gone, or not consumed any more.
+    Unfollowed(TopicId),
+    /// Partitions begin anew, there.
+    Reset(Vec<Position>),
+    /// The logs of partitions end there now, by an unclean election: what comes there is new.
+    Cut(Vec<Position>),
+    /// What became of messages.
+    Moved(Moves),
+    /// Messages are held for a transaction, by its id.
+    Prepared(u128, Prepared),
+    /// Whether a transaction that messages were held for has happened.
+    Settled(u128, bool),
+}
+
+/// What becomes of messages, by partition.
+pub(super) type Moves = Vec<(Slot, Vec<(Step, Ranges)>)>;
+
+/// What becomes of a message. In the order in which the steps of one change are taken.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Step {
+    /// It waits, until that time at least. With the hash of its key where the order of keys counts,
+    /// otherwise 0.
+    Kept(Timestamp, u64),
+    /// A consumer has it, for so many milliseconds.
+    Leased(u32),
+    /// The consumer that has it keeps it for so many milliseconds more.
+    Renewed(u32),
+    /// A transaction decides what becomes of it.
+    Held,
+    /// It was given back.
+    Released,
+    /// It was given back for so many milliseconds. With the time of the wall clock at which they are over.
+    Paused(u64, Timestamp),
+    /// It is finished: a consumer accepted it, it was cancelled, or compaction removed it.
+    Accepted,
+    /// It is not delivered again.
+    Died(Cause),
+    /// Its copy is in the dead-letter topic.
+    Buried,
+    /// The log no longer has it.
+    Expired,
+}
+
+// `Step` is released and cannot gain variants, so newer steps use a time and a hash that no message has.
+impl Step {
+    /// It was cancelled by its offset, and stays so after a reset. From cluster level 5.
+    pub(super) const CANCELLED: Self = Self::Kept(Timestamp(i64::MAX), u64::MAX - 1);
+    /// It waits, and only its offset is stored. A later `Kept` tracks it again. From cluster level 5.
+    pub(super) const PARKED: Self = Self::Kept(Timestamp(i64::MAX), u64::MAX);
+}
+
+/// Why a message is dead.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    /// It was delivered as often as the queue allows, and never accepted.
+    MaxDeliveries,
+    /// A consumer rejected it, for this reason.
+    Rejected(String),
+}
+
+impl Cause {
+    /// Bytes of the reason that a consumer gave.
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Self::MaxDeliveries => 0,
+            Self::Rejected(reason) => reason.len(),
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! As in SQS, a queue can let a message outlive its last lock until the next acquire, so that its slow consumer can
+//! still accept it.
+
+use pilgrimage_core::types::Timestamp;
+
+use super::acknowledge::Draft;
+use super::share::Stage;
+use super::{Cause, Change, Queue, Slot, Step};
+
+/// How long a message waits for that acquire, in milliseconds. Retention could otherwise delete it without a letter.
+const GRACE_MS: u64 = 3_600_000;
+
+impl Queue {
+    /// Switches this on, and returns whether it was off. The queue must then be written as a whole.
+    #[doc(hidden)]
+    pub fn spare_overdue(&mut self) -> bool {
+        !std::mem::replace(&mut self.spares_overdue, true)
+    }
+
+    /// When a message dies at the latest, if its last lock has expired. A lock of no length was given up on purpose.
+    fn overdue_until(&self, slot: Slot, offset: u64, now: u64) -> Option<u64> {
+        let share = self
+            .share(slot)
+            .filter(|it| !it.replaced.contains(&offset))?;
+        let entry = share.open.get(&offset)?;
+        let Stage::Leased {
+            lock_ms: 2..,
+            until,
+            ..
+        } = entry.stage
+        else {
+            return None;
+        };
+        let is_overdue = until <= now && self.settings.max_deliveries <= entry.attempt;
+        is_overdue.then_some(until.saturating_add(GRACE_MS))
+    }
+
+    /// Takes the messages that may wait out of the exhausted ones, and puts those back that have waited too long.
+    pub(super) fn sort_overdue(&mut self, now: u64) {
+        if !self.spares_overdue {
+            return;
+        }
+        while let Some((_, slot, offset)) = self
+            .agenda
+            .overdue
+            .first()
+            .copied()
+            .filter(|it| it.0 <= now)
+        {
+            self.agenda.overdue.pop_first();
+            if self.overdue_until(slot, offset, now).is_some() {
+                self.agenda.exhausted.insert((slot, offset));
+            }
+        }
+        for (slot, offset) in std::mem::take(&mut self.agenda.exhausted) {
+            match self.overdue_until(slot, offset, now) {
+                Some(until) if now < until => self.agenda.overdue.insert((until, slot, offset)),
+                _ => self.agenda.exhausted.insert((slot, offset)),
+            };
+        }
+    }
+
+    /// Lets the messages die that have waited for an acquire.
+    #[doc(hidden)]
+    pub fn end_overdue(&mut self, now: u64, wall: Timestamp) -> Vec<Change> {
+        if !self.spares_overdue || self.defers_deaths(now) {
+            return Vec::new();
+        }
+        let (mut changes, mut draft) = (self.tick(now, wall), Draft::default());
+        for (_, slot, offset) in std::mem::take(&mut self.agenda.overdue) {
+            if self.overdue_until(slot, offset, now).is_some() {
+                draft.extend([(slot, Step::Died(Cause::MaxDeliveries), offset)]);
+            }
+        }
+        changes.extend(self.take(&mut draft, now));
+        changes
+    }
+}

@@ -1,0 +1,211 @@
+//! The due times and key hashes of parked messages. It is never stored: a new coordinator reads it from the log.
+
+use std::collections::BTreeMap;
+
+use pilgrimage_core::types::Timestamp;
+
+use super::offsets::BLOCK;
+use super::sorted::{SortedSet, insert_at, remove_at};
+
+/// A parked message.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(in crate::queue) struct Waiting {
+    pub(in crate::queue) offset: u64,
+    /// The hash of its key in a queue that uses keys, otherwise 0.
+    pub(in crate::queue) key: u64,
+    pub(in crate::queue) due: Timestamp,
+}
+
+/// A message in 16 bytes.
+#[derive(Debug, Clone, Copy)]
+struct Entry {
+    key: u64,
+    /// From the highest bit: the due time, `BLOCKED`, and the offset within its block.
+    packed: u64,
+}
+
+/// An earlier message of its key is unfinished, in a queue with `key_ordered`.
+const BLOCKED: u64 = BLOCK;
+const DUE_SHIFT: u32 = BLOCKED.ilog2() + 1;
+
+impl Entry {
+    fn due(self) -> Timestamp {
+        Timestamp((self.packed >> DUE_SHIFT) as i64)
+    }
+
+    fn is_blocked(self) -> bool {
+        self.packed & BLOCKED != 0
+    }
+
+    fn unpack(self, block: u64) -> Waiting {
+        Waiting {
+            offset: block * BLOCK + self.packed % BLOCK,
+            key: self.key,
+            due: self.due(),
+        }
+    }
+}
+
+const NEVER: Timestamp = Timestamp(i64::MAX);
+
+#[derive(Debug)]
+struct Block {
+    /// By offset.
+    entries: Vec<Entry>,
+    /// No entry that is not blocked is due before this time.
+    earliest: Timestamp,
+    blocked: usize,
+}
+
+impl Block {
+    fn position(&self, offset: u64) -> Result<usize, usize> {
+        let entries = &self.entries;
+        entries.binary_search_by_key(&(offset % BLOCK), |it| it.packed % BLOCK)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(in crate::queue) struct Index {
+    /// By `offset / BLOCK`. No block is empty.
+    blocks: BTreeMap<u64, Block>,
+    by_key: SortedSet<[u32; 3]>,
+    len: usize,
+    /// Every parked message below this offset is in the index.
+    pub(in crate::queue) complete_to: u64,
+}
+
+/// A queue is cloned in order to be stored, which needs no index and must not double its memory.
+impl Clone for Index {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
+}
+
+impl PartialEq for Index {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+/// Half of the hash, and the offset. A lookup compares the other half in the entry.
+fn key_item(key: u64, offset: u64) -> [u32; 3] {
+    [key as u32, (offset >> 32) as u32, offset as u32]
+}
+
+impl Index {
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(in crate::queue) fn get(&self, offset: u64) -> Option<Waiting> {
+        let block = self.blocks.get(&(offset / BLOCK))?;
+        Some(block.entries[block.position(offset).ok()?].unpack(offset / BLOCK))
+    }
+
+    pub(in crate::queue) fn insert(&mut self, message: Waiting, is_blocked: bool) {
+        let Waiting { offset, key, due } = message;
+        let block = self.blocks.entry(offset / BLOCK).or_insert(Block {
+            entries: Vec::new(),
+            earliest: NEVER,
+            blocked: 0,
+        });
+        let Err(index) = block.position(offset) else {
+            return;
+        };
+        // The latest time that fits is over 30,000 years ahead.
+        let due = due.0.clamp(0, i64::MAX >> DUE_SHIFT) as u64;
+        let packed = (due << DUE_SHIFT) | (u64::from(is_blocked) * BLOCKED) | (offset % BLOCK);
+        let entry = Entry { key, packed };
+        insert_at(&mut block.entries, index, entry);
+        match is_blocked {
+            true => block.blocked += 1,
+            false => block.earliest = block.earliest.min(entry.due()),
+        }
+        if key != 0 {
+            self.by_key.insert(key_item(key, offset));
+        }
+        self.len += 1;
+    }
+
+    /// Returns the message's key.
+    pub(super) fn remove(&mut self, offset: u64) -> Option<u64> {
+        let block = self.blocks.get_mut(&(offset / BLOCK))?;
+        let index = block.position(offset).ok()?;
+        let entry = remove_at(&mut block.entries, index);
+        block.blocked -= usize::from(entry.is_blocked());
+        if block.entries.is_empty() {
+            self.blocks.remove(&(offset / BLOCK));
+        }
+        self.by_key.remove(key_item(entry.key, offset));
+        self.len -= 1;
+        Some(entry.key)
+    }
+
+    pub(in crate::queue) fn keys(&self) -> impl Iterator<Item = u64> {
+        let entries = self.blocks.values().flat_map(|block| &block.entries);
+        entries.map(|entry| entry.key)
+    }
+
+    /// The messages of a key, by offset.
+    pub(in crate::queue) fn of_key(&self, key: u64) -> impl Iterator<Item = Waiting> {
+        let items = self.by_key.starting_at(key_item(key, 0));
+        let items = items.take_while(move |[half, ..]| key != 0 && *half == key as u32);
+        let offsets = items.map(|[_, high, low]| (u64::from(high) << 32) | u64::from(low));
+        let messages = offsets.filter_map(|offset| self.get(offset));
+        messages.filter(move |message| message.key == key)
+    }
+
+    pub(in crate::queue) fn first_of(&self, key: u64) -> Option<Waiting> {
+        self.of_key(key).next()
+    }
+
+    /// Lets the first message of a key fall due.
+    pub(in crate::queue) fn unblock(&mut self, key: u64) {
+        if let Some(first) = self.first_of(key)
+            && let Some(block) = self.blocks.get_mut(&(first.offset / BLOCK))
+            && let Ok(index) = block.position(first.offset)
+            && block.entries[index].is_blocked()
+        {
+            block.entries[index].packed &= !BLOCKED;
+            block.blocked -= 1;
+            block.earliest = block.earliest.min(first.due);
+        }
+    }
+
+    /// No message falls due before this time.
+    pub(in crate::queue) fn earliest(&self) -> Option<Timestamp> {
+        let earliest = self.blocks.values().map(|block| block.earliest).min();
+        earliest.filter(|it| *it != NEVER)
+    }
+
+    /// Up to `most` messages that are due and not blocked, by offset. The caller must remove them.
+    pub(in crate::queue) fn pick_due(&mut self, wall: Timestamp, most: usize) -> Vec<Waiting> {
+        let mut picked = Vec::new();
+        for (number, block) in &mut self.blocks {
+            if wall < block.earliest || picked.len() == most {
+                continue;
+            }
+            block.earliest = NEVER;
+            for entry in block.entries.iter().filter(|it| !it.is_blocked()) {
+                match entry.due() <= wall && picked.len() < most {
+                    true => picked.push(entry.unpack(*number)),
+                    false => block.earliest = block.earliest.min(entry.due()),
+                }
+            }
+        }
+        picked
+    }
+
+    /// The messages from `start` on whose time has come, blocked or not.
+    pub(in crate::queue) fn past_due(
+        &self,
+        start: u64,
+        wall: Timestamp,
+    ) -> impl Iterator<Item = Waiting> {
+        let blocks = self.blocks.range(start / BLOCK..);
+        let blocks = blocks.filter(move |(_, block)| block.earliest <= wall || block.blocked != 0);
+        let all =
+            blocks.flat_map(|(number, block)| block.entries.iter().map(|it| it.unpack(*number)));
+        all.filter(move |it| start <= it.offset && it.due <= wall)
+    }
+}

@@ -1,0 +1,361 @@
+//! What a queue knows of one partition.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use pilgrimage_core::types::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::cancelled::Cancelled;
+use super::filtered::Filtered;
+use super::parked::Parked;
+use super::{Cause, Ranges};
+
+/// One partition as one queue consumes it (KIP-932 calls it a share-partition).
+///
+/// A message is in one place: `unseen`, `parked`, `open`, `dying`; or it is finished, which needs no memory.
+/// All below the lowest of the four is done.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Share {
+    /// That of the queue when this partition began, or began anew.
+    #[serde(rename = "g")]
+    pub(super) generation: u64,
+    /// What nobody has looked at: all from some offset on, and what concurrent reads have left out.
+    #[serde(rename = "u")]
+    pub(super) unseen: Ranges,
+    /// Messages that were delivered or put off, and are not finished.
+    #[serde(
+        rename = "o",
+        default,
+        skip_serializing_if = "BTreeMap::is_empty",
+        with = "runs"
+    )]
+    pub(super) open: BTreeMap<u64, Entry>,
+    /// Dead messages whose copy is not in the dead-letter topic yet.
+    #[serde(rename = "d", default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) dying: BTreeMap<u64, Dying>,
+    /// How messages ended that were not accepted at the first delivery: those with the highest
+    /// offsets.
+    #[serde(rename = "e", default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) ends: BTreeMap<u64, End>,
+    /// Messages that died, and are not dying any more.
+    #[serde(rename = "x", default, skip_serializing_if = "is_zero")]
+    pub(super) dead: u64,
+    /// Messages that the log lost before they were finished.
+    #[serde(rename = "l", default, skip_serializing_if = "is_zero")]
+    pub(super) expired: u64,
+    /// Open messages that a newer record replaced while they were in flight. They are not delivered again.
+    #[serde(rename = "r", default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) replaced: BTreeSet<u64>,
+    /// With `latest_per_key`, the open messages that are redriven dead letters.
+    #[serde(rename = "v", default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) redriven: BTreeSet<u64>,
+    /// From cluster level 5.
+    #[serde(rename = "c", default, skip_serializing_if = "Cancelled::is_empty")]
+    pub(super) cancelled: Cancelled,
+    /// From cluster level 5.
+    #[serde(rename = "p", default, skip_serializing_if = "Parked::is_empty")]
+    pub(super) parked: Parked,
+    #[serde(skip)]
+    pub(super) live: Live,
+}
+
+/// What follows from the durable part, or concerns this coordinator only.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Live {
+    /// What is unseen and not reserved.
+    pub(super) free: Ranges,
+    /// Up to where the log can be read, if anybody has said so.
+    pub(super) end: Option<u64>,
+    /// How far the consumer has compared the records with its filter.
+    pub(super) filtered: Option<Filtered>,
+    /// What may be delivered again now.
+    pub(super) ready: BTreeSet<u64>,
+    /// Those of them that are new and had no delay.
+    pub(super) undelayed: BTreeSet<u64>,
+    /// The unfinished messages of each key.
+    pub(super) keys: BTreeSet<(u64, u64)>,
+    /// With `latest_per_key`, the offset of each key's latest unfinished message.
+    pub(super) latest: Option<BTreeMap<u64, u64>>,
+    /// The key hashes that are older than the salt. Their messages are not parked, because an index has salted ones.
+    pub(super) unsalted: BTreeSet<u64>,
+    /// Whether the last scan stopped short of the end of the log.
+    pub(super) is_scanning: bool,
+    /// Up to where a full queue has compared unseen records with its open messages.
+    pub(super) scanned_ahead: u64,
+    /// Messages that those records replaced while they were in flight. A new coordinator finds them again.
+    pub(super) replaced_ahead: BTreeSet<u64>,
+    /// Due messages that a hidden record may replace. They wait until a scan gets further.
+    pub(super) in_doubt: BTreeSet<u64>,
+    /// Number of leases that are not over.
+    pub(super) leased: usize,
+    /// Number of reservations of unseen messages.
+    pub(super) looking: usize,
+    /// Number of reads for the index of parked messages.
+    pub(super) indexing: usize,
+    /// Its log could not be read: nobody is sent there before that time.
+    pub(super) alone_until: u64,
+    /// How many messages to look at beyond those wanted: the last look found that many that have to
+    /// wait.
+    pub(super) ahead: u32,
+}
+
+/// A message that is not finished.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) struct Entry {
+    /// Number of deliveries.
+    pub(super) attempt: u32,
+    /// Hash of its key in a queue that uses keys, otherwise 0.
+    pub(super) key: u64,
+    pub(super) stage: Stage,
+}
+
+/// Times are milliseconds of the coordinator's monotonic clock, but for those named `at`.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) enum Stage {
+    /// A consumer has it, or had it and has let the time pass.
+    #[serde(rename = "l")]
+    Leased {
+        #[serde(rename = "m")]
+        lock_ms: u32,
+        #[serde(skip)]
+        until: u64,
+        /// When this delivery began, or this coordinator took over.
+        #[serde(skip)]
+        since: u64,
+    },
+    /// A transaction decides what becomes of it.
+    #[serde(rename = "h")]
+    Held,
+    /// It was given back and waits a while.
+    #[serde(rename = "r")]
+    Released {
+        #[serde(skip)]
+        since: u64,
+    },
+    /// It was given back for a time that its consumer chose. It is measured by the monotonic clock: a
+    /// wall clock that was wrong for a moment must not keep the message for years. A new coordinator
+    /// has only `at` to tell what is left, which is `delay_ms` at most.
+    #[serde(rename = "p")]
+    Paused {
+        #[serde(rename = "m")]
+        delay_ms: u64,
+        #[serde(rename = "t")]
+        at: Timestamp,
+        #[serde(skip)]
+        until: u64,
+    },
+    /// It waits for a time of the wall clock, and for those of its key that stand before it.
+    #[serde(rename = "d")]
+    Kept {
+        #[serde(rename = "t")]
+        at: Timestamp,
+    },
+}
+
+/// Queues are equal if what is written down of them is.
+impl PartialEq for Stage {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Leased { lock_ms, .. }, Self::Leased { lock_ms: other, .. }) => lock_ms == other,
+            (Self::Held, Self::Held) | (Self::Released { .. }, Self::Released { .. }) => true,
+            (Self::Kept { at }, Self::Kept { at: other }) => at == other,
+            (
+                Self::Paused { delay_ms, at, .. },
+                Self::Paused {
+                    delay_ms: other,
+                    at: other_at,
+                    ..
+                },
+            ) => (delay_ms, at) == (other, other_at),
+            _ => false,
+        }
+    }
+}
+
+impl PartialEq for Live {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+/// A dead message whose copy is not in the dead-letter topic yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Dying {
+    #[serde(rename = "a")]
+    pub(super) attempt: u32,
+    #[serde(rename = "c")]
+    pub(super) cause: Cause,
+    /// That of the partition when it died: a reset that leaves it behind does not change its token.
+    #[serde(rename = "g", default)]
+    pub(super) generation: u64,
+}
+
+/// How a message ended, and at which delivery.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum End {
+    #[serde(rename = "a")]
+    Accepted(u32),
+    #[serde(rename = "d")]
+    Dead(u32),
+    #[serde(rename = "l")]
+    Expired,
+}
+
+impl Share {
+    pub(super) fn new(generation: u64, from: u64) -> Self {
+        Self {
+            generation,
+            unseen: Ranges::from(from),
+            open: BTreeMap::new(),
+            dying: BTreeMap::new(),
+            ends: BTreeMap::new(),
+            dead: 0,
+            expired: 0,
+            replaced: BTreeSet::new(),
+            redriven: BTreeSet::new(),
+            cancelled: Cancelled::default(),
+            parked: Parked::default(),
+            live: Live::default(),
+        }
+    }
+
+    /// The log has lost what it had from `end` on, and has something else there, or will.
+    pub(super) fn cut(&mut self, generation: u64, end: u64) {
+        self.generation = generation;
+        self.unseen.remove(end..u64::MAX);
+        self.unseen.insert(end..u64::MAX);
+        self.open.split_off(&end);
+        self.dying.split_off(&end);
+        self.replaced.split_off(&end);
+        self.redriven.split_off(&end);
+        self.ends.split_off(&end);
+        self.cancelled.cut(end);
+        self.parked.remove(end..u64::MAX);
+        self.live.end = None;
+    }
+
+    /// Everything below is finished.
+    pub(super) fn done(&self) -> u64 {
+        let unseen = self.unseen.first().map(|range| range.start);
+        let open = self.open.first_key_value().map(|(offset, _)| *offset);
+        let dying = self.dying.first_key_value().map(|(offset, _)| *offset);
+        let lowest = [unseen, open, dying, self.parked.first_from(0)]
+            .into_iter()
+            .flatten()
+            .min();
+        lowest.unwrap_or(u64::MAX)
+    }
+
+    /// Whether there may be messages that nobody has looked at or is about to.
+    pub(super) fn has_new(&self) -> bool {
+        let end = self.live.end.unwrap_or(u64::MAX);
+        let first = self.live.free.first();
+        first.is_some_and(|range| range.start < end)
+    }
+
+    /// Whether each of these messages is finished or parked, so that a read can pass over it.
+    pub(super) fn is_finished(&self, offsets: Range<u64>) -> bool {
+        self.unseen.within(offsets.clone()).next().is_none()
+            && self.open.range(offsets).next().is_none()
+    }
+
+    /// Where the first free stretch ends, at `limit` at the latest. It leads across finished messages, so that
+    /// cancelled ones do not break a backlog into small reads.
+    pub(super) fn free_end(&self, limit: u64) -> u64 {
+        let mut free = self.live.free.within(0..limit);
+        let mut end = free.next().map_or(limit, |first| first.end);
+        for next in free {
+            if !self.is_finished(end..next.start) {
+                break;
+            }
+            end = next.end;
+        }
+        end
+    }
+
+    /// Offers those of the offsets to consumers that are still unseen.
+    pub(super) fn free_unseen(&mut self, offsets: Range<u64>) {
+        for range in self.unseen.within(offsets) {
+            self.live.free.insert(range);
+        }
+    }
+
+    /// Whether no unfinished message of that key stands before this one.
+    pub(super) fn is_first_of_key(&self, offset: u64, key: u64) -> bool {
+        let first = self.live.keys.range((key, 0)..).next();
+        key == 0 || first.is_none_or(|first| (key, offset) <= *first)
+    }
+
+    pub(super) fn bury(&mut self, offset: u64, attempt: u32) {
+        self.dead += 1;
+        self.remember(offset, End::Dead(attempt));
+    }
+
+    pub(super) fn remember(&mut self, offset: u64, end: End) {
+        if end != End::Accepted(1) {
+            self.ends.insert(offset, end);
+        }
+    }
+
+    /// Remembers how messages ended of `most` only.
+    pub(super) fn forget_ends(&mut self, most: usize) {
+        while most < self.ends.len() {
+            self.ends.pop_first();
+        }
+    }
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
+}
+
+/// Writes messages that stand side by side and have the same to tell as one: offsets since the last
+/// one, number, content.
+mod runs {
+    use super::*;
+    use serde::{Deserializer, Serializer};
+
+    type Run = (u64, u64, u32, Stage, u64);
+
+    pub(super) fn serialize<S: Serializer>(
+        open: &BTreeMap<u64, Entry>,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        let mut end = 0;
+        let mut runs: Vec<Run> = Vec::new();
+        for (offset, entry) in open {
+            let Entry {
+                attempt,
+                key,
+                stage,
+            } = *entry;
+            match runs.last_mut() {
+                Some(run) if end == *offset && (run.2, run.3, run.4) == (attempt, stage, key) => {
+                    run.1 += 1;
+                }
+                _ => runs.push((offset - end, 1, attempt, stage, key)),
+            }
+            end = offset + 1;
+        }
+        to.collect_seq(runs)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<BTreeMap<u64, Entry>, D::Error> {
+        let mut open = BTreeMap::new();
+        let mut end: u64 = 0;
+        for (gap, count, attempt, stage, key) in Vec::<Run>::deserialize(from)? {
+            let start = end.saturating_add(gap);
+            end = start.saturating_add(count);
+            let entry = Entry {
+                attempt,
+                key,
+                stage,
+            };
+            open.extend((start..end).map(|offset| (offset, entry)));
+        }
+        Ok(open)
+    }
+}

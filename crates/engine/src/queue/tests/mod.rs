@@ -1,0 +1,252 @@
+//! The promises of queues, one by one; then all at once, by simulation.
+
+mod acknowledging;
+mod acquiring;
+mod cancelling;
+mod due;
+mod exits;
+mod filtered;
+mod filtered_keys;
+mod gaps;
+mod idle;
+mod keeping;
+mod latest;
+mod parking;
+mod preparing;
+mod runs;
+mod sim;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pilgrimage_core::types::{Shape, Timestamp, TopicName};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::*;
+
+const TOPIC: TopicId = TopicId(Uuid::from_u128(1));
+const P0: Partition = Partition(0);
+const P1: Partition = Partition(1);
+/// What the wall clock says unless a test is about it.
+const NOON: Timestamp = Timestamp(1_700_000_000_000);
+
+fn name(topic: &str) -> TopicName {
+    topic.parse().unwrap()
+}
+
+fn shapes(id: TopicId, partitions: u32) -> BTreeMap<TopicName, Shape> {
+    [(name("work"), Shape { id, partitions })].into()
+}
+
+/// Pauses of 1, 2, 4, ... seconds; three deliveries.
+fn settings() -> Settings {
+    Settings {
+        topics: [name("work")].into(),
+        max_deliveries: 3,
+        dead_letter: Some(name("dead")),
+        ..Settings::default()
+    }
+}
+
+/// What a partition's log holds.
+#[derive(Debug, Clone, Default)]
+struct Log {
+    start: u64,
+    end: u64,
+    /// What is missing is no message.
+    messages: BTreeMap<u64, Candidate>,
+}
+
+impl Log {
+    fn append(&mut self, key: Option<u64>, deliver_at: Option<Timestamp>) -> u64 {
+        let offset = Offset(self.end);
+        let message = Candidate {
+            offset,
+            key,
+            deliver_at,
+        };
+        self.messages.insert(self.end, message);
+        self.end += 1;
+        offset.0
+    }
+
+    fn fill(&mut self, messages: u64) {
+        for _ in 0..messages {
+            self.append(None, None);
+        }
+    }
+
+    fn trim(&mut self, start: u64) {
+        self.start = start;
+        self.messages = self.messages.split_off(&start);
+    }
+
+    /// As many messages as the read has offsets, from there on or from the beginning of the log.
+    fn read(&self, read: &Read) -> Found {
+        let from = read.from.0.max(self.start).min(self.end);
+        let to = from
+            .saturating_add(read.max_messages().into())
+            .min(self.end);
+        Found {
+            to: Offset(to),
+            end: Offset(self.end),
+            messages: self
+                .messages
+                .range(from..to)
+                .map(|(_, message)| *message)
+                .collect(),
+        }
+    }
+}
+
+/// A queue over logs, and everything that was written down of it.
+struct Bed {
+    queue: Queue,
+    /// Folds the changes as another coordinator would.
+    shadow: Queue,
+    logs: Vec<Log>,
+    now: u64,
+    wall: Timestamp,
+    written: Vec<Change>,
+}
+
+impl Bed {
+    fn new(settings: Settings, partitions: u32) -> Self {
+        let queue = Queue::new(7, settings, &shapes(TOPIC, partitions), &[]).unwrap();
+        Self {
+            shadow: queue.clone(),
+            queue,
+            logs: vec![Log::default(); partitions as usize],
+            now: 0,
+            wall: NOON,
+            written: Vec::new(),
+        }
+    }
+
+    /// A queue over one partition with so many messages.
+    fn with(settings: Settings, messages: u64) -> Self {
+        let mut bed = Self::new(settings, 1);
+        bed.logs[0].fill(messages);
+        bed
+    }
+
+    fn write(&mut self, changes: Vec<Change>) {
+        for change in changes {
+            let text = serde_json::to_string(&change).unwrap();
+            let change: Change = serde_json::from_str(&text).unwrap();
+            self.shadow.apply(&change, self.now);
+            self.written.push(change);
+        }
+        assert_eq!(durable(&self.queue), durable(&self.shadow));
+    }
+
+    fn reserve(&mut self, max: usize) -> Option<(Reservation, Vec<Option<Found>>)> {
+        let unparked = self.queue.unpark(self.now, self.wall);
+        if !unparked.is_empty() {
+            self.write(unparked);
+        }
+        let reservation = self.queue.reserve(max, self.now, self.wall)?;
+        let reads = reservation.reads.iter();
+        let found = reads.map(|read| Some(self.logs[read.partition.0 as usize].read(read)));
+        let found = found.collect();
+        Some((reservation, found))
+    }
+
+    fn acquire(&mut self, reserved: &(Reservation, Vec<Option<Found>>)) -> Vec<Lease> {
+        let (reservation, found) = reserved;
+        let (leases, changes) = self
+            .queue
+            .acquire(reservation, found, None, self.now, self.wall)
+            .unwrap();
+        self.write(changes);
+        leases
+    }
+
+    /// What a consumer gets that asks until it has something, or there is nothing.
+    fn take(&mut self, max: usize) -> Vec<Lease> {
+        for _ in 0..10_000 {
+            let Some(reserved) = self.reserve(max) else {
+                return Vec::new();
+            };
+            let leases = self.acquire(&reserved);
+            if !leases.is_empty() {
+                return leases;
+            }
+        }
+        panic!("there is always something to look at and never something to have");
+    }
+
+    /// The offsets and attempts of what a consumer gets.
+    fn taken(&mut self, max: usize) -> Vec<(u64, u32)> {
+        let leases = self.take(max);
+        leases
+            .iter()
+            .map(|lease| (lease.offset.0, lease.attempt))
+            .collect()
+    }
+
+    fn say(&mut self, token: Token, action: Action) -> Result<(), LockLost> {
+        let (answers, changes) = self
+            .queue
+            .acknowledge(&[(token, action)], self.now, self.wall);
+        self.write(changes);
+        answers[0]
+    }
+
+    fn pass(&mut self, ms: u64) {
+        self.now += ms;
+        self.wall.0 += ms as i64;
+    }
+
+    fn tick(&mut self) {
+        let changes = self.queue.tick(self.now, self.wall);
+        self.write(changes);
+    }
+
+    /// The counts of the first partition that are not zero.
+    fn counts(&self) -> Value {
+        let standing = self.queue.describe(self.now, self.wall)[0];
+        let Counts {
+            unseen,
+            in_flight,
+            waiting,
+            delayed,
+            finished_ahead,
+            dying,
+            dead,
+            expired,
+        } = standing.counts;
+        let mut counts = json!({
+            "done": standing.done, "unseen": unseen, "in_flight": in_flight, "waiting": waiting,
+            "delayed": delayed, "finished_ahead": finished_ahead, "dying": dying, "dead": dead,
+            "expired": expired,
+        });
+        counts
+            .as_object_mut()
+            .unwrap()
+            .retain(|_, count| *count != 0);
+        counts
+    }
+}
+
+fn undecided(key: u128) -> Undecided {
+    Undecided {
+        key,
+        fingerprint: 0,
+        decider: P0,
+    }
+}
+
+fn durable(queue: &Queue) -> Value {
+    serde_json::to_value(queue).unwrap()
+}
+
+fn release(delay_ms: Option<u64>) -> Action {
+    Action::Release { delay_ms }
+}
+
+fn reject(reason: &str) -> Action {
+    Action::Reject {
+        reason: reason.into(),
+    }
+}
