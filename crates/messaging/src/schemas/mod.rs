@@ -43,6 +43,10 @@ impl Entries for Stored<'_> {
     fn allows_extended_schemas(&self) -> bool {
         self.0.allows(Capability::ExtendedSchemas)
     }
+
+    fn allows_numbering(&self) -> bool {
+        self.0.allows(Capability::MessageNumbering)
+    }
 }
 
 /// Whether a topic enforces the subject.

@@ -12,6 +12,7 @@ mod encode;
 mod link;
 mod map_entries;
 mod names;
+mod numbering;
 mod options;
 mod print;
 mod scalar;
@@ -27,6 +28,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use prost_reflect::prost::Message as _;
 
 pub(crate) use self::map_entries::with_map_entries;
+pub(crate) use self::numbering::Numbering;
 pub(crate) use self::source::is_descriptor;
 use self::{link::Linker, options::Options, types::Types};
 use crate::{Import, Violation};
@@ -41,6 +43,8 @@ pub struct Schema {
     descriptor: Vec<u8>,
     types: Types,
     flaws: Vec<String>,
+    /// That of its first writer, if the registry knows it.
+    numbering: Option<Numbering>,
 }
 
 impl Schema {
@@ -72,7 +76,17 @@ impl Schema {
             descriptor: file.encode_to_vec(),
             types: Types::new(&file, linker.files())?,
             flaws: linker.flaws.clone(),
+            numbering: None,
         })
+    }
+
+    /// Reads message indexes as a writer with this numbering means them.
+    pub(crate) fn set_numbering(&mut self, numbering: Numbering) {
+        self.numbering = Some(numbering);
+    }
+
+    fn message_at(&self, indexes: &[usize], payload: &[u8]) -> Result<&types::Message, Violation> {
+        numbering::message_at(&self.types, self.numbering, indexes, payload)
     }
 
     /// The rules of `protoc` that the file breaks, although its records can be read.
@@ -102,20 +116,20 @@ impl Schema {
 
     /// Checks a payload of the message type at `indexes`.
     pub fn check(&self, indexes: &[usize], payload: &[u8]) -> Result<(), Violation> {
-        let message = self.types.at(indexes)?;
+        let message = self.message_at(indexes, payload)?;
         check::check(&self.types, message, payload, message.levels())
     }
 
     /// Appends JSON as a payload of the file's first message type. An error leaves `payload` as it was.
     pub(crate) fn encode(&self, json: &[u8], payload: &mut Vec<u8>) -> Result<(), Violation> {
         let start = payload.len();
-        encode::encode(&self.types, self.types.at(&[0])?, json, payload)
+        encode::encode(&self.types, self.message_at(&[0], &[])?, json, payload)
             .inspect_err(|_| payload.truncate(start))
     }
 
     /// A payload of the message type at `indexes` as JSON.
     pub fn decode(&self, indexes: &[usize], payload: &[u8]) -> Result<String, Violation> {
-        decode::decode(&self.types, self.types.at(indexes)?, payload)
+        decode::decode(&self.types, self.message_at(indexes, payload)?, payload)
     }
 }
 

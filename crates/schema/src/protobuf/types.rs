@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use super::{
     builtin,
     descriptor::{self, File, Label, Type, camel_case, join},
+    numbering::Numbering,
     violation,
     well_known::WellKnown,
     wire::WireType,
@@ -274,18 +275,14 @@ impl Types {
     }
 
     /// The message type that the indexes of the wire format name. No indexes mean the first type.
-    pub(super) fn at(&self, indexes: &[usize]) -> Result<&Message, Violation> {
+    pub(super) fn at(&self, indexes: &[usize], numbering: Numbering) -> Option<&Message> {
         let (first, rest) = indexes.split_first().unwrap_or((&0, &[]));
-        let found = self.top_level.get(*first).and_then(|outer| {
-            rest.iter()
-                .try_fold(&self.messages[*outer], |outer, index| {
-                    Some(&self.messages[*outer.nested.get(*index)?])
-                })
-        });
-        found.ok_or_else(|| {
-            violation(format!(
-                "the schema has no message type at the indexes {indexes:?}"
-            ))
+        let outermost = &self.messages[*self.top_level.get(*first)?];
+        rest.iter().try_fold(outermost, |outer, index| {
+            let nested = outer.nested.iter().map(|at| &self.messages[*at]);
+            nested
+                .filter(|it| numbering == Numbering::WithEntries || !it.is_entry)
+                .nth(*index)
         })
     }
 

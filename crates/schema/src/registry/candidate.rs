@@ -156,6 +156,11 @@ impl<'a> Registry<'a> {
         {
             schema.allow_length();
         }
+        if let Compiled::Protobuf(schema) = &mut compiled
+            && let Some(numbering) = self.numbering(guid)
+        {
+            schema.set_numbering(numbering);
+        }
         Ok((compiled, bytes))
     }
 

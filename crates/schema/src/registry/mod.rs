@@ -11,7 +11,7 @@
 //! | `imported`, context, id | the GUID that the schema had in another registry |
 //! | `guid`, either GUID, context, id | empty |
 //! | `bare`, GUID | empty; no record of this Avro `bytes` schema has a length |
-//! | `folded`, GUID | empty; the message indexes of this Protobuf schema's writer skip the entry types of maps |
+//! | `numbering`, GUID | JSON; whether the message indexes of this Protobuf schema count the entry types of maps |
 //! | `text`, context, id | the schema's text |
 //! | `definition`, context, id | the rest of its definition, as JSON |
 //! | `shape`, hash of the normalized or the resolved schema, context, id | empty |
@@ -41,10 +41,8 @@ pub use self::edit::Write;
 pub use self::import::parse_guid;
 pub use self::register::Load;
 pub use self::register::Requested;
-use super::{
-    RegistryError, SchemaDefinition, SchemaType, SchemaVersion, SubjectName, VersionId, limits,
-    protobuf,
-};
+use super::protobuf::{self, Numbering};
+use super::{RegistryError, SchemaDefinition, SchemaVersion, SubjectName, VersionId, limits};
 
 /// Makes a key, or the prefix of all keys that start with these parts.
 macro_rules! key {
@@ -77,6 +75,8 @@ pub trait Entries: Sync {
     fn scan(&self, prefix: String, reversed: bool) -> Scan<'_>;
     /// False while the cluster level lets release 6db1ad5 read the entries.
     fn allows_extended_schemas(&self) -> bool;
+    /// False while the cluster level admits nodes that ignore a schema's `numbering`.
+    fn allows_numbering(&self) -> bool;
 }
 
 /// The registry at one moment.
@@ -117,6 +117,15 @@ fn version_not_found(version: VersionId) -> RegistryError {
 
 pub fn schema_not_found() -> RegistryError {
     RegistryError::new(RegistryError::SCHEMA_NOT_FOUND, "Schema not found")
+}
+
+/// Turns the stored form of a schema into text whose message indexes are those of its writers. Without a numbering the
+/// text stays as it is, because writers may have taken their indexes from it.
+fn returned(mut definition: SchemaDefinition, numbering: Option<Numbering>) -> SchemaDefinition {
+    if numbering == Some(Numbering::WithEntries) {
+        definition.schema = protobuf::with_map_entries(&definition.schema).into_owned();
+    }
+    definition
 }
 
 /// The last two parts of a key: a name and a number.
@@ -242,17 +251,14 @@ impl<'a> Registry<'a> {
     /// A schema as clients get it.
     pub fn definition(self, context: &str, id: u32) -> Result<SchemaDefinition, RegistryError> {
         let guid = self.guid(context, id).unwrap_or_default();
-        Ok(self.returned(guid, self.stored_form(context, id)?))
+        Ok(returned(
+            self.stored_form(context, id)?,
+            self.numbering(guid),
+        ))
     }
 
-    /// Turns the stored form of a schema into text whose message indexes are those of its writers.
-    fn returned(self, guid: &str, mut definition: SchemaDefinition) -> SchemaDefinition {
-        if definition.schema_type == SchemaType::Protobuf
-            && self.0.value(&key!("folded", guid)).is_none()
-        {
-            definition.schema = protobuf::with_map_entries(&definition.schema).into_owned();
-        }
-        definition
+    fn numbering(self, guid: &str) -> Option<Numbering> {
+        self.json(&key!("numbering", guid))
     }
 
     fn stored_form(self, context: &str, id: u32) -> Result<SchemaDefinition, RegistryError> {

@@ -7,10 +7,11 @@ use uuid::Uuid;
 
 use super::candidate::{Candidate, invalid};
 use super::edit::{Edit, Write};
-use super::{Padded, Registry, StoredDefinition, Version, key, tail, version_not_found};
+use super::{Padded, Registry, StoredDefinition, Version, key, returned, tail, version_not_found};
+use crate::protobuf::{self, Numbering};
 use crate::{
     CompatibilityLevel as Level, CompatibilityReport, Compiled, RegistryError, RegistryMode,
-    SchemaDefinition, SchemaType, SchemaVersion, SubjectName, VersionId, limits, protobuf,
+    SchemaDefinition, SchemaType, SchemaVersion, SubjectName, VersionId, limits,
 };
 
 /// The greatest id or version: clients hold them in 32 signed bits.
@@ -192,19 +193,18 @@ impl Registry<'_> {
             return Err(not_permitted(message.into()));
         }
         let mut edit = self.add(&version, &candidate);
-        let definition = if self.begins_folded(request, &candidate) {
-            edit.put(key!("folded", candidate.guid), "");
-            candidate.definition
-        } else {
-            self.returned(&candidate.guid.to_string(), candidate.definition)
-        };
+        let first_numbering = self.first_numbering(request, &candidate);
+        if let Some(numbering) = &first_numbering {
+            edit.put_json(key!("numbering", candidate.guid), numbering);
+        }
+        let numbering = first_numbering.or_else(|| self.numbering(&candidate.guid.to_string()));
         // The id may be that of another spelling, which is the one that stays.
         let mut registered = self.describe(&version).unwrap_or_else(|_| SchemaVersion {
             subject: subject.to_string(),
             version: version.number,
             id: version.id,
             guid: candidate.guid.to_string(),
-            definition,
+            definition: returned(candidate.definition, numbering),
             deleted: false,
         });
         if let Some(guid) = guid {
@@ -214,15 +214,26 @@ impl Registry<'_> {
         Ok((edit.finish(self)?, registered))
     }
 
-    /// Whether this is the first registration of a Protobuf schema, by a writer whose message indexes skip the entry
-    /// types of maps. Confluent's Java serializer does so if it normalizes. The other serializers send descriptors.
-    fn begins_folded(self, request: &Requested, candidate: &Candidate) -> bool {
-        let stored = &candidate.definition;
-        request.normalize
-            && stored.schema_type == SchemaType::Protobuf
+    /// The numbering that this request fixes for a new Protobuf schema whose message indexes depend on it.
+    fn first_numbering(self, request: &Requested, candidate: &Candidate) -> Option<Numbering> {
+        let (sent, stored) = (&request.definition.schema, &candidate.definition);
+        let is_open = stored.schema_type == SchemaType::Protobuf
+            && self.0.allows_numbering()
             && protobuf::with_map_entries(&stored.schema) != stored.schema
-            && !protobuf::is_descriptor(&request.definition.schema)
-            && self.tails(key!("guid", candidate.guid)).next().is_none()
+            && self.tails(key!("guid", candidate.guid)).next().is_none();
+        if !is_open {
+            None
+        } else if protobuf::is_descriptor(sent) {
+            Some(Numbering::WithEntries)
+        } else if request.id.is_some() {
+            // An imported schema has records already, and their readers go by the text that it came with.
+            sent.contains("map_entry").then_some(Numbering::WithEntries)
+        } else if request.normalize {
+            // Confluent's Java serializer sends text, and skips the entry types if it normalizes.
+            Some(Numbering::WithoutEntries)
+        } else {
+            Some(Numbering::WithEntries)
+        }
     }
 
     /// The live version that makes a new one unnecessary. An import keeps spellings apart, as their ids are.

@@ -66,3 +66,74 @@ fn a_writer_that_normalizes_its_text_counts_no_entry_type() {
         "Order BySkuEntry Line"
     );
 }
+
+const ORDER: &str = "syntax = 'proto3'; message Order { map<string, string> labels = 1;
+    message Line { string sku = 1; } message Refund { string reason = 1; } message Total { int32 cents = 1; } }";
+const TEXT: &[u8] = b"\x0a\x01a";
+const NUMBER: &[u8] = b"\x08\x07";
+
+/// The payload of a type that is nested in the first message of schema 1, as JSON.
+fn decoded(store: &Store, index: usize, payload: &[u8]) -> String {
+    let (compiled, _) = Registry(store).load("", 1).unwrap();
+    compiled.check_payload(&[0, index], payload).unwrap();
+    compiled.decode(&[0, index], payload).unwrap()
+}
+
+#[test]
+fn a_schema_from_before_level_6_keeps_its_text_and_decodes_both_numberings() {
+    for normalize in [false, true] {
+        let request = Requested {
+            normalize,
+            ..protobuf(ORDER)
+        };
+        let mut store = Store(BTreeMap::new(), Level(5));
+        let registered = store.submit(&request).unwrap();
+        assert!(registered.definition.schema.contains("map<"));
+        assert!(store.0.keys().all(|key| !key.contains("numbering")));
+
+        store.1 = Level(6);
+        assert_eq!(store.submit(&request).as_ref(), Ok(&registered));
+        let subject = name("other");
+        let shared = store.submit(&Requested { subject, ..request }).unwrap();
+        assert_eq!(shared.definition, registered.definition);
+
+        assert_eq!(decoded(&store, 0, TEXT), r#"{"sku":"a"}"#);
+        assert_eq!(decoded(&store, 1, TEXT), r#"{"sku":"a"}"#);
+        assert_eq!(decoded(&store, 2, TEXT), r#"{"reason":"a"}"#);
+        assert_eq!(decoded(&store, 2, NUMBER), r#"{"cents":7}"#);
+        assert_eq!(decoded(&store, 3, NUMBER), r#"{"cents":7}"#);
+    }
+}
+
+#[test]
+fn records_are_decoded_with_the_numbering_of_the_first_writer() {
+    for (normalize, second) in [(false, r#"{"sku":"a"}"#), (true, r#"{"reason":"a"}"#)] {
+        let mut store = Store::default();
+        let request = Requested {
+            normalize,
+            ..protobuf(ORDER)
+        };
+        store.submit(&request).unwrap();
+        assert_eq!(decoded(&store, 1, TEXT), second);
+        // Each of these has only one meaning.
+        assert_eq!(decoded(&store, 0, TEXT), r#"{"sku":"a"}"#);
+        assert_eq!(decoded(&store, 2, TEXT), r#"{"reason":"a"}"#);
+        assert_eq!(decoded(&store, 3, NUMBER), r#"{"cents":7}"#);
+    }
+}
+
+#[test]
+fn an_import_keeps_the_declarations_of_its_text() {
+    for (text, has_entry) in [(SHORT, false), (EXPLICIT, true)] {
+        let mut store = Store::default();
+        store.0.insert(key!("mode", "s"), "\"IMPORT\"".into());
+        let id = Some(7);
+        let imported = store
+            .submit(&Requested {
+                id,
+                ..protobuf(text)
+            })
+            .unwrap();
+        assert_eq!(imported.definition.schema.contains("BySkuEntry"), has_entry);
+    }
+}

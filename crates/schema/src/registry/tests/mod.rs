@@ -18,7 +18,7 @@ struct Level(u32);
 
 impl Default for Level {
     fn default() -> Self {
-        Self(3)
+        Self(6)
     }
 }
 
@@ -41,6 +41,10 @@ impl Entries for Store {
 
     fn allows_extended_schemas(&self) -> bool {
         3 <= self.1.0
+    }
+
+    fn allows_numbering(&self) -> bool {
+        6 <= self.1.0
     }
 }
 
