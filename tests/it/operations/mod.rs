@@ -9,4 +9,4 @@ mod passing_conditions;
 mod procedures;
 mod recover;
 mod refusals;
-mod upgrade;
+pub mod upgrade;

@@ -156,22 +156,61 @@ impl Batch {
         })
     }
 
-    /// As [`check`](Self::check), for a batch that is appended to a topic with these `settings` at `now`.
+    /// A client's batch as it is appended to a topic with these `settings` at `now`. It must pass
+    /// [`check`](Self::check), and each record must pass `also`.
     #[doc(hidden)]
-    pub fn check_on_append(
-        &self,
+    pub fn admit(
+        self,
         settings: &TopicSettings,
         now: Timestamp,
-    ) -> Result<(), BatchError> {
+        also: impl Fn(&RecordRef<'_>) -> Result<(), InvalidRecord>,
+    ) -> Result<Self, BatchError> {
+        let mut lacks_mark = false;
         self.check_with(settings.max_record_bytes, |record| {
-            check_due_on_append(record.headers(), record.timestamp, settings, now)
-        })
+            lacks_mark |= record.lacks_lookalike_mark();
+            check_due_on_append(record.headers(), record.timestamp, settings, now)?;
+            also(record)
+        })?;
+        match lacks_mark {
+            true => self.with_lookalikes_marked(),
+            false => Ok(self),
+        }
+    }
+
+    fn with_lookalikes_marked(&self) -> Result<Self, BatchError> {
+        let (unpacked, header) = (self.unpack()?, self.unassigned_header());
+        let (mut payload, mut scratch) = (Vec::new(), Vec::new());
+        for record in Records::new(&unpacked.payload, &header) {
+            let record = record?;
+            let time_delta = record.timestamp.0.wrapping_sub(header.base_timestamp.0);
+            record.put_marked(&mut payload, &mut scratch, record.offset.0, time_delta);
+        }
+        if limits::UNPACKED_BYTES < payload.len() {
+            return Err(BatchError::TooLarge);
+        }
+        let mut resized = self.clone();
+        resized.header.unpacked_len = payload.len() as u32;
+        let marked = resized.with_payload(self.extension()?, &payload, Some(Codec::None));
+        let smaller = match self.header.codec {
+            Codec::None => None,
+            Codec::Zstd => marked.compressed(zstd::DEFAULT_COMPRESSION_LEVEL)?,
+        };
+        Ok(smaller.unwrap_or(marked).rechained(self.header.prev_crc))
+    }
+
+    /// Positions are the leader's to give: deltas and times are judged as if the log began here.
+    fn unassigned_header(&self) -> Header {
+        Header {
+            base_offset: Offset::ZERO,
+            log_flags: 0,
+            ..self.header.clone()
+        }
     }
 
     fn check_with(
         &self,
         max_record_bytes: u32,
-        check_delivery: impl Fn(&RecordRef<'_>) -> Result<(), InvalidRecord>,
+        mut check_delivery: impl FnMut(&RecordRef<'_>) -> Result<(), InvalidRecord>,
     ) -> Result<(), BatchError> {
         self.verify()?;
         let header = &self.header;
@@ -185,12 +224,7 @@ impl Batch {
         }
         let unpacked = self.unpack()?;
         let mut max = i64::MIN;
-        // Positions are the leader's to give: deltas and times are judged as if the log began here.
-        let neutral = Header {
-            base_offset: Offset::ZERO,
-            log_flags: 0,
-            ..header.clone()
-        };
+        let neutral = self.unassigned_header();
         for (index, record) in Records::new(&unpacked.payload, &neutral).enumerate() {
             let record = record?;
             max = max.max(record.timestamp.0);

@@ -9,7 +9,7 @@ use super::header::{Codec, HEADER_LEN, Header, flags};
 use super::kafka::Payload;
 use super::mark::Extension;
 use super::payload::put_record;
-use super::{Record, TransactionTag};
+use super::{Record, TransactionTag, lookalike};
 use crate::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId};
 
 /// An idempotent producer's mark on a batch.
@@ -41,6 +41,7 @@ pub struct BatchBuilder {
     count: u32,
     base_timestamp: i64,
     max_timestamp: i64,
+    has_lookalike: bool,
 }
 
 impl Default for BatchBuilder {
@@ -74,11 +75,26 @@ impl BatchBuilder {
             count: 0,
             base_timestamp: 0,
             max_timestamp: i64::MIN,
+            has_lookalike: false,
         }
     }
 
     /// Adds a record, which must have passed [`Record::check`]. `now` is its time if it has none.
     pub fn push(&mut self, record: &Record, now: Timestamp) {
+        let names = record.headers.iter().map(|(name, _)| name.as_str());
+        let is_lookalike = lookalike::needs_mark(record.headers.len(), names);
+        self.has_lookalike |= is_lookalike;
+        self.put(record, now, is_lookalike);
+    }
+
+    /// As [`push`](Self::push), for a record that may be a real dead letter.
+    #[doc(hidden)]
+    pub fn push_from_queue(&mut self, record: &Record, now: Timestamp) {
+        self.put(record, now, false);
+    }
+
+    #[inline]
+    fn put(&mut self, record: &Record, now: Timestamp, is_lookalike: bool) {
         let timestamp = record.timestamp.unwrap_or(now).0;
         if self.count == 0 {
             self.base_timestamp = timestamp;
@@ -91,6 +107,7 @@ impl BatchBuilder {
             self.count,
             delta,
             record,
+            is_lookalike,
         );
         self.count += 1;
     }
@@ -166,7 +183,9 @@ impl BatchBuilder {
         codec: Codec,
         producer: Producer,
     ) -> Option<Batch> {
-        match payload.stored_for(self.bytes.len() - self.start) {
+        // Kafka's records have no place for the mark of a lookalike.
+        let stored = payload.stored_for(self.bytes.len() - self.start);
+        match stored.filter(|_| !self.has_lookalike) {
             Some(stored) => self.seal(Some(stored), Codec::None, flags::KAFKA_PAYLOAD, producer),
             None => self.build(codec, producer),
         }

@@ -159,7 +159,14 @@ pub(super) fn convert(batch: &Batch) -> Option<Vec<u8>> {
     for (record, index) in records.iter().zip(0..) {
         let record = from_kafka(record.ok()?, records.bytes()).ok()?;
         let time_delta = record.timestamp?.0.wrapping_sub(base.0);
-        put_record(&mut converted, &mut scratch, index, time_delta, &record);
+        put_record(
+            &mut converted,
+            &mut scratch,
+            index,
+            time_delta,
+            &record,
+            false,
+        );
         if len < converted.len() {
             return None;
         }

@@ -11,6 +11,7 @@ mod gaps;
 mod header;
 mod json;
 pub mod kafka;
+mod lookalike;
 mod mark;
 mod partitioner;
 mod payload;

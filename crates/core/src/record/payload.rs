@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{BatchError, Format, Record, StoredRecord, varint};
+use super::{BatchError, Format, Record, StoredRecord, lookalike, varint};
 use crate::types::{Offset, Timestamp};
 
 const FORMAT_BITS: u8 = 0b0000_0011;
@@ -14,6 +14,7 @@ pub(super) fn put_record(
     offset_delta: u32,
     timestamp_delta: i64,
     record: &Record,
+    is_lookalike: bool,
 ) {
     scratch.clear();
     scratch.reserve(64);
@@ -26,11 +27,15 @@ pub(super) fn put_record(
         scratch.extend_from_slice(key);
     }
     varint::put(scratch, record.headers.len() as u64);
+    let headers_start = scratch.len();
     for (name, value) in &record.headers {
         varint::put(scratch, name.len() as u64);
         scratch.extend_from_slice(name.as_bytes());
         varint::put(scratch, value.len() as u64);
         scratch.extend_from_slice(value);
+    }
+    if is_lookalike {
+        lookalike::mark(scratch, headers_start);
     }
     let value_len = record
         .value
@@ -82,6 +87,35 @@ impl<'a> RecordRef<'a> {
                 .headers()
                 .map(|(name, value)| name.len() + value.len())
                 .sum::<usize>()
+    }
+
+    /// Whether it is marked as a client's record that only looks like a dead letter.
+    #[doc(hidden)]
+    pub fn is_lookalike(&self) -> bool {
+        lookalike::has_mark(self.headers)
+    }
+
+    /// Whether it looks like a dead letter and has no such mark.
+    #[inline]
+    pub(super) fn lacks_lookalike_mark(&self) -> bool {
+        let names = self.headers().map(|(name, _)| name);
+        lookalike::needs_mark(self.header_count(), names) && !self.is_lookalike()
+    }
+
+    /// As [`put`](Self::put), with that mark if it lacks it.
+    pub(super) fn put_marked(
+        &self,
+        to: &mut Vec<u8>,
+        scratch: &mut Vec<u8>,
+        offset_delta: u64,
+        time_delta: i64,
+    ) {
+        let mut headers = self.headers.to_vec();
+        if self.lacks_lookalike_mark() {
+            lookalike::mark(&mut headers, 0);
+        }
+        let headers = &headers;
+        RecordRef { headers, ..*self }.put(to, scratch, offset_delta, time_delta);
     }
 
     /// Appends the record to another batch's payload.

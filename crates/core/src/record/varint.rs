@@ -43,6 +43,12 @@ pub(super) fn take_signed(from: &mut &[u8]) -> Option<i64> {
     Some((raw >> 1) as i64 ^ -((raw & 1) as i64))
 }
 
+/// Bytes of the integer at the front of `from`; 0 if there is none.
+pub(super) fn len_at(from: &[u8]) -> usize {
+    let mut rest = from;
+    take(&mut rest).map_or(0, |_| from.len() - rest.len())
+}
+
 /// A length that must fit what is left, as a slice of it.
 #[inline]
 pub(super) fn take_bytes<'a>(from: &mut &'a [u8], len: u64) -> Option<&'a [u8]> {

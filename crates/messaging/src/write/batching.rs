@@ -112,6 +112,10 @@ fn push(
     now: Timestamp,
     traced: &mut usize,
 ) {
+    if validate::is_from_queue(marking.max_record_bytes) {
+        builder.push_from_queue(record, now);
+        return;
+    }
     let Some(trace) = &marking.trace else {
         builder.push(record, now);
         return;

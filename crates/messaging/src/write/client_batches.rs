@@ -129,10 +129,11 @@ impl Writer {
         let now = self.node.now();
         // Checking sums and parses every byte: large bodies leave the async threads alone.
         let batches = if bytes.max(unpacked) < INLINE_CHECK {
-            prepared(batches, settings, key, now, compress)?
+            prepared(batches, found.as_deref(), settings, key, now, compress)?
         } else {
-            let settings = settings.clone();
-            let prepare = move || prepared(batches, &settings, key, now, compress);
+            let (found, settings) = (found.clone(), settings.clone());
+            let prepare =
+                move || prepared(batches, found.as_deref(), &settings, key, now, compress);
             match tokio::task::spawn_blocking(prepare).await {
                 Ok(batches) => batches?,
                 Err(_) => return Err(TopicError::Closing.into()),
@@ -195,6 +196,7 @@ const INLINE_CHECK: usize = 64 * 1024;
 
 fn prepared(
     batches: Vec<Batch>,
+    topic: Option<&Topic>,
     settings: &TopicSettings,
     key: Option<Key>,
     now: Timestamp,
@@ -207,7 +209,7 @@ fn prepared(
         let batch = batch
             .without_kafka_payload()
             .map_err(|source| ProduceError::Batch { index, source })?;
-        validate::batch(settings, index, &batch, now)?;
+        let batch = validate::batch(topic, settings, index, batch, now)?;
         let batch = match key {
             Some(key) => batch
                 .with_key(key)

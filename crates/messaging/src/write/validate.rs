@@ -18,16 +18,8 @@ pub(crate) fn record(
 ) -> Result<(), ProduceError> {
     content(&topic.entry.settings, record, now, max_bytes)
         .map_err(|source| ProduceError::Record { index, source })?;
-    // Consumers would skip it, and compaction would not take it for a new value. Kafka clients never read such copies.
-    if max_bytes.is_none()
-        && RedrivenCopy::of_record(topic.entry.id, record).is_some_and(|it| it.replaces.is_none())
-    {
-        let header = "the header redriven-for marks the record as a redriven copy in this topic: write it without \
-                      that header";
-        let source = InvalidRecord::Due {
-            header: header.into(),
-        };
-        return Err(ProduceError::Record { index, source });
+    if !is_from_queue(max_bytes) {
+        no_copy(topic, record).map_err(|source| ProduceError::Record { index, source })?;
     }
     Ok(partition(
         &topic.entry.name,
@@ -52,15 +44,40 @@ pub(crate) fn for_new_topic(
     Ok(())
 }
 
-/// Validates a batch that a client built. Blocking: it decompresses the batch.
+/// Validates a batch that a client built, and returns it as it is appended. `topic` is None if it does not exist yet.
+/// Blocking: it decompresses the batch.
 pub(super) fn batch(
+    topic: Option<&Topic>,
     settings: &TopicSettings,
     index: usize,
-    batch: &Batch,
+    batch: Batch,
     now: Timestamp,
-) -> Result<(), ProduceError> {
-    let checked = batch.check_on_append(settings, now);
-    checked.map_err(|source| ProduceError::Batch { index, source })
+) -> Result<Batch, ProduceError> {
+    let admitted = batch.admit(settings, now, |record| {
+        let mut names = record.headers().map(|(name, _)| name);
+        match topic.filter(|_| names.any(RedrivenCopy::is_header)) {
+            Some(topic) => no_copy(topic, &record.to_stored().record),
+            None => Ok(()),
+        }
+    });
+    admitted.map_err(|source| ProduceError::Batch { index, source })
+}
+
+/// Whether a write with this `max_bytes` is a queue's copy of a stored record. Only those have no size limit.
+pub(super) fn is_from_queue(max_bytes: Option<u32>) -> bool {
+    max_bytes == Some(u32::MAX)
+}
+
+/// Refuses a client's record that would pass for a redriven copy, which consumers skip.
+fn no_copy(topic: &Topic, record: &Record) -> Result<(), InvalidRecord> {
+    if RedrivenCopy::of_record(topic.entry.id, record).is_none() {
+        return Ok(());
+    }
+    let header = "the header redriven-for marks the record as a redriven copy in this topic: write it without that \
+                  header";
+    Err(InvalidRecord::Due {
+        header: header.into(),
+    })
 }
 
 /// Validates the partition that a request names, if any, for a topic with this many partitions.

@@ -19,7 +19,11 @@ const FIRST_POSITION: &str = "dead-letter-first";
 /// Whether `record` has the form in which a queue stores a letter in `topic`. `batch` is the header in the log,
 /// because decryption drops the extension.
 pub(super) fn is_letter(topic: &str, batch: &Header, record: &RecordRef<'_>) -> bool {
-    // A queue appends each letter alone, under an idempotency key. Compaction drops that key, and merges the batches.
+    if record.is_lookalike() {
+        return false;
+    }
+    // Version 0.4.0 and older ones marked no lookalikes, so the form decides. A queue appends each letter alone, under
+    // an idempotency key. Compaction drops that key, and merges the batches.
     let may_be_from_queue = match batch.is_marked() {
         true => batch.producer_id == 0 && batch.last_offset_delta == 0,
         false => batch.is_rewritten(),

@@ -8,6 +8,7 @@ mod protocols;
 mod reminders;
 mod secured;
 mod tiered;
+pub mod unfinalized;
 
 use std::path::Path;
 use std::process::Command;

@@ -1,11 +1,15 @@
 //! Compaction takes neither a redriven copy nor a dead letter for a new value of its key.
 
+use pilgrimage::record::{BatchBuilder, Codec, Producer, Record, split_batches};
+use pilgrimage::types::Timestamp;
 use reqwest::Method;
 
 use super::*;
+use crate::operations::upgrade::unfinalized::Unfinalized;
 use crate::support::caller::Reply;
 
 const PATH: &str = "/v1/topics/orders";
+const BATCHES: &str = "application/vnd.pilgrimage.batches";
 
 async fn set(api: &Caller, records: &[(&str, Option<&str>)]) {
     let records = records
@@ -98,28 +102,28 @@ async fn a_message_that_another_queue_has_finished_stays_finished() {
     assert_eq!(drain(&api, "mails", "accept").await.len(), 4);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_copy_from_level_4_still_replaces_its_original() {
-    let node = Node::start().await;
-    let api = Caller::anonymous(&node);
-    api.put(PATH, json!({"cleanup": "compact"})).await.success();
+    let cluster = Unfinalized::start("store-0a894cf").await;
+    let api = Caller::anonymous(&cluster.nodes[0]);
+    let settings = json!({"cleanup": "compact", "partitions": 1});
+    api.put(PATH, settings).await.expect(201);
     write(&api, "a").await;
     create_queue(&api, "reminders", true).await;
     api.get("/v1/queues/reminders").await.success();
-    assert_eq!(drain(&api, "billing", "accept").await, ["a"]);
+    assert_eq!(drain(&api, "audit", "accept").await, ["a"]);
 
-    // Such a copy differs from today's in one header.
     drain(&api, "mails", "reject").await;
     assert_eq!(redrive(&api, "queues/mails").await, 1);
+    cluster.finalize();
     let path = format!("{PATH}/records");
     let stored = api.get(&format!("{path}?from=earliest")).await.json();
-    let headers = json!([
-        stored["records"][1]["headers"][0],
-        ["redriven-replaces", "0"]
-    ]);
-    let records = json!([{"key": "a", "value": "a", "headers": headers}]);
-    api.post(&path, records).await.success();
-    assert_eq!(drain(&api, "billing", "accept").await, [""; 0]);
+    let headers = &stored["records"][1]["headers"];
+    assert_eq!(headers[1], json!(["redriven-replaces", "0"]));
+    let again = json!([{"key": "a", "value": "a", "headers": headers}]);
+    let refused = api.post(&path, again).await;
+    assert!(refused.body.contains("without that header"), "{refused:?}");
+    assert_eq!(drain(&api, "audit", "accept").await, [""; 0]);
 
     compact(&api, TOPIC).await;
     assert_eq!(api.get(&format!("{PATH}/keys/a")).await.body, "a");
@@ -178,4 +182,76 @@ async fn the_headers_of_a_letter_do_not_exempt_a_clients_record() {
         let stored = api.get(&format!("{path}?from=earliest")).await;
         assert_eq!(stored.values(), ["new"], "{topic}");
     }
+}
+
+/// All records of a topic, without their times.
+async fn read_batches(api: &Caller, topic: &str) -> Vec<Record> {
+    let path = format!("/v1/topics/{topic}/partitions/0/records?from=earliest");
+    let request = api.request(Method::GET, &path).header("accept", BATCHES);
+    let response = request.send().await.unwrap().error_for_status().unwrap();
+    let mut records = Vec::new();
+    for batch in split_batches(response.bytes().await.unwrap()).unwrap() {
+        for record in batch.unpack().unwrap().records() {
+            records.push(Record {
+                timestamp: None,
+                ..record.unwrap().to_stored().record
+            });
+        }
+    }
+    records
+}
+
+/// Writes a record alone in a binary batch, encoded exactly as a queue does it.
+async fn write_batch(api: &Caller, topic: &str, record: &Record) -> Reply {
+    let mut builder = BatchBuilder::default();
+    builder.push_from_queue(record, Timestamp(0));
+    let batch = builder.build(Codec::Zstd, Producer::default()).unwrap();
+    let request = api.request(Method::POST, &format!("/v1/topics/{topic}/records"));
+    let request = request.header("content-type", BATCHES);
+    Reply::to(request.body(batch.bytes().clone())).await
+}
+
+#[tokio::test]
+async fn a_letter_that_a_client_republishes_is_compacted() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    set(&api, &[("k", Some("old")), ("k", Some("new"))]).await;
+    drain(&api, "mails", "reject").await;
+    api.get("/v1/queues/mails/dead-letters").await.success();
+    let letters = read_batches(&api, "mails.dead-letters").await;
+    let page = api.get("/v1/topics/mails.dead-letters/records?from=earliest");
+    let page = page.await.json();
+
+    for (index, letter) in letters.iter().enumerate() {
+        let once = api.with_header("idempotency-key", &index.to_string());
+        let shown = &page["records"][index];
+        let list = json!([{"key": "k", "value": shown["value"], "headers": shown["headers"]}]);
+        for _retry in 0..2 {
+            write_batch(&once, "binary", letter).await.success();
+            let written = once.post("/v1/topics/json/records", list.clone());
+            written.await.success();
+        }
+    }
+    for topic in ["binary", "json"] {
+        assert_eq!(read_batches(&api, topic).await, letters, "{topic}");
+        enable_compaction(&api, topic).await;
+        compact(&api, topic).await;
+        assert_eq!(read_batches(&api, topic).await, letters[1..], "{topic}");
+    }
+}
+
+#[tokio::test]
+async fn a_redriven_copy_is_refused_in_a_binary_batch_for_its_own_topic() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    write(&api, "a").await;
+    drain(&api, "mails", "reject").await;
+    assert_eq!(redrive(&api, "queues/mails").await, 1);
+    let stored = read_batches(&api, TOPIC).await;
+
+    let refused = write_batch(&api, TOPIC, &stored[1]).await;
+    assert!(refused.body.contains("without that header"), "{refused:?}");
+    assert_eq!(read_batches(&api, TOPIC).await, stored);
+    write_batch(&api, "elsewhere", &stored[1]).await.success();
+    assert_eq!(read_batches(&api, "elsewhere").await, stored[1..]);
 }

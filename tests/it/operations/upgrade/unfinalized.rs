@@ -1,0 +1,123 @@
+//! A cluster on the data of a release, which stays at that release's level until it is finalized.
+
+use futures_util::future::join_all;
+use serde_json::json;
+use tempfile::TempDir;
+
+use super::{extract, reserve_peers};
+use crate::support::api::Api;
+use crate::support::caller::Caller;
+use crate::support::receiver::Receiver;
+use crate::support::{Node, command, free_port};
+
+pub struct Unfinalized {
+    pub nodes: Vec<Node>,
+    dir: TempDir,
+    peers: [String; 3],
+}
+
+impl Unfinalized {
+    pub async fn start(archive: &str) -> Self {
+        let (dir, expected) = extract(archive, "cluster");
+        let _reserved = reserve_peers(&expected).await;
+        let peers = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+        let nodes = Vec::new();
+        let mut cluster = Self { nodes, dir, peers };
+        cluster.nodes = join_all((0..3).map(|index| cluster.start_node(index))).await;
+        Api::of(&cluster.nodes[0]).wait_in_sync(3).await;
+        cluster
+    }
+
+    async fn start_node(&self, index: usize) -> Node {
+        let (name, join) = (format!("n{}", index + 1), self.peers.join(","));
+        let peer = &self.peers[index];
+        let arguments = ["--id", &name, "--peer-listen", peer, "--join", &join];
+        Node::start_in(&self.dir.path().join("cluster").join(&name), &arguments).await
+    }
+
+    pub fn finalize(&self) {
+        let mut command = command(self.dir.path());
+        command.args(["cluster", "finalize"]);
+        let output = command.env("PILGRIMAGE_URL", self.nodes[0].url()).output();
+        let output = output.unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+}
+
+/// Registers a schema with a nested message behind a map, and returns its text as a reader gets it.
+async fn register_protobuf(api: &Caller, name: &str) -> String {
+    let schema = format!(
+        "syntax = 'proto3'; message {name} {{ map<string, string> labels = 1; message Line {{}} }}"
+    );
+    let request = json!({"schemaType": "PROTOBUF", "schema": schema});
+    let path = format!("/subjects/{name}/versions");
+    let registered = api.post(&path, request).await.ok();
+    let path = format!("/schemas/ids/{}", registered["id"]);
+    api.get(&path).await.success().field("schema")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_needs_level_6_is_refused_at_level_5_and_changes_nothing() {
+    let mut cluster = Unfinalized::start("store-780262f").await;
+    let api = Caller::anonymous(&cluster.nodes[0]);
+    for topic in ["first", "second"] {
+        api.create(topic, json!({"partitions": 1, "replication_factor": 3}))
+            .await;
+        api.publish(topic, "a").await.success();
+    }
+    api.create("table", json!({"cleanup": "compact"})).await;
+    let (queue, hook) = ("/v1/queues/both", "/v1/subscriptions/hook");
+    let topics = json!({"topics": ["first", "second"], "start": "earliest"});
+    api.put(queue, topics.clone()).await.success();
+    api.delete(&format!("{queue}/messages/second/0/0"))
+        .await
+        .success();
+    let receiver = Receiver::down();
+    let settings = json!({"topics": ["first"], "url": receiver.url, "start": "earliest"});
+    api.put(hook, settings).await.success();
+    let text = register_protobuf(&api, "Early").await;
+    assert!(text.contains("map<"), "{text}");
+
+    let binding = "/v1/topics/first/schema";
+    let calls = async || {
+        let key = json!({"key": {"subject": "Early"}});
+        [
+            api.post("/v1/topics/table/compact?force=true", json!({}))
+                .await,
+            api.put(&format!("{binding}?one_key_form=false"), key).await,
+            api.put(queue, json!({"topics": ["first"]})).await,
+            api.put(hook, json!({"filter": {"key": "k"}})).await,
+        ]
+    };
+    let state = async || {
+        [
+            api.get(binding).await.json(),
+            api.get(queue).await.ok()["topics"].take(),
+            api.get(hook).await.ok()["filter"].take(),
+        ]
+    };
+    let before = state().await;
+    for refused in calls().await {
+        let has_cause = refused.body.contains("level 6");
+        assert!(!refused.is_success() && has_cause, "{refused:?}");
+    }
+    assert_eq!(state().await, before);
+
+    assert!(cluster.nodes[2].terminate().success());
+    let trim = api.delete("/v1/topics/second/partitions/0/records?before=1");
+    let refused = trim.await;
+    assert!(refused.body.contains("level 6"), "{refused:?}");
+    assert_eq!(api.read("second").await.values(), ["a"]);
+
+    cluster.nodes[2] = cluster.start_node(2).await;
+    Api::of(&cluster.nodes[0]).wait_in_sync(3).await;
+    cluster.finalize();
+    for reply in calls().await {
+        reply.success();
+    }
+    let after = state().await;
+    assert!(before.iter().zip(&after).all(|(old, new)| old != new));
+    assert_eq!(register_protobuf(&api, "Early").await, text);
+    let text = register_protobuf(&api, "Late").await;
+    assert!(text.contains("message LabelsEntry"), "{text}");
+}
