@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use super::coordinators::Hosted;
-use super::queues::dead_letters;
+use super::dead_letters::copier;
 use super::transactions::{self, two_phase};
 use crate::Messaging;
 use crate::kafka_transactions::completion;
@@ -63,7 +63,7 @@ impl Messaging {
                 let deletes_by: DeletesBy = Arc::new(move || Some(time.cutoff()?.counted()));
                 let coordinator =
                     coordinator::spawn(handle.clone(), views, clock, deletes_by, table, tasks);
-                let burying = dead_letters::run(Arc::downgrade(&self.queues), coordinator.clone());
+                let burying = copier::run(Arc::downgrade(&self.queues), coordinator.clone());
                 local.tasks().spawn("dead-letters", burying);
                 let finishing =
                     transactions::run(Arc::downgrade(&self.transactions), coordinator.clone());

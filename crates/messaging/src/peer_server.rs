@@ -7,6 +7,7 @@ use hyper::{Response, StatusCode};
 use crate::consumers::history::ReadConsumerHistory;
 use crate::consumers::withheld::FindWithheld;
 use crate::coordinators::stable_offset::{self, Complete};
+use crate::dead_letters::{chosen, letter_queue};
 use crate::groups::requests::{Commit, DescribeGroup, Forget, Leave, PollGroup, Reset};
 use crate::queues::backlog::{CountScheduled, DescribeRetained};
 use crate::read::keys::FindKey;
@@ -182,9 +183,9 @@ carried!(
     queues::Needs,
     queues::backlog::FindUnseen,
     queues::latest::ReadState,
-    queues::health::FindObstacles,
-    queues::health::ReadKeptFor,
-    queues::health::ReadOldestLock,
+    consumers::queue_health::FindObstacles,
+    consumers::queue_health::ReadKeptFor,
+    consumers::queue_health::ReadOldestLock,
     queues::latest::ReserveScans,
     queues::background_scans::FindScanPositions,
     crate::topics::reminders::FindPending,
@@ -192,17 +193,17 @@ carried!(
     queues::late_deletes::AcknowledgeInTime,
     queues::late_deletes::FindAccepted,
     queues::late_deletes::SpareOverdue,
-    queues::letter_queue::FindFinished,
-    queues::letter_queue::FindSources,
-    queues::letter_queue::Withdraw,
+    letter_queue::FindFinished,
+    letter_queue::FindSources,
+    letter_queue::Withdraw,
     queues::routing::FindFinishedSpans,
     queues::routing::ReserveFiltered,
     queues::routing::SkipFiltered,
-    queues::messages::Cancel,
-    queues::messages::FindDelayed,
-    queues::chosen_letters::CutLetters,
-    queues::chosen_letters::FindRemoved,
-    queues::chosen_letters::RemoveLetters,
+    consumers::messages::Cancel,
+    consumers::messages::FindDelayed,
+    chosen::CutLetters,
+    chosen::FindRemoved,
+    chosen::RemoveLetters,
     stable_offset::Incomplete,
     Judge,
     Decide,

@@ -1,6 +1,9 @@
 //! Lists groups and queues with their lag.
 
+mod by_key;
 pub mod history;
+pub(crate) mod messages;
+pub(crate) mod queue_health;
 mod reset;
 pub(crate) mod withheld;
 

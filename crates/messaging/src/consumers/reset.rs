@@ -4,8 +4,8 @@ use futures_util::future::join_all;
 
 use super::{Consumers, ListGroups, ListQueues};
 use crate::coordinators::error::Denial;
+use crate::dead_letters::chosen::cut_letters;
 use crate::groups::requests::Reset;
-use crate::queues::chosen_letters::cut_letters;
 use crate::queues::exits::CutQueue;
 use crate::{FetchError, From, GroupDescription, GroupError, Place};
 use pilgrimage_core::types::{

@@ -11,8 +11,8 @@ use uuid::Uuid;
 use super::task::REFUSED;
 use super::{MoveTask, MoveTasks};
 use crate::budget::Share;
+use crate::dead_letters::letter_queue::{HandledLetters, message_in};
 use crate::gate::{Ending, Gate, Metering};
-use crate::queues::letter_queue::{HandledLetters, message_in};
 use crate::topics::MoveStatus;
 use crate::{
     Acquire, DEAD_LETTER_HEADERS, FinishedMessages, GroupError, Message, ProduceError,

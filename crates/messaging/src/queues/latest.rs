@@ -53,7 +53,7 @@ question!(ReadState, "/queue/state", State, |asked, desk| {
 });
 
 impl Queues {
-    pub(super) fn has_scans(&self) -> bool {
+    pub(crate) fn has_scans(&self) -> bool {
         self.node.allows(Capability::LatestPerKey) && self.coordinators.has_groups()
     }
 

@@ -3,28 +3,18 @@
 mod acquire;
 pub(super) mod background_scans;
 pub(super) mod backlog;
-mod by_key;
-pub(super) mod chosen_letters;
-mod dead_letter_list;
-mod dead_letter_topic;
-pub(super) mod dead_letters;
 pub(super) mod detached;
 mod due_summaries;
 pub(super) mod exits;
 pub mod feed;
 pub(super) mod foreign_copies;
 mod full;
-pub(super) mod health;
 pub(super) mod late_deletes;
 pub mod latest;
-mod letter_copy;
-pub(super) mod letter_queue;
 mod look;
-pub(super) mod messages;
 mod moved_keys;
 pub(super) mod read_cache;
-mod record_cursor;
-mod redrive;
+pub(super) mod record_cursor;
 mod reminder_topics;
 pub(super) mod retention_floor;
 pub mod routing;
@@ -32,8 +22,6 @@ mod unreadable_delays;
 pub(super) mod waiters;
 
 pub use acquire::{Acquire, Message};
-pub use dead_letter_list::PendingLetter;
-pub use dead_letters::DEAD_LETTER_HEADERS;
 pub use unreadable_delays::UnreadableDelays;
 
 use std::sync::Arc;
@@ -151,7 +139,7 @@ question!(SwapSettings, "/queue/swap-settings", bool, |asked, desk| {
     Ok(true)
 });
 
-fn refuse(setting: &'static str, why: &str) -> Denial {
+pub(crate) fn refuse(setting: &'static str, why: &str) -> Denial {
     let (setting, why) = (setting.into(), why.into());
     Denial::Queue(InvalidSettings { setting, why }.into())
 }
@@ -404,14 +392,14 @@ pub struct QueueDescription {
 
 /// Work queues and their dead letters.
 pub struct Queues {
-    node: Arc<Node>,
+    pub(crate) node: Arc<Node>,
     replicas: Arc<Replicas>,
-    coordinators: Arc<Coordinators>,
-    topics: Arc<Topics>,
-    reader: Arc<Reader>,
-    enforcement: Arc<Enforcement>,
-    writer: Arc<Writer>,
-    groups: Arc<Groups>,
+    pub(crate) coordinators: Arc<Coordinators>,
+    pub(crate) topics: Arc<Topics>,
+    pub(crate) reader: Arc<Reader>,
+    pub(crate) enforcement: Arc<Enforcement>,
+    pub(crate) writer: Arc<Writer>,
+    pub(crate) groups: Arc<Groups>,
     looking: Looking,
     queue_reads: ReadCache,
     full: full::FullQueues,
@@ -562,7 +550,7 @@ impl Queues {
     }
 
     /// What the coordinator of a queue knows about it.
-    async fn coordinated_state(
+    pub(crate) async fn coordinated_state(
         &self,
         queue: &GroupName,
     ) -> Result<(Settings, Vec<Standing>), GroupError> {

@@ -11,7 +11,7 @@ use pilgrimage_core::types::{Offset, Partition, TopicName};
 
 const READ_BYTES: usize = 32 * 1024;
 
-pub(super) struct RecordCursor<'a> {
+pub(crate) struct RecordCursor<'a> {
     reader: &'a Arc<Reader>,
     topic: &'a TopicName,
     partition: Partition,
@@ -21,7 +21,7 @@ pub(super) struct RecordCursor<'a> {
 }
 
 impl<'a> RecordCursor<'a> {
-    pub(super) fn new(reader: &'a Arc<Reader>, topic: &'a TopicName, partition: Partition) -> Self {
+    pub(crate) fn new(reader: &'a Arc<Reader>, topic: &'a TopicName, partition: Partition) -> Self {
         Self {
             reader,
             topic,
@@ -32,7 +32,7 @@ impl<'a> RecordCursor<'a> {
     }
 
     /// The record at `offset` unless it is gone, and the next offset that may have one.
-    pub(super) async fn get(
+    pub(crate) async fn get(
         &mut self,
         offset: Offset,
     ) -> Result<(Option<StoredRecord>, Offset), FetchError> {

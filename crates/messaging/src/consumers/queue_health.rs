@@ -3,11 +3,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::chosen_letters::FindRemoved;
-use super::dead_letters::is_letter_of;
-use super::{QueuePartition, Queues};
 use crate::GroupError;
 use crate::coordinators::question;
+use crate::dead_letters::chosen::FindRemoved;
+use crate::dead_letters::headers::is_letter_of;
+use crate::dead_letters::letter_queue::LetterQueue;
+use crate::queues::{QueuePartition, Queues, find};
 use pilgrimage_core::health::{HealthState, Lane, Sample};
 use pilgrimage_core::types::{Capability, GroupName, Partition, TopicName};
 use pilgrimage_engine::group::REDRIVE;
@@ -26,7 +27,7 @@ question!(
     (Vec<String>, u64),
     |asked, desk| {
         let wall = desk.wall;
-        let queue = super::find(desk, &asked.0)?;
+        let queue = find(desk, &asked.0)?;
         Ok((queue.retried(), queue.behind_delays(wall)))
     }
 );
@@ -41,7 +42,7 @@ question!(
     Option<u64>,
     |asked, desk| {
         let now = desk.now;
-        Ok(super::find(desk, &asked.0)?.kept_for(now))
+        Ok(find(desk, &asked.0)?.kept_for(now))
     }
 );
 
@@ -55,7 +56,7 @@ question!(
     Option<u64>,
     |asked, desk| {
         let now = desk.now;
-        Ok(super::find(desk, &asked.0)?.oldest_lock(now))
+        Ok(find(desk, &asked.0)?.oldest_lock(now))
     }
 );
 
@@ -181,7 +182,7 @@ impl Queues {
             let bounds = self.reader.bounds(topic, partition);
             let (start, end) = self.reader.while_led(topic, partition, bounds).await?;
             let mut from = redriven.get(&partition).map_or(start, |at| start.max(*at));
-            if let Some(queue) = super::letter_queue::LetterQueue::of(self, topic) {
+            if let Some(queue) = LetterQueue::of(self, topic) {
                 removed.add(
                     partition,
                     &queue.finished(partition, from.0..end.0).await?.0,

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{Redrive, unavailable};
+use crate::dead_letters::headers::{CUT, FIRST, is_letter_of, is_ours_or_due};
 use crate::enforcement::{Checked, refusal};
-use crate::queues::dead_letters::{CUT, FIRST, is_letter_of, is_ours_or_due};
 use crate::{DEAD_LETTER_HEADERS, FetchError, GroupError};
 use pilgrimage_core::record::{Record, RedrivenCopy, StoredRecord, hash_key};
 use pilgrimage_core::types::{Capability, Code, Offset, Partition, TopicName};
@@ -35,7 +35,7 @@ fn message_of(mut record: Record) -> Record {
 
 impl Redrive<'_> {
     /// Returns false if the letter is not this queue's, was redriven or deleted before, or its message was replaced.
-    pub(in crate::queues) async fn send(
+    pub(in crate::dead_letters) async fn send(
         &self,
         partition: Partition,
         stored: StoredRecord,

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Queues;
-use super::dead_letters::is_letter_of;
+use super::headers::is_letter_of;
 use crate::coordinators::error::Denial;
+use crate::queues::Queues;
 use crate::{FetchError, GroupError};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tuning::threshold;

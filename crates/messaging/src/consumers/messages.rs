@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Queues, find, keep};
 use crate::coordinators::question;
+use crate::queues::{Queues, find, keep};
 use crate::{FetchError, GroupError};
 use pilgrimage_core::record::{StoredRecord, due};
 use pilgrimage_core::telemetry::QUEUE_CANCELLED;
@@ -140,8 +140,8 @@ question!(
 #[derive(Debug, Clone)]
 pub struct QueueMessages {
     pub(crate) _open: KeepOpen,
-    pub(super) queues: Arc<Queues>,
-    pub(super) queue: GroupName,
+    pub(crate) queues: Arc<Queues>,
+    pub(crate) queue: GroupName,
 }
 
 impl Queues {
@@ -162,12 +162,12 @@ impl QueueMessages {
         self._open = broker;
     }
 
-    pub(super) async fn is_finalized(&self) -> bool {
+    pub(crate) async fn is_finalized(&self) -> bool {
         let node = &self.queues.node;
         node.allows_by_now(Capability::SingleMessages).await
     }
 
-    pub(super) async fn check_level(&self) -> Result<(), MessageError> {
+    pub(crate) async fn check_level(&self) -> Result<(), MessageError> {
         match self.is_finalized().await {
             true => Ok(()),
             false => Err(MessageError::NotFinalized),

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::Queues;
-use super::dead_letters::is_letter_of;
-use super::messages::{MessageError, QueueMessages};
+use super::headers::is_letter_of;
 use super::redrive::Redrive;
+use crate::consumers::messages::{MessageError, QueueMessages};
 use crate::coordinators::error::Denial;
 use crate::coordinators::question;
+use crate::queues::Queues;
 use crate::{FetchError, GroupError};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::telemetry::{QUEUE_DISCARDED, QUEUE_REDRIVEN};
@@ -19,7 +19,7 @@ use pilgrimage_node::coordinator::{Held, Subject};
 
 /// Which letters of a topic are removed, and up to where all are redriven.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct FindRemoved(pub(super) GroupName, pub(super) TopicId);
+pub(crate) struct FindRemoved(pub(crate) GroupName, pub(crate) TopicId);
 
 type Handled = (Removed, BTreeMap<Partition, Offset>);
 

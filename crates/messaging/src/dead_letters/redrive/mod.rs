@@ -6,12 +6,12 @@ mod replaced;
 
 use std::sync::Arc;
 
-use super::Queues;
-use super::dead_letters::FIRST;
+use super::headers::FIRST;
 use super::letter_queue::LetterQueue;
-use super::record_cursor::RecordCursor;
 use crate::coordinators::error::Denial;
 use crate::enforcement::Checked;
+use crate::queues::record_cursor::RecordCursor;
+use crate::queues::{Queues, refuse};
 use crate::{GroupError, Once, Place, Produce, ProduceError};
 use pilgrimage_core::telemetry::QUEUE_REDRIVEN;
 use pilgrimage_core::tuning::{self, RarePath, threshold};
@@ -50,7 +50,7 @@ struct Progress {
 /// The error that stops a redrive at a letter that somebody else may take.
 fn unavailable(partition: Partition, offset: Offset, why: &str) -> GroupError {
     let why = format!("{partition}:{offset} {why}");
-    GroupError::Denied(super::refuse("dead letter", &why))
+    GroupError::Denied(refuse("dead letter", &why))
 }
 
 impl Queues {

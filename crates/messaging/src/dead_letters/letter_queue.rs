@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::chosen_letters::FindRemoved;
-use super::dead_letters::{CUT, is_ours_or_due};
-use super::{Queues, find, keep};
+use super::chosen::FindRemoved;
+use super::headers::{CUT, is_ours_or_due};
 use crate::GroupError;
 use crate::coordinators::question;
+use crate::queues::{Queues, find, keep};
 use pilgrimage_core::record::Record;
 use pilgrimage_core::types::{Capability, Code, GroupName, Offset, Partition, TopicId, TopicName};
 use pilgrimage_engine::group::{REDRIVE, Removed};
@@ -84,7 +84,7 @@ pub(crate) fn message_in(letter: &Record) -> Option<Record> {
 }
 
 /// The SQS queue of a dead-letter topic.
-pub(super) struct LetterQueue<'a> {
+pub(crate) struct LetterQueue<'a> {
     queues: &'a Queues,
     pub(super) name: GroupName,
     topic: TopicId,
@@ -92,7 +92,7 @@ pub(super) struct LetterQueue<'a> {
 
 impl<'a> LetterQueue<'a> {
     /// Other queues on the topic only observe its letters.
-    pub(super) fn of(queues: &'a Queues, topic: &TopicName) -> Option<Self> {
+    pub(crate) fn of(queues: &'a Queues, topic: &TopicName) -> Option<Self> {
         let store = queues.topics.sqs();
         if !queues.node.allows(Capability::SqsRedrive) || !store.has_profile(topic) {
             return None;
@@ -105,7 +105,7 @@ impl<'a> LetterQueue<'a> {
     }
 
     /// The letters among these that have left the queue, and whether another is in flight.
-    pub(super) async fn finished(
+    pub(crate) async fn finished(
         &self,
         partition: Partition,
         offsets: Range<u64>,

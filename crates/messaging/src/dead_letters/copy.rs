@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::dead_letters::{CUT, DEAD_LETTER_HEADERS, is_ours_or_due};
-use super::{Queues, dead_letter_topic};
+use super::headers::{CUT, DEAD_LETTER_HEADERS, is_ours_or_due};
+use crate::queues::Queues;
 use crate::{FetchError, GroupError, ProduceError};
 use pilgrimage_core::record::{Batch, Fingerprint, Format, Record, StoredRecord, hash_key};
 use pilgrimage_core::tuning::threshold;
@@ -166,8 +166,7 @@ impl Queues {
         if originals.is_empty() || source().is_none() {
             return Ok(read?);
         }
-        let may_hold_contents =
-            Box::pin(dead_letter_topic::prepare(self, queue, &topic, to)).await?;
+        let may_hold_contents = Box::pin(super::topic::prepare(self, queue, &topic, to)).await?;
         let level = self.node.store().catalog().level();
         let (mut letters, mut records) = (Vec::new(), Vec::new());
         for original in originals {

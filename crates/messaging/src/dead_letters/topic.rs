@@ -1,8 +1,8 @@
 //! Creates a queue's dead-letter topic, and keeps the messages of untiered topics from reaching the object store
 //! through it.
 
-use super::Queues;
 use crate::GroupError;
+use crate::queues::Queues;
 use pilgrimage_core::types::{Code, GroupName, TopicConfigPatch, TopicName};
 use pilgrimage_node::node::Topic;
 
