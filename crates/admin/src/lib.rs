@@ -383,7 +383,9 @@ impl Admin {
         status
             .findings
             .extend(health::transactions::findings(&open.transactions));
-        let misplaced = health::misplaced_keys::findings(self.queues.topics_with_misplaced_keys());
+        let misplaced = health::misplaced_keys::findings(
+            self.queues.reminder_topics.topics_with_misplaced_keys(),
+        );
         status.findings.extend(misplaced);
         status
             .findings

@@ -133,8 +133,8 @@ impl Admin {
             hears.extend(gossip.live().borrow().keys());
         }
         let mut problems = status.problems_for_all();
-        problems.extend(self.queues.problems());
-        problems.extend(self.queues.unreadable_delays.problem());
+        problems.extend(self.queues.full.problems());
+        problems.extend(self.queues.message_reader.unreadable_delays.problem());
         problems.extend(self.time().problem());
         NodeReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -9,7 +9,8 @@ use crate::{BrokerError, Brokers, Features, KafkaBrokers, KafkaCluster, StartOpt
 use pilgrimage_core::types::BrokerId;
 use pilgrimage_messaging::budget::Budgets;
 use pilgrimage_messaging::consumers::Consumers;
-use pilgrimage_messaging::queues::Queues;
+use pilgrimage_messaging::dead_letters::DeadLetters;
+use pilgrimage_messaging::queues::{Deliveries, Queues};
 use pilgrimage_messaging::topics::Topics;
 use pilgrimage_messaging::write::Writer;
 use pilgrimage_messaging::{Access, Authenticated, KafkaGroups, KafkaTransactions, LocalTopics};
@@ -101,6 +102,8 @@ pub struct SqsFeatures {
     pub topics: Arc<Topics>,
     pub writer: Arc<Writer>,
     pub queues: Arc<Queues>,
+    pub deliveries: Arc<Deliveries>,
+    pub dead_letters: Arc<DeadLetters>,
     pub consumers: Arc<Consumers>,
     pub move_tasks: Arc<crate::MoveTasks>,
     pub budgets: Budgets,
@@ -112,6 +115,8 @@ impl SqsFeatures {
             topics: all.topics.clone(),
             writer: all.writer.clone(),
             queues: all.queues.clone(),
+            deliveries: all.deliveries.clone(),
+            dead_letters: all.dead_letters.clone(),
             consumers: all.consumers.clone(),
             move_tasks: all.move_tasks.clone(),
             budgets: all.budgets.clone(),

@@ -85,7 +85,7 @@ impl Warning {
 
     /// For a list of dead letters, or a search by key. A failed check must not hide the list.
     pub(crate) async fn of_letters(app: &AdmittedApp, queue: &GroupName, is_search: bool) -> Self {
-        let Ok(Some(letter)) = app.queues.oldest_pending_letter(queue).await else {
+        let Ok(Some(letter)) = app.dead_letters.oldest_pending(queue).await else {
             return Self(None);
         };
         let (topic, mut texts) = (&letter.topic, Vec::new());
@@ -106,7 +106,7 @@ impl Warning {
 
     /// After a redrive. A failed check must neither hide its result nor claim that it is complete.
     pub(crate) async fn of_remaining_letters(app: &AdmittedApp, queue: &GroupName) -> Self {
-        let oldest = app.queues.oldest_pending_letter(queue).await;
+        let oldest = app.dead_letters.oldest_pending(queue).await;
         Self::when(!matches!(oldest, Ok(None)), LETTERS_REMAIN)
     }
 }

@@ -63,7 +63,7 @@ impl Messaging {
                 let deletes_by: DeletesBy = Arc::new(move || Some(time.cutoff()?.counted()));
                 let coordinator =
                     coordinator::spawn(handle.clone(), views, clock, deletes_by, table, tasks);
-                let burying = copier::run(Arc::downgrade(&self.queues), coordinator.clone());
+                let burying = copier::run(Arc::downgrade(&self.dead_letters), coordinator.clone());
                 local.tasks().spawn("dead-letters", burying);
                 let finishing =
                     transactions::run(Arc::downgrade(&self.transactions), coordinator.clone());

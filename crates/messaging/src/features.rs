@@ -7,12 +7,14 @@ use crate::budget::Budgets;
 use crate::consumers::{self, Consumers};
 use crate::coordinator_host;
 use crate::coordinators::{Coordinators, stable_offset};
+use crate::dead_letters::DeadLetters;
 use crate::enforcement::Enforcement;
 use crate::groups::Groups;
 use crate::kafka_transactions::{KafkaTransactions, orphans};
 use crate::local::LocalTopics;
 use crate::move_tasks::MoveTasks;
-use crate::queues::{Queues, background_scans, retention_floor};
+use crate::queues::retention_floor::{self, RetentionFloor};
+use crate::queues::{Deliveries, Queues, background_scans};
 use crate::read::Reader;
 use crate::read::positions::{self, Desks};
 use crate::read::remote_watch::{self, Watches};
@@ -35,12 +37,15 @@ pub struct Messaging {
     pub local: Arc<LocalTopics>,
     pub groups: Arc<Groups>,
     pub queues: Arc<Queues>,
+    pub deliveries: Arc<Deliveries>,
+    pub dead_letters: Arc<DeadLetters>,
     pub transactions: Arc<Transactions>,
     pub kafka_transactions: Arc<KafkaTransactions>,
     pub consumers: Arc<Consumers>,
     pub access: Arc<Access>,
     pub move_tasks: Arc<MoveTasks>,
     pub budgets: Budgets,
+    retention_floor: Arc<RetentionFloor>,
     pub(crate) coordinators: Arc<Coordinators>,
     pub(crate) node: Arc<Node>,
 }
@@ -74,26 +79,44 @@ impl Messaging {
         let writer = Writer::new(node, replicas, &topics, &enforcement, &budgets.reads);
         let local = LocalTopics::new(node, replicas, &topics, &reader, &enforcement, &writer);
         let groups = Groups::new(node, coordinators, &reader);
-        let queues = Queues::new(
-            node,
-            replicas,
-            coordinators,
-            &topics,
-            &reader,
-            &enforcement,
-            &writer,
-            &groups,
-        );
+        let queues = Queues::new(node, coordinators, &topics, &reader);
+        let deliveries = Deliveries::new(node, coordinators, &reader, &queues);
+        let dead_letters = Arc::new(DeadLetters {
+            node: node.clone(),
+            coordinators: coordinators.clone(),
+            topics: topics.clone(),
+            reader: reader.clone(),
+            enforcement: enforcement.clone(),
+            writer: writer.clone(),
+            groups: groups.clone(),
+            queues: queues.clone(),
+        });
+        let retention_floor = Arc::new(RetentionFloor {
+            node: node.clone(),
+            replicas: replicas.clone(),
+            coordinators: coordinators.clone(),
+        });
         topics.expire_backlogs_with(queues.backlog_expiry());
         let transactions =
             Transactions::new(node, coordinators, &topics, &enforcement, &writer, &groups);
         let kafka_transactions = KafkaTransactions::new(node, replicas, coordinators, &writer);
-        let consumers = Consumers::new(node, coordinators, &reader, &groups, &queues);
-        let access = Access::new(node, coordinators, &topics, &writer, &groups, &queues);
+        let consumers =
+            Consumers::new(node, coordinators, &reader, &groups, &queues, &dead_letters);
+        let access = Access::new(
+            node,
+            coordinators,
+            &topics,
+            &enforcement,
+            &writer,
+            &groups,
+            &queues,
+        );
         let move_tasks = Arc::new(MoveTasks {
             node: node.clone(),
             topics: topics.clone(),
             queues: queues.clone(),
+            deliveries: deliveries.clone(),
+            dead_letters: dead_letters.clone(),
             transactions: transactions.clone(),
             access: access.clone(),
         });
@@ -106,12 +129,15 @@ impl Messaging {
             local,
             groups,
             queues,
+            deliveries,
+            dead_letters,
             transactions,
             kafka_transactions,
             consumers,
             access,
             move_tasks,
             budgets,
+            retention_floor,
             coordinators: coordinators.clone(),
             node: node.clone(),
         });
@@ -138,7 +164,7 @@ impl Messaging {
         tasks.spawn("orphans", orphans);
         let history = consumers::history::record(Arc::downgrade(&self.consumers));
         tasks.spawn("consumer-history", history);
-        let needs = retention_floor::run(Arc::downgrade(&self.queues), interval);
+        let needs = retention_floor::run(Arc::downgrade(&self.retention_floor), interval);
         tasks.spawn("queue-needs", needs);
         let scans = background_scans::run(Arc::downgrade(&self.queues));
         tasks.spawn("queue-scans", scans);
@@ -155,4 +181,4 @@ macro_rules! debug_by_name {
         }
     )*};
 }
-debug_by_name!(Reader, Queues);
+debug_by_name!(Reader, Consumers);

@@ -29,7 +29,7 @@ pub mod write;
 pub use auth::AuditEvent;
 pub use auth::{Access, AccessError, AuthOptions, Authenticated, ClaimedKey, Logins, gate};
 pub use auth::{ScramLogin, SingleSignOn};
-pub use consumers::messages::{DelayedMessage, DelayedPage, MessageError, QueueMessages};
+pub use consumers::messages::{DelayedMessage, DelayedPage, QueueMessages};
 pub use consumers::{Lags, ListedGroup, ListedQueue, OffsetReset, Page, ResetOffsets};
 pub use coordinators::{GroupError, Listed};
 pub use dead_letters::DEAD_LETTER_HEADERS;
@@ -45,6 +45,7 @@ pub use kafka_groups::{ByTopic, KafkaGroupError, KafkaGroups, kafka_group_id, ka
 pub use kafka_transactions::{AbortTransactionError, KafkaTransactionError, KafkaTransactions};
 pub use local::{LedPartition, LocalReplica, LocalTopic, LocalTopics, OrderedAppend, OrderedBatch};
 pub use move_tasks::{MoveTask, MoveTasks};
+pub use queues::message_error::MessageError;
 pub use queues::{Acquire, Message, QueueDescription, QueuePartition};
 pub use read::{ConsumeError, Fetched, From, LookupError, Source};
 pub use schemas::Schemas;

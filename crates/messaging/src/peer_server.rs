@@ -7,7 +7,7 @@ use hyper::{Response, StatusCode};
 use crate::consumers::history::ReadConsumerHistory;
 use crate::consumers::withheld::FindWithheld;
 use crate::coordinators::stable_offset::{self, Complete};
-use crate::dead_letters::{chosen, letter_queue};
+use crate::dead_letters::{chosen, handled, letter_queue};
 use crate::groups::requests::{Commit, DescribeGroup, Forget, Leave, PollGroup, Reset};
 use crate::queues::backlog::{CountScheduled, DescribeRetained};
 use crate::read::keys::FindKey;
@@ -112,7 +112,9 @@ pub async fn serve(messaging: &Messaging, path: &str, bytes: Bytes) -> Served {
         FindKey::PATH => on(bytes, |ask, key| reader.serve_find_key(ask, key)).await,
         FindHidden::PATH => on(bytes, |ask, keys| reader.serve_find_hidden(ask, keys)).await,
         Bounds::PATH => plain(bytes, |ask| reader.serve_bounds(ask)).await,
-        CountScheduled::PATH => plain(bytes, |ask| queues.serve_count_scheduled(ask)).await,
+        CountScheduled::PATH => {
+            plain(bytes, |ask| queues.backlogs.serve_count_scheduled(ask)).await
+        }
         FindWithheld::PATH => plain(bytes, |ask| consumers.serve_withheld(ask)).await,
         Complete::PATH => plain(bytes, |ask| coordinators.serve_complete(ask)).await,
         Trim::PATH => plain(bytes, |ask| topics.serve_trim(ask)).await,
@@ -171,13 +173,13 @@ carried!(
     queues::DescribeQueue,
     DescribeRetained,
     queues::exits::DeleteQueue,
-    queues::exits::Expire,
+    queues::acknowledge::Expire,
     queues::exits::ExpireBelow,
     queues::detached::CutDetached,
     queues::detached::FindForgotten,
     queues::exits::ForceDelete,
     queues::exits::ReadExits,
-    queues::exits::TryAcknowledge,
+    queues::acknowledge::TryAcknowledge,
     letters::FindUncopied,
     letters::ReportBounds,
     queues::Needs,
@@ -202,7 +204,7 @@ carried!(
     consumers::messages::Cancel,
     consumers::messages::FindDelayed,
     chosen::CutLetters,
-    chosen::FindRemoved,
+    handled::FindRemoved,
     chosen::RemoveLetters,
     stable_offset::Incomplete,
     Judge,

@@ -44,9 +44,10 @@ use pilgrimage_messaging::auth::Access;
 use pilgrimage_messaging::budget::{Budget, Exhausted};
 use pilgrimage_messaging::consumers::Consumers;
 use pilgrimage_messaging::coordinators::Coordinators;
+use pilgrimage_messaging::dead_letters::DeadLetters;
 use pilgrimage_messaging::groups::Groups;
-use pilgrimage_messaging::queues::Queues;
 use pilgrimage_messaging::queues::routing::Router;
+use pilgrimage_messaging::queues::{Deliveries, Queues};
 use pilgrimage_messaging::topics::Topics;
 use pilgrimage_messaging::{GroupError, Messaging};
 use pilgrimage_metadata::EncryptionError;
@@ -59,6 +60,8 @@ pub struct Subscriptions {
     topics: Arc<Topics>,
     groups: Arc<Groups>,
     queues: Arc<Queues>,
+    deliveries: Arc<Deliveries>,
+    dead_letters: Arc<DeadLetters>,
     consumers: Arc<Consumers>,
     access: Arc<Access>,
     sender: Sender,
@@ -84,6 +87,8 @@ impl Subscriptions {
             topics: messaging.topics.clone(),
             groups: messaging.groups.clone(),
             queues: messaging.queues.clone(),
+            deliveries: messaging.deliveries.clone(),
+            dead_letters: messaging.dead_letters.clone(),
             consumers: messaging.consumers.clone(),
             access: messaging.access.clone(),
             sender: Sender::new(&options.push_allow, options.push_hosts.clone()),

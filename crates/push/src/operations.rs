@@ -160,7 +160,7 @@ impl Subscriptions {
             for topic in &draft.settings.topics - &known.unwrap_or_default() {
                 let start = draft.start_at(self.node.now());
                 if !missing.contains(&topic) {
-                    Box::pin(self.queues.check_reminder_start(&topic, start)).await?;
+                    Box::pin(self.queues.reminder_topics.check_start(&topic, start)).await?;
                 }
             }
         }
@@ -503,7 +503,7 @@ impl Subscriptions {
         // Health also counts the letters of former topics, and discarding them takes their positions.
         let may_read =
             |topic| user.is_none_or(|it| it.may(Operation::Read, &Resource::Topic(topic)));
-        let letters = self.queues.dead_letters_of(&definition.queue, key, limit);
+        let letters = self.dead_letters.list(&definition.queue, key, limit);
         let mut letters = letters.await?.unwrap_or_default();
         let redriven = self.redriven_up_to(&definition.queue).await?;
         letters.retain(|(partition, letter)| {
@@ -555,7 +555,7 @@ impl Subscriptions {
         if let Some(user) = user {
             user.check_reads(&definition.settings.topics)?;
         }
-        let messages = self.queues.queue_messages(definition.queue);
+        let messages = self.consumers.queue_messages(definition.queue);
         Ok((messages, definition.settings.topics))
     }
 
@@ -592,8 +592,8 @@ impl Subscriptions {
         let is_own = |topic: &TopicName| topics.contains(topic);
         let permit = Authenticated::redrive_permit(user, is_own);
         match self
-            .queues
-            .redrive_where(&definition.queue, max, &permit)
+            .dead_letters
+            .redrive(&definition.queue, max, &permit)
             .await
         {
             Err(GroupError::Topic(TopicError::NotFound(topic))) if !is_own(&topic) => {

@@ -140,7 +140,10 @@ impl Subscriptions {
         let of = status.definition;
         let partitions = status.queue.as_ref().map_or(&[][..], |it| &it.partitions);
         let settings = status.queue.is_some().then(|| of.queue_settings());
-        let mut sample = self.queues.sample(&of.queue, partitions, settings).await;
+        let mut sample = self
+            .consumers
+            .sample_queue(&of.queue, partitions, settings)
+            .await;
         let last = self
             .activities
             .load()
@@ -193,6 +196,7 @@ impl Subscriptions {
             let mut activity = all.get(&queue)?.activity.borrow().clone();
             activity.warning = self
                 .queues
+                .full
                 .warning(&queue)
                 .or_else(|| activity.outage_warning());
             if !with_attempts {

@@ -124,7 +124,7 @@ impl Broker {
         let (queues, topics) = (&self.features.queues, settings.topics.clone());
         let is_new = queues.put_queue(queue, settings, start, Some(true)).await?;
         for topic in &topics {
-            queues.require_one_key_form(topic).await?;
+            queues.reminder_topics.require_one_key_form(topic).await?;
         }
         Ok(is_new)
     }
@@ -175,7 +175,7 @@ impl Broker {
         queue: &GroupName,
         acquire: &Acquire,
     ) -> Result<Vec<Message>, GroupError> {
-        Ok(self.features.queues.acquire(queue, acquire).await?.0)
+        Ok(self.features.deliveries.acquire(queue, acquire).await?.0)
     }
 
     /// Accepts, releases, rejects or renews messages; answers for each in turn.
@@ -187,7 +187,7 @@ impl Broker {
         queue: &GroupName,
         actions: Vec<(Token, Action)>,
     ) -> Result<Vec<Result<(), LockLost>>, GroupError> {
-        self.features.queues.acknowledge(queue, actions).await
+        self.features.deliveries.acknowledge(queue, actions).await
     }
 
     /// The newest dead letters of a queue, at most `limit` and 16 MiB of them, the oldest first, each with its
@@ -202,7 +202,7 @@ impl Broker {
         queue: &GroupName,
         limit: usize,
     ) -> Result<Option<Vec<(Partition, StoredRecord)>>, GroupError> {
-        self.features.queues.dead_letters(queue, limit).await
+        self.features.dead_letters.list(queue, None, limit).await
     }
 
     /// Sends the dead letters of a queue back to the topics that they came from, at most `max` of
@@ -214,14 +214,14 @@ impl Broker {
     /// schema refuses them, wait behind all others: if nothing else was to be sent back, that is the error.
     pub async fn redrive(&self, queue: &GroupName, max: usize) -> Result<usize, GroupError> {
         self.features
-            .queues
-            .redrive_where(queue, max, &|_, _| true)
+            .dead_letters
+            .redrive(queue, max, &|_, _| true)
             .await
     }
 
     /// The operations on single messages of a queue.
     pub fn queue_messages(&self, queue: GroupName) -> QueueMessages {
-        let mut handle = self.features.queues.queue_messages(queue);
+        let mut handle = self.features.consumers.queue_messages(queue);
         handle.keep_open(Some(self.features.clone()));
         handle
     }

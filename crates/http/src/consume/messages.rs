@@ -115,7 +115,7 @@ impl Consumer {
                     Purpose::List | Purpose::Cancel => settings.topics.iter().cloned().collect(),
                 };
                 caller.require_reads(read).await?;
-                Ok((app.queues.queue_messages(queue), settings.topics))
+                Ok((app.consumers.queue_messages(queue), settings.topics))
             }
             Self::Subscription(name) => {
                 let operation = match purpose {

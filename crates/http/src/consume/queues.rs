@@ -211,7 +211,10 @@ async fn details(app: &AdmittedApp, name: &GroupName) -> Result<QueueDetails, Ap
             .sum(),
         dead_letter_error: uncopied.and_then(|it| it.error),
         exits: exits.map(Into::into),
-        oldest_lock_ms: app.queues.oldest_lock(name, &described.partitions).await?,
+        oldest_lock_ms: app
+            .consumers
+            .oldest_lock(name, &described.partitions)
+            .await?,
     }
     .into())
 }
@@ -358,7 +361,7 @@ pub(crate) async fn acquire(
     // Once messages are locked it is too late to turn their client away: they would count as tried.
     desk.await_room(ROOM).await?;
     let (messages, share) = tokio::select! {
-        messages = app.queues.acquire(&queue, &acquire) => messages?,
+        messages = app.deliveries.acquire(&queue, &acquire) => messages?,
         () = app.shared.stop.cancelled() => Default::default(),
     };
     if let Some(user) = caller.user() {
@@ -436,7 +439,7 @@ pub(crate) async fn acknowledge(
         user.authorize_acknowledge(&queue).await?;
     }
     let tokens: Vec<Token> = actions.iter().map(|(token, _)| *token).collect();
-    let answers = app.queues.acknowledge(&queue, actions).await?;
+    let answers = app.deliveries.acknowledge(&queue, actions).await?;
     let lost = tokens
         .iter()
         .zip(&answers)
@@ -492,7 +495,7 @@ pub(crate) async fn dead_letters(
         .await?;
     let room = desk.take(ROOM).await?;
     let key = params.key.and_then(|_| query::bytes(&uri, "key"));
-    let letters = app.queues.dead_letters_of(&queue, key.as_deref(), limit);
+    let letters = app.dead_letters.list(&queue, key.as_deref(), limit);
     let letters = letters.await?;
     let warning = Warning::of_letters(&app, &queue, key.is_some()).await;
     let mut out = b"{\"topic\":".to_vec();
@@ -557,7 +560,7 @@ pub(crate) async fn redrive(
     // A producer to the dead-letter topic can forge a letter that names any topic.
     let may_write = |topic: &TopicName| own_topics.as_ref().is_none_or(|own| own.contains(topic));
     let permit = Authenticated::redrive_permit(caller.user(), may_write);
-    let redriven = app.queues.redrive_where(&queue, max, &permit).await;
+    let redriven = app.dead_letters.redrive(&queue, max, &permit).await;
     if let Err(GroupError::Topic(TopicError::NotFound(topic))) = &redriven
         && !may_write(topic)
     {

@@ -38,7 +38,11 @@ impl ReminderTopics {
             let resource = Resource::Topic(topic.clone());
             let user = caller.user();
             if user.is_none_or(|user| user.may(Operation::Alter, &resource)) {
-                let marked = app.queues.require_one_key_form(&topic).await;
+                let marked = app
+                    .queues
+                    .reminder_topics
+                    .require_one_key_form(&topic)
+                    .await;
                 marked.map_err(|error| ApiError::from(error).with_outcome(Outcome::Unknown))?;
             }
         }

@@ -202,7 +202,7 @@ impl Authenticated {
         let resource = Resource::Topic(topic.clone());
         // Only a reader may learn that the topic has a key subject.
         self.authorize(Operation::Read, &resource).await?;
-        if !self.access.queues.accepts_several_key_forms(topic) {
+        if !self.access.enforcement.accepts_several_key_forms(topic) {
             return Ok(());
         }
         match self.authorize(Operation::Alter, &resource).await {

@@ -40,6 +40,7 @@ pub use self::scram::ScramLogin;
 pub use self::setup::AuthOptions;
 pub use self::single_sign_on::SingleSignOn;
 use crate::coordinators::Coordinators;
+use crate::enforcement::Enforcement;
 use crate::groups::Groups;
 use crate::queues::Queues;
 use crate::topics::Topics;
@@ -69,6 +70,7 @@ pub struct Access {
     node: Arc<Node>,
     coordinators: Arc<Coordinators>,
     topics: Arc<Topics>,
+    enforcement: Arc<Enforcement>,
     writer: Arc<Writer>,
     groups: Arc<Groups>,
     queues: Arc<Queues>,
@@ -89,6 +91,7 @@ impl Access {
         node: &Arc<Node>,
         coordinators: &Arc<Coordinators>,
         topics: &Arc<Topics>,
+        enforcement: &Arc<Enforcement>,
         writer: &Arc<Writer>,
         groups: &Arc<Groups>,
         queues: &Arc<Queues>,
@@ -97,6 +100,7 @@ impl Access {
             node: node.clone(),
             coordinators: coordinators.clone(),
             topics: topics.clone(),
+            enforcement: enforcement.clone(),
             writer: writer.clone(),
             groups: groups.clone(),
             queues: queues.clone(),

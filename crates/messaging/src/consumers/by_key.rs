@@ -1,6 +1,7 @@
 //! Finds the delayed messages of one key.
 
-use super::messages::{DelayedPage, MessageError, QueueMessages};
+use super::messages::{DelayedPage, QueueMessages};
+use crate::MessageError;
 use pilgrimage_core::types::{Offset, Partition, TopicName};
 
 impl QueueMessages {

@@ -5,14 +5,16 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::Consumers;
+use crate::GroupError;
 use crate::coordinators::question;
-use crate::queues::{Queues, find, keep};
-use crate::{FetchError, GroupError};
+use crate::queues::message_error::{MessageError, require_single_messages};
+use crate::queues::{find, keep};
 use pilgrimage_core::record::{StoredRecord, due};
 use pilgrimage_core::telemetry::QUEUE_CANCELLED;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{
-    Capability, Code, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
+    Capability, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
 };
 use pilgrimage_engine::queue::{Cancellation, Outlook, Position};
 use pilgrimage_node::shutdown::KeepOpen;
@@ -24,49 +26,6 @@ const READ_BYTES: usize = 256 * 1024;
 const PAGE_STEPS: usize = 256;
 /// Most delayed messages, and most unseen ranges, in one of its responses.
 const STRETCH: usize = 1_000;
-
-/// Why an operation on single messages failed.
-#[derive(Debug, Clone, thiserror::Error)]
-#[non_exhaustive]
-pub enum MessageError {
-    /// There is no such message or dead letter, or the message is finished.
-    #[error("{0}")]
-    NotFound(String),
-    /// A consumer has the message.
-    #[error(
-        "message {0} is in flight; it can be cancelled once it is released or its lock expires"
-    )]
-    InFlight(String),
-    /// The queue cannot remember more cancelled messages or removed dead letters.
-    #[error("{0}")]
-    Full(String),
-    /// The cluster's upgrade is not finalized.
-    #[error(
-        "operations on single messages need cluster level 3: run `pilgrimage cluster finalize`"
-    )]
-    NotFinalized,
-    /// The queue or a topic failed.
-    #[error(transparent)]
-    Queue(#[from] GroupError),
-}
-
-impl MessageError {
-    /// The code on the wire.
-    pub fn code(&self) -> Code {
-        match self {
-            Self::NotFound(_) => Code::RecordNotFound,
-            Self::InFlight(_) | Self::NotFinalized => Code::Conflict,
-            Self::Full(_) => Code::LimitReached,
-            Self::Queue(error) => error.code(),
-        }
-    }
-}
-
-impl From<FetchError> for MessageError {
-    fn from(error: FetchError) -> Self {
-        Self::Queue(error.into())
-    }
-}
 
 /// A message that is due later.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -139,17 +98,16 @@ question!(
 /// The single messages and dead letters of one queue.
 #[derive(Debug, Clone)]
 pub struct QueueMessages {
-    pub(crate) _open: KeepOpen,
-    pub(crate) queues: Arc<Queues>,
-    pub(crate) queue: GroupName,
+    _open: KeepOpen,
+    consumers: Arc<Consumers>,
+    queue: GroupName,
 }
 
-impl Queues {
+impl Consumers {
     /// The operations on single messages of a queue.
     pub fn queue_messages(self: &Arc<Self>, queue: GroupName) -> QueueMessages {
-        let queues = self.clone();
         QueueMessages {
-            queues,
+            consumers: self.clone(),
             _open: None,
             queue,
         }
@@ -162,30 +120,32 @@ impl QueueMessages {
         self._open = broker;
     }
 
-    pub(crate) async fn is_finalized(&self) -> bool {
-        let node = &self.queues.node;
-        node.allows_by_now(Capability::SingleMessages).await
-    }
-
-    pub(crate) async fn check_level(&self) -> Result<(), MessageError> {
-        match self.is_finalized().await {
-            true => Ok(()),
-            false => Err(MessageError::NotFinalized),
-        }
-    }
-
     /// The partitions that the queue consumes, with the ids of their topics.
     async fn partitions(&self) -> Result<BTreeMap<(TopicName, Partition), TopicId>, MessageError> {
-        self.check_level().await?;
+        require_single_messages(&self.consumers.node).await?;
         let mut partitions = BTreeMap::new();
-        for name in self.queues.queue_settings(&self.queue).await?.topics {
-            let topic = self.queues.node.known_topic(&name).await;
+        for name in self
+            .consumers
+            .queues
+            .queue_settings(&self.queue)
+            .await?
+            .topics
+        {
+            let topic = self.consumers.node.known_topic(&name).await;
             if let Some(topic) = topic.map_err(GroupError::from)? {
                 let all = (0..topic.entry.settings.partitions).map(Partition);
                 partitions.extend(all.map(|at| ((name.clone(), at), topic.entry.id)));
             }
         }
         Ok(partitions)
+    }
+
+    async fn apply_replacements(&self) -> Result<(), GroupError> {
+        let reader = &self.consumers.queues.message_reader;
+        reader
+            .apply_replacements(&self.queue, false)
+            .await
+            .map(drop)
     }
 
     /// Cancels a waiting or delayed message, so that this queue never delivers it. The record stays in its topic.
@@ -204,11 +164,11 @@ impl QueueMessages {
         let id = id.ok_or_else(|| missing("no such partition is consumed"))?;
         // Otherwise a later record would be cancelled before it is written.
         let end = self
-            .queues
+            .consumers
             .reader
             .acknowledged_end(topic, partition)
             .await?;
-        let (start, _) = self.queues.reader.bounds(topic, partition).await?;
+        let (start, _) = self.consumers.reader.bounds(topic, partition).await?;
         if !(start..end).contains(&offset) {
             return Err(missing("the partition has no such offset"));
         }
@@ -218,10 +178,10 @@ impl QueueMessages {
             offset,
         };
         // Scans skip a cancelled record, so the message that it replaces would stay.
-        self.queues.apply_replacements(&self.queue, false).await?;
+        self.apply_replacements().await?;
         let cancel = Cancel(self.queue.clone(), position);
         match self
-            .queues
+            .consumers
             .coordinators
             .consult(&self.queue, cancel)
             .await?
@@ -249,7 +209,7 @@ impl QueueMessages {
         limit: usize,
     ) -> Result<DelayedPage, MessageError> {
         let (mut partitions, mut first) = (self.partitions().await?, Offset::ZERO);
-        self.queues.apply_replacements(&self.queue, false).await?;
+        self.apply_replacements().await?;
         if let Some((topic, partition, offset)) = from {
             let key = (topic, partition);
             partitions = partitions.split_off(&key);
@@ -262,7 +222,7 @@ impl QueueMessages {
             let mut at = std::mem::replace(&mut first, Offset::ZERO);
             // A new leader may not know yet that the last records are committed.
             let (start, end) = self
-                .queues
+                .consumers
                 .reader
                 .confirmed_bounds(&topic, partition)
                 .await?;
@@ -271,7 +231,7 @@ impl QueueMessages {
                 if limit.max(1) <= page.messages.len()
                     || threshold("page_steps", 2, PAGE_STEPS) <= steps
                     || self
-                        .queues
+                        .consumers
                         .reader
                         .budget
                         .bound(threshold("page_bytes", 512, PAGE_BYTES))
@@ -299,6 +259,41 @@ impl QueueMessages {
         Ok(page)
     }
 
+    /// Sends chosen dead letters back to their topics, for this queue only. Each is named by its partition and
+    /// offset in the dead-letter topic. Returns how many were sent: none is sent twice, or after it was discarded.
+    ///
+    /// # Errors
+    /// [`MessageError::NotFound`] if one is no dead letter of this queue; then none was sent. After another error
+    /// some may have been, and a retry is safe.
+    pub async fn redrive(&self, letters: &[(Partition, Offset)]) -> Result<usize, MessageError> {
+        self.redrive_where(letters, &|_, _| true).await
+    }
+
+    /// As [`redrive`](Self::redrive). A letter can name any topic; one that fails `may_write` counts as missing.
+    #[doc(hidden)]
+    pub async fn redrive_where(
+        &self,
+        letters: &[(Partition, Offset)],
+        may_write: &(dyn Fn(&TopicName, usize) -> bool + Sync),
+    ) -> Result<usize, MessageError> {
+        let dead_letters = &self.consumers.dead_letters;
+        dead_letters
+            .redrive_chosen(&self.queue, letters, may_write)
+            .await
+    }
+
+    /// Discards chosen dead letters: they are no longer listed or redriven, and stay in their topic until retention
+    /// deletes them. Returns how many were neither discarded nor redriven before.
+    ///
+    /// # Errors
+    /// [`MessageError::NotFound`] if one is no dead letter of this queue; then none was discarded.
+    pub async fn discard(&self, letters: &[(Partition, Offset)]) -> Result<usize, MessageError> {
+        self.consumers
+            .dead_letters
+            .discard(&self.queue, letters)
+            .await
+    }
+
     /// Adds up to `room` messages of one read to the page. Returns where to go on, and the bytes that were read.
     async fn read_delayed(
         &self,
@@ -308,13 +303,13 @@ impl QueueMessages {
         mut room: usize,
         page: &mut DelayedPage,
     ) -> Result<(Offset, usize), MessageError> {
-        let (queues, request) = (&self.queues, FindDelayed(self.queue.clone(), from));
-        let outlook = queues.coordinators.consult(&self.queue, request).await?;
+        let (consumers, request) = (&self.consumers, FindDelayed(self.queue.clone(), from));
+        let outlook = consumers.coordinators.consult(&self.queue, request).await?;
         let first = outlook.as_ref().and_then(Outlook::first);
         let Some((outlook, first)) = outlook.zip(first.filter(|first| *first < end)) else {
             return Ok((end, 0));
         };
-        let read = queues
+        let read = consumers
             .reader
             .records_from(topic, from.partition, first.into(), READ_BYTES);
         let (records, next) = match read.await {
@@ -322,7 +317,7 @@ impl QueueMessages {
             Err(error) => return Ok((error.goes_on().ok_or(error)?, 0)),
         };
         let bytes = records.iter().map(|it| it.record.size() + 64).sum();
-        let (now, next) = (queues.node.now(), next.offset.min(outlook.until));
+        let (now, next) = (consumers.node.now(), next.offset.min(outlook.until));
         for record in records.into_iter().take_while(|it| it.offset < next) {
             let headers = record.record.headers.iter();
             let times = headers.filter_map(|(name, value)| due(name, value, record.timestamp));

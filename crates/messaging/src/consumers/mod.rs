@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use self::history::ConsumerHistory;
 use crate::coordinators::{Coordinators, question};
+use crate::dead_letters::DeadLetters;
 use crate::groups::Groups;
 use crate::groups::offsets::{AT_ONCE, lag, places};
 use crate::queues::Queues;
@@ -152,6 +153,7 @@ pub struct Consumers {
     reader: Arc<Reader>,
     groups: Arc<Groups>,
     queues: Arc<Queues>,
+    dead_letters: Arc<DeadLetters>,
     pub(crate) history: ConsumerHistory,
 }
 
@@ -162,6 +164,7 @@ impl Consumers {
         reader: &Arc<Reader>,
         groups: &Arc<Groups>,
         queues: &Arc<Queues>,
+        dead_letters: &Arc<DeadLetters>,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
@@ -169,6 +172,7 @@ impl Consumers {
             reader: reader.clone(),
             groups: groups.clone(),
             queues: queues.clone(),
+            dead_letters: dead_letters.clone(),
             history: ConsumerHistory::default(),
         })
     }
@@ -283,8 +287,7 @@ impl Consumers {
         for queue in self.queues_here().await {
             queues.push(async move {
                 let sample = self
-                    .queues
-                    .sample(&queue.name, &queue.partitions, None)
+                    .sample_queue(&queue.name, &queue.partitions, None)
                     .await;
                 (ConsumerKind::Queue, queue.name, sample)
             });
@@ -443,7 +446,7 @@ impl Consumers {
             }
             backlogs.push(backlog);
         }
-        self.queues.correct_backlogs(&mut backlogs).await;
+        self.queues.backlogs.correct(&mut backlogs).await;
         let queues = backlogs.into_iter().map(|backlog| ListedQueue {
             name: backlog.queue,
             partitions: backlog.partitions,

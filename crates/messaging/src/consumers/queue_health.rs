@@ -3,19 +3,13 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::Consumers;
 use crate::GroupError;
 use crate::coordinators::question;
-use crate::dead_letters::chosen::FindRemoved;
-use crate::dead_letters::headers::is_letter_of;
-use crate::dead_letters::letter_queue::LetterQueue;
-use crate::queues::{QueuePartition, Queues, find};
+use crate::queues::{QueuePartition, find};
 use pilgrimage_core::health::{HealthState, Lane, Sample};
-use pilgrimage_core::types::{Capability, GroupName, Partition, TopicName};
-use pilgrimage_engine::group::REDRIVE;
+use pilgrimage_core::types::{Capability, GroupName};
 use pilgrimage_engine::queue::{Counts, Settings};
-
-/// Bytes that are read of a shared dead-letter topic's partition to tell whose letters it holds.
-const SCAN_BYTES: usize = 256 * 1024;
 
 /// Returns the messages that keep failing, and how many wait behind delayed ones. From cluster level 4.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -60,7 +54,7 @@ question!(
     }
 );
 
-impl Queues {
+impl Consumers {
     /// The age in milliseconds of the oldest lock in a queue with these partitions.
     pub async fn oldest_lock(
         &self,
@@ -100,7 +94,7 @@ impl Queues {
     }
 
     /// With its `settings`, an empty queue costs no request.
-    pub async fn sample(
+    pub async fn sample_queue(
         &self,
         queue: &GroupName,
         partitions: &[QueuePartition],
@@ -125,9 +119,11 @@ impl Queues {
         (sample.lost, sample.dead_letters) = (counts.expired, counts.dying);
         sample
             .states
-            .extend(self.warning(queue).map(|_| HealthState::Full));
+            .extend(self.queues.full.warning(queue).map(|_| HealthState::Full));
         let counted = async {
-            if self.has_scans() && counts.in_flight + counts.waiting + counts.delayed != 0 {
+            if self.queues.message_reader.has_scans()
+                && counts.in_flight + counts.waiting + counts.delayed != 0
+            {
                 let (retried, blocked) = self
                     .coordinators
                     .consult(queue, FindObstacles(queue.clone()))
@@ -141,12 +137,15 @@ impl Queues {
             sample.kept_for_ms = self.kept_for(queue, partitions).await?;
             let settings = match settings {
                 Some(settings) => settings,
-                None => self.queue_settings(queue).await?,
+                None => self.queues.queue_settings(queue).await?,
             };
             sample.processing_ms = settings.lock_ms.into();
             match &settings.dead_letter {
                 Some(topic) => {
-                    sample.dead_letters += self.pending_letters(queue, topic, counts.dead).await?
+                    sample.dead_letters += self
+                        .dead_letters
+                        .count_pending(queue, topic, counts.dead)
+                        .await?
                 }
                 None => sample.lost += counts.dead,
             }
@@ -157,51 +156,5 @@ impl Queues {
         }
         sample.lanes.push(lane);
         sample
-    }
-
-    /// Counts the letters that were neither redriven nor discarded. Up to `dead` unread ones count as this queue's.
-    async fn pending_letters(
-        &self,
-        queue: &GroupName,
-        topic: &TopicName,
-        dead: u64,
-    ) -> Result<u64, GroupError> {
-        let Some(id) = self.node.view().topic(topic).map(|it| it.id) else {
-            return Ok(0);
-        };
-        let (mut removed, redriven) = match format!("{queue}{REDRIVE}").parse::<GroupName>() {
-            Ok(group) => {
-                self.coordinators
-                    .consult(&group, FindRemoved(group.clone(), id))
-                    .await?
-            }
-            Err(_) => Default::default(),
-        };
-        let (mut own, mut unread) = (0, 0);
-        for partition in (0..self.reader.partition_count(topic)?).map(Partition) {
-            let bounds = self.reader.bounds(topic, partition);
-            let (start, end) = self.reader.while_led(topic, partition, bounds).await?;
-            let mut from = redriven.get(&partition).map_or(start, |at| start.max(*at));
-            if let Some(queue) = LetterQueue::of(self, topic) {
-                removed.add(
-                    partition,
-                    &queue.finished(partition, from.0..end.0).await?.0,
-                );
-            }
-            // The usual topic holds exactly this queue's letters, and need not be read.
-            if end.0 != dead && removed.remaining(partition, from, end) != 0 {
-                let (mut letters, next) = self
-                    .reader
-                    .records_from(topic, partition, from.into(), SCAN_BYTES)
-                    .await?;
-                letters.retain(|it| {
-                    is_letter_of(queue, it) && !removed.contains(partition, it.offset)
-                });
-                own += letters.len() as u64;
-                from = next.offset;
-            }
-            unread += removed.remaining(partition, from, end);
-        }
-        Ok(own + unread.min(dead.saturating_sub(own)))
     }
 }

@@ -4,7 +4,6 @@ use futures_util::future::join_all;
 
 use super::{Consumers, ListGroups, ListQueues};
 use crate::coordinators::error::Denial;
-use crate::dead_letters::chosen::cut_letters;
 use crate::groups::requests::Reset;
 use crate::queues::exits::CutQueue;
 use crate::{FetchError, From, GroupDescription, GroupError, Place};
@@ -219,7 +218,7 @@ impl Consumers {
             })
         };
         for (group, described) in &groups.all {
-            if let Err(error) = cut_letters(&self.queues, group, &described.offsets, ends).await {
+            if let Err(error) = self.dead_letters.cut(group, &described.offsets, ends).await {
                 all = false;
                 tracing::error!(%group, %error, "new dead letters may be taken for discarded ones");
             }

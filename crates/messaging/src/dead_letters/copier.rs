@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt, stream};
 
-use crate::queues::{Queues, find, keep};
-use crate::{FetchError, GroupError};
-use pilgrimage_core::record::{Batch, StoredRecord};
+use super::DeadLetters;
+use crate::GroupError;
+use crate::queues::{find, keep};
 use pilgrimage_core::tuning::threshold;
-use pilgrimage_core::types::{Offset, Partition, TopicId, TopicName, TopicPartition};
+use pilgrimage_core::types::{Partition, TopicId};
 use pilgrimage_engine::queue::DeadLetter;
 use pilgrimage_node::coordinator::{Coordinator, Held};
 
@@ -22,18 +22,18 @@ const BATCH: usize = 1_000;
 const LANES: usize = 16;
 
 /// Copies the dead messages of a coordinator's queues for as long as there is one.
-pub(crate) async fn run(queues: Weak<Queues>, coordinator: Coordinator) {
+pub(crate) async fn run(letters: Weak<DeadLetters>, coordinator: Coordinator) {
     let mut stirred = coordinator.stirred();
     loop {
         stirred.borrow_and_update();
-        let Some(queues) = queues.upgrade() else {
+        let Some(letters) = letters.upgrade() else {
             return;
         };
-        let stop = queues.node.tasks().stopping();
-        if let Err(error) = queues.bury(&coordinator).await {
+        let stop = letters.node.tasks().stopping();
+        if let Err(error) = letters.bury(&coordinator).await {
             tracing::warn!(%error, "dead messages are not yet written to their dead-letter topic");
         }
-        drop(queues);
+        drop(letters);
         tokio::select! {
             () = stop.cancelled() => return,
             changed = stirred.changed() => if changed.is_err() { return },
@@ -47,7 +47,7 @@ fn source(letter: &DeadLetter) -> (TopicId, Partition) {
     (letter.topic, letter.partition)
 }
 
-impl Queues {
+impl DeadLetters {
     /// Copies all that there are. What cannot be copied now holds up neither other queues nor the letters
     /// of other partitions.
     async fn bury(&self, coordinator: &Coordinator) -> Result<(), GroupError> {
@@ -114,42 +114,5 @@ impl Queues {
                 }
             }
         }
-    }
-
-    /// The record at this position, unless it is gone.
-    pub async fn record_at(
-        &self,
-        topic: &TopicName,
-        partition: Partition,
-        offset: Offset,
-    ) -> Result<Option<StoredRecord>, FetchError> {
-        let mut batches = match self.reader.fetch(topic, partition, offset, 1).await {
-            // This node may have heard of it and not opened it yet.
-            Err(error @ FetchError::TopicNotFound(_)) => {
-                return match self.node.is_deleted(topic).await {
-                    true => Ok(None),
-                    false => Err(error),
-                };
-            }
-            Err(error) if error.goes_on().is_some() => return Ok(None),
-            fetched => fetched?.batches,
-        };
-        let corrupt = |_| FetchError::Corrupt {
-            partition: TopicPartition {
-                topic: topic.clone(),
-                partition,
-            },
-            offset,
-            goes_on: None,
-        };
-        let batch = Batch::take(&mut batches).map_err(corrupt)?;
-        let unpacked = batch.unpack().map_err(corrupt)?;
-        for record in unpacked.records() {
-            let record = record.map_err(corrupt)?;
-            if record.offset == offset {
-                return Ok(Some(record.to_stored()));
-            }
-        }
-        Ok(None)
     }
 }

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::headers::{CUT, DEAD_LETTER_HEADERS, is_ours_or_due};
-use crate::queues::Queues;
+use super::DeadLetters;
+use super::headers::{CUT, DEAD_LETTER_HEADERS, message_of};
 use crate::{FetchError, GroupError, ProduceError};
 use pilgrimage_core::record::{Batch, Fingerprint, Format, Record, StoredRecord, hash_key};
 use pilgrimage_core::tuning::threshold;
@@ -53,10 +53,7 @@ impl Letter {
             if record.check_with_any_headers(u32::MAX).is_err() {
                 record.format = Format::Binary;
             }
-            // Its retention starts again, and it is no longer delayed.
-            record.timestamp = None;
-            record.headers.retain(|(name, _)| !is_ours_or_due(name));
-            record
+            message_of(record)
         });
         let mut key = format!("{queue}/{}", dead.token);
         if limits::IDEMPOTENCY_KEY_BYTES < key.len() {
@@ -141,7 +138,7 @@ fn pick<'a>(
     Some(held)
 }
 
-impl Queues {
+impl DeadLetters {
     /// Copies the first of these messages, which are of one partition and in order. `copied` gets those whose
     /// letters are stored, also after an error.
     pub async fn copy(
@@ -166,7 +163,7 @@ impl Queues {
         if originals.is_empty() || source().is_none() {
             return Ok(read?);
         }
-        let may_hold_contents = Box::pin(super::topic::prepare(self, queue, &topic, to)).await?;
+        let may_hold_contents = Box::pin(self.prepare_topic(queue, &topic, to)).await?;
         let level = self.node.store().catalog().level();
         let (mut letters, mut records) = (Vec::new(), Vec::new());
         for original in originals {

@@ -1,6 +1,6 @@
 //! The headers that make a record a dead letter.
 
-use pilgrimage_core::record::{DEAD_LETTER_QUEUE, RedrivenCopy, StoredRecord, says_when};
+use pilgrimage_core::record::{DEAD_LETTER_QUEUE, Record, RedrivenCopy, StoredRecord, says_when};
 use pilgrimage_core::types::GroupName;
 
 /// Headers of a dead letter: which queue gave the message up, where it stood and its time, after how many
@@ -20,14 +20,30 @@ pub(super) const CUT: &str = "dead-letter-cut";
 pub(super) const FIRST: &str = "dead-letter-first";
 
 /// Whether a header tells of a death, or of when the message was to be delivered at first.
-pub(super) fn is_ours_or_due(name: &str) -> bool {
+fn is_ours_or_due(name: &str) -> bool {
     let told = DEAD_LETTER_HEADERS.contains(&name);
     told || [CUT, FIRST].contains(&name) || RedrivenCopy::is_header(name) || says_when(name)
 }
 
+/// The first header of this name, if it is text.
+pub(crate) fn header<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
+    let (_, value) = record.headers.iter().find(|it| it.0 == name)?;
+    str::from_utf8(value).ok()
+}
+
 /// Whether `queue` has given this letter up. Several queues may share a dead-letter topic.
-pub(crate) fn is_letter_of(queue: &GroupName, letter: &StoredRecord) -> bool {
-    let mut headers = letter.record.headers.iter();
-    let of = headers.find(|(name, _)| name == DEAD_LETTER_HEADERS[0]);
-    of.is_some_and(|(_, of)| of == queue.as_str().as_bytes())
+pub(super) fn is_letter_of(queue: &GroupName, letter: &StoredRecord) -> bool {
+    header(&letter.record, DEAD_LETTER_QUEUE) == Some(queue.as_str())
+}
+
+/// Whether a part of the message was left out of its letter.
+pub(crate) fn is_cut(letter: &Record) -> bool {
+    letter.headers.iter().any(|(name, _)| name == CUT)
+}
+
+/// The message in a letter or in its original, to be written again: its retention restarts, and it is not delayed.
+pub(crate) fn message_of(mut record: Record) -> Record {
+    record.headers.retain(|(name, _)| !is_ours_or_due(name));
+    record.timestamp = None;
+    record
 }

@@ -6,14 +6,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::chosen::FindRemoved;
-use super::headers::{CUT, is_ours_or_due};
+use super::DeadLetters;
 use crate::GroupError;
-use crate::coordinators::question;
-use crate::queues::{Queues, find, keep};
-use pilgrimage_core::record::Record;
+use crate::coordinators::{Coordinators, question};
+use crate::queues::{find, keep};
 use pilgrimage_core::types::{Capability, Code, GroupName, Offset, Partition, TopicId, TopicName};
-use pilgrimage_engine::group::{REDRIVE, Removed};
 use pilgrimage_engine::queue::{Position, Ranges};
 use pilgrimage_node::coordinator::Held;
 
@@ -64,54 +61,35 @@ question!(Withdraw, "/queue/withdraw", (), |asked, desk| {
     Ok(())
 });
 
-/// The letters that their source queue has redriven or discarded.
-#[derive(Default)]
-pub(crate) struct HandledLetters(Removed, std::collections::BTreeMap<Partition, Offset>);
-
-impl HandledLetters {
-    pub(crate) fn contains(&self, partition: Partition, offset: Offset) -> bool {
-        self.0.contains(partition, offset) || Some(&offset) < self.1.get(&partition)
-    }
-}
-
-/// The message that a letter holds. None if a part of it was left out.
-pub(crate) fn message_in(letter: &Record) -> Option<Record> {
-    let mut message = letter.clone();
-    message.timestamp = None;
-    message.headers.retain(|(name, _)| !is_ours_or_due(name));
-    let is_whole = letter.headers.iter().all(|(name, _)| name != CUT);
-    is_whole.then_some(message)
-}
-
 /// The SQS queue of a dead-letter topic.
-pub(crate) struct LetterQueue<'a> {
-    queues: &'a Queues,
+pub(super) struct LetterQueue<'a> {
+    coordinators: &'a Coordinators,
     pub(super) name: GroupName,
     topic: TopicId,
 }
 
 impl<'a> LetterQueue<'a> {
     /// Other queues on the topic only observe its letters.
-    pub(crate) fn of(queues: &'a Queues, topic: &TopicName) -> Option<Self> {
-        let store = queues.topics.sqs();
-        if !queues.node.allows(Capability::SqsRedrive) || !store.has_profile(topic) {
+    pub(super) fn of(letters: &'a DeadLetters, topic: &TopicName) -> Option<Self> {
+        let store = letters.topics.sqs();
+        if !letters.node.allows(Capability::SqsRedrive) || !store.has_profile(topic) {
             return None;
         }
         Some(Self {
-            queues,
+            coordinators: &letters.coordinators,
             name: topic.as_str().parse().ok()?,
             topic: store.topic(topic)?.id,
         })
     }
 
     /// The letters among these that have left the queue, and whether another is in flight.
-    pub(crate) async fn finished(
+    pub(super) async fn finished(
         &self,
         partition: Partition,
         offsets: Range<u64>,
     ) -> Result<(Ranges, bool), GroupError> {
         let request = FindFinished(self.name.clone(), (self.topic, partition), offsets);
-        or_default_if_deleted(self.queues.coordinators.consult(&self.name, request).await)
+        or_default_if_deleted(self.coordinators.consult(&self.name, request).await)
     }
 
     /// Takes a letter out of the queue.
@@ -126,7 +104,7 @@ impl<'a> LetterQueue<'a> {
             offset,
         };
         let request = Withdraw(self.name.clone(), at);
-        or_default_if_deleted(self.queues.coordinators.consult(&self.name, request).await)
+        or_default_if_deleted(self.coordinators.consult(&self.name, request).await)
     }
 }
 
@@ -137,9 +115,9 @@ fn or_default_if_deleted<T: Default>(result: Result<T, GroupError>) -> Result<T,
     }
 }
 
-impl Queues {
+impl DeadLetters {
     /// The queues whose letters go to this topic and that SQS can address, by name.
-    pub async fn letter_sources(&self, topic: &TopicName) -> Result<Vec<GroupName>, GroupError> {
+    pub async fn sources(&self, topic: &TopicName) -> Result<Vec<GroupName>, GroupError> {
         let request = FindSources(topic.clone());
         let listed = self.coordinators.consult_all(request).await;
         let names = listed.all.into_iter().map(|it| it.0).collect();
@@ -149,19 +127,6 @@ impl Queues {
     /// Waits briefly until the queue's dead messages are in its dead-letter topic.
     pub async fn await_copies(&self, queue: &GroupName) {
         // They are copied in any case.
-        let _ = tokio::time::timeout(COPY_TIMEOUT, self.await_dead_letters(queue)).await;
-    }
-
-    pub(crate) async fn handled_letters(
-        &self,
-        source: &GroupName,
-        topic: TopicId,
-    ) -> Result<HandledLetters, GroupError> {
-        let Ok(group) = format!("{source}{REDRIVE}").parse::<GroupName>() else {
-            return Ok(HandledLetters::default());
-        };
-        let request = FindRemoved(group.clone(), topic);
-        let (removed, redriven) = self.coordinators.consult(&group, request).await?;
-        Ok(HandledLetters(removed, redriven))
+        let _ = tokio::time::timeout(COPY_TIMEOUT, self.await_dead(queue)).await;
     }
 }

@@ -1,20 +1,18 @@
-//! Lists the dead letters of a queue.
+//! Lists and counts the dead letters of a queue.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::DeadLetters;
 use super::headers::is_letter_of;
-use crate::coordinators::error::Denial;
-use crate::queues::Queues;
+use super::letter_queue::LetterQueue;
 use crate::{FetchError, GroupError};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicName};
-use pilgrimage_engine::group::REDRIVE;
 use pilgrimage_engine::queue::Standing;
 
 /// Records of a partition that are looked at: several queues may have one topic for their letters.
@@ -23,6 +21,8 @@ const LOOKED_AT: u64 = 100_000;
 const BYTES: usize = 16 * 1024 * 1024;
 /// Bytes that are read at a time.
 const READ_BYTES: usize = 1024 * 1024;
+/// Bytes that are read of a shared dead-letter topic's partition to tell whose letters it holds.
+const SCAN_BYTES: usize = 256 * 1024;
 /// The longest wait for dead messages to be copied, and for the next one of them.
 const COPY_TIMEOUT: Duration = Duration::from_secs(20);
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,45 +40,33 @@ pub struct PendingLetter {
     pub is_beyond_search: bool,
 }
 
-impl Queues {
+impl DeadLetters {
     /// The newest dead letters of a queue, at most `limit` and 16 MiB of them, the oldest first, each with its
-    /// partition in the dead-letter topic; none if the queue keeps none.
-    pub async fn dead_letters(
-        self: &Arc<Self>,
-        queue: &GroupName,
-        limit: usize,
-    ) -> Result<Option<Vec<(Partition, StoredRecord)>>, GroupError> {
-        self.dead_letters_of(queue, None, limit).await
-    }
-
-    /// As [`dead_letters`](Self::dead_letters). With a `key`, only its letters that were not redriven yet.
-    pub async fn dead_letters_of(
-        self: &Arc<Self>,
+    /// partition in the dead-letter topic; none if the queue keeps none. With a `key`, only its letters that were not
+    /// redriven yet.
+    pub async fn list(
+        &self,
         queue: &GroupName,
         key: Option<&[u8]>,
         limit: usize,
     ) -> Result<Option<Vec<(Partition, StoredRecord)>>, GroupError> {
-        let Some(topic) = self.await_dead_letters(queue).await? else {
+        let Some(topic) = self.await_dead(queue).await? else {
             return Ok(None);
         };
         let mut letters = Vec::new();
         // None has died until there is one.
-        if self.node.known_topic(&topic).await?.is_none() {
+        let Some(found) = self.node.known_topic(&topic).await? else {
             return Ok(Some(letters));
-        }
-        let removed = self.queue_messages(queue.clone()).removed(&topic).await?;
-        let redriven = match key {
-            Some(_) => self.redriven_below(queue, &topic).await?,
-            None => BTreeMap::new(),
         };
+        let handled = self.handled(queue, found.entry.id).await?;
         for partition in (0..self.reader.partition_count(&topic)?).map(Partition) {
             let is_listed = |letter: &StoredRecord| {
                 key.is_none_or(|key| letter.record.key.as_deref() == Some(key))
                     && is_letter_of(queue, letter)
-                    && !removed.contains(partition, letter.offset)
+                    && !handled.removed.contains(partition, letter.offset)
             };
             let (start, end) = self.reader.bounds(&topic, partition).await?;
-            let start = redriven.get(&partition).map_or(start, |at| start.max(*at));
+            let start = key.map_or(start, |_| handled.first_open(partition, start));
             let oldest = Offset(end.0.saturating_sub(LOOKED_AT)).max(start);
             let (mut to, mut back, mut found) = (end, limit.max(1) as u64, Vec::new());
             while oldest < to && found.len() < limit {
@@ -101,28 +89,28 @@ impl Queues {
 
     /// None if no letter is pending. In a topic that other queues share, it may be one of theirs that the search has
     /// stopped at.
-    pub async fn oldest_pending_letter(
-        self: &Arc<Self>,
+    pub async fn oldest_pending(
+        &self,
         queue: &GroupName,
     ) -> Result<Option<PendingLetter>, GroupError> {
-        let name = self.queue_settings(queue).await?.dead_letter;
+        let name = self.queues.queue_settings(queue).await?.dead_letter;
         let Some(found) = name.and_then(|name| self.node.find_topic(&name)) else {
             return Ok(None);
         };
         let topic = &found.entry.name;
-        let removed = self.queue_messages(queue.clone()).removed(topic).await?;
-        let redriven = self.redriven_below(queue, topic).await?;
+        let handled = self.handled(queue, found.entry.id).await?;
         let mut oldest: Option<Timestamp> = None;
         let mut is_beyond_search = false;
         for partition in (0..self.reader.partition_count(topic)?).map(Partition) {
             let (start, end) = self.reader.bounds(topic, partition).await?;
-            let first = redriven.get(&partition).map_or(start, |at| start.max(*at));
+            let first = handled.first_open(partition, start);
             let is_pending = |letter: &&StoredRecord| {
                 first.0 + LOOKED_AT <= letter.offset.0
-                    || (is_letter_of(queue, letter) && !removed.contains(partition, letter.offset))
+                    || (is_letter_of(queue, letter)
+                        && !handled.removed.contains(partition, letter.offset))
             };
             let mut at = first;
-            while at < end && removed.remaining(partition, at, end) != 0 {
+            while at < end && handled.removed.remaining(partition, at, end) != 0 {
                 let read = self.reader.records_from(
                     topic,
                     partition,
@@ -155,32 +143,52 @@ impl Queues {
         }))
     }
 
-    /// For each partition of the dead-letter topic, the offset below which all letters are redriven.
-    async fn redriven_below(
+    /// Counts the letters that were neither redriven nor discarded. Up to `dead` unread ones count as this queue's.
+    pub(crate) async fn count_pending(
         &self,
         queue: &GroupName,
         topic: &TopicName,
-    ) -> Result<BTreeMap<Partition, Offset>, GroupError> {
-        let Ok(group) = format!("{queue}{REDRIVE}").parse::<GroupName>() else {
-            return Ok(BTreeMap::new());
+        dead: u64,
+    ) -> Result<u64, GroupError> {
+        let Some(id) = self.node.view().topic(topic).map(|it| it.id) else {
+            return Ok(0);
         };
-        let partitions = match self.groups.describe_group(&group).await {
-            Err(GroupError::Denied(Denial::NotFound(_))) => Vec::new(),
-            described => described?.partitions,
-        };
-        let own = partitions.iter().filter(|at| at.topic == *topic);
-        Ok(own
-            .filter_map(|at| Some((at.partition, at.offset?)))
-            .collect())
+        let mut handled = self.handled(queue, id).await?;
+        let (mut own, mut unread) = (0, 0);
+        for partition in (0..self.reader.partition_count(topic)?).map(Partition) {
+            let bounds = self.reader.bounds(topic, partition);
+            let (start, end) = self.reader.while_led(topic, partition, bounds).await?;
+            let mut from = handled.first_open(partition, start);
+            if let Some(queue) = LetterQueue::of(self, topic) {
+                handled.removed.add(
+                    partition,
+                    &queue.finished(partition, from.0..end.0).await?.0,
+                );
+            }
+            // The usual topic holds exactly this queue's letters, and need not be read.
+            if end.0 != dead && handled.removed.remaining(partition, from, end) != 0 {
+                let (mut letters, next) = self
+                    .reader
+                    .records_from(topic, partition, from.into(), SCAN_BYTES)
+                    .await?;
+                letters.retain(|it| {
+                    is_letter_of(queue, it) && !handled.removed.contains(partition, it.offset)
+                });
+                own += letters.len() as u64;
+                from = next.offset;
+            }
+            unread += handled.removed.remaining(partition, from, end);
+        }
+        Ok(own + unread.min(dead.saturating_sub(own)))
     }
 
     /// Waits until the messages that are dead by now are in the dead-letter topic, and returns its name. It gives
     /// up on those that cannot be copied, so that the other letters stay available.
-    pub(super) async fn await_dead_letters(
+    pub(super) async fn await_dead(
         &self,
         queue: &GroupName,
     ) -> Result<Option<TopicName>, GroupError> {
-        let (settings, standings) = self.coordinated_state(queue).await?;
+        let (settings, standings) = self.queues.coordinated_state(queue).await?;
         // A message counts as `dying` until it is copied, and as `dead` from then on.
         let target = |at: &Standing| ((at.topic, at.partition), at.counts.dead + at.counts.dying);
         let targets: BTreeMap<_, _> = standings.iter().map(target).collect();
@@ -195,7 +203,7 @@ impl Queues {
         let (mut left, mut progressed) = (uncopied(&standings), began);
         while left != 0 && began.elapsed() < COPY_TIMEOUT && progressed.elapsed() < STALL_TIMEOUT {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let still_left = uncopied(&self.coordinated_state(queue).await?.1);
+            let still_left = uncopied(&self.queues.coordinated_state(queue).await?.1);
             if still_left < left {
                 (left, progressed) = (still_left, Instant::now());
             }

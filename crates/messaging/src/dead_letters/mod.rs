@@ -3,6 +3,7 @@
 pub(crate) mod chosen;
 pub(crate) mod copier;
 mod copy;
+pub(crate) mod handled;
 pub(crate) mod headers;
 pub(crate) mod letter_queue;
 mod list;
@@ -11,3 +12,28 @@ mod topic;
 
 pub use headers::DEAD_LETTER_HEADERS;
 pub use list::PendingLetter;
+pub(crate) use redrive::MayWrite;
+
+use std::sync::Arc;
+
+use crate::coordinators::Coordinators;
+use crate::enforcement::Enforcement;
+use crate::groups::Groups;
+use crate::queues::Queues;
+use crate::read::Reader;
+use crate::topics::Topics;
+use crate::write::Writer;
+use pilgrimage_node::node::Node;
+
+/// The dead letters of all queues and subscriptions. A redrive and a move task both go through it, so that a letter
+/// leaves only once.
+pub struct DeadLetters {
+    pub(crate) node: Arc<Node>,
+    pub(crate) coordinators: Arc<Coordinators>,
+    pub(crate) topics: Arc<Topics>,
+    pub(crate) reader: Arc<Reader>,
+    pub(crate) enforcement: Arc<Enforcement>,
+    pub(crate) writer: Arc<Writer>,
+    pub(crate) groups: Arc<Groups>,
+    pub(crate) queues: Arc<Queues>,
+}

@@ -20,7 +20,8 @@ use self::mover::Mover;
 pub use self::task::MoveTask;
 use crate::auth::Access;
 use crate::coordinators::runner_of;
-use crate::queues::Queues;
+use crate::dead_letters::DeadLetters;
+use crate::queues::{Deliveries, Queues};
 use crate::topics::{MoveStatus, SqsEntry, Topics};
 use crate::transactions::Transactions;
 use pilgrimage_core::tasks::boxed;
@@ -40,6 +41,8 @@ pub struct MoveTasks {
     pub(crate) node: Arc<Node>,
     pub(crate) topics: Arc<Topics>,
     pub(crate) queues: Arc<Queues>,
+    pub(crate) deliveries: Arc<Deliveries>,
+    pub(crate) dead_letters: Arc<DeadLetters>,
     pub(crate) transactions: Arc<Transactions>,
     pub(crate) access: Arc<Access>,
 }

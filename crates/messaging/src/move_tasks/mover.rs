@@ -11,7 +11,8 @@ use uuid::Uuid;
 use super::task::REFUSED;
 use super::{MoveTask, MoveTasks};
 use crate::budget::Share;
-use crate::dead_letters::letter_queue::{HandledLetters, message_in};
+use crate::dead_letters::handled::HandledLetters;
+use crate::dead_letters::headers::{header, is_cut, message_of};
 use crate::gate::{Ending, Gate, Metering};
 use crate::topics::MoveStatus;
 use crate::{
@@ -81,11 +82,6 @@ impl From<AuthError> for Setback {
 struct Lookups {
     handled: BTreeMap<GroupName, HandledLetters>,
     destinations: BTreeMap<GroupName, TopicName>,
-}
-
-fn header<'a>(message: &'a Message, name: &str) -> Option<&'a str> {
-    let mut headers = message.record.record.headers.iter();
-    str::from_utf8(&headers.find(|it| it.0 == name)?.1).ok()
 }
 
 pub(super) struct Mover<'a> {
@@ -180,7 +176,7 @@ impl<'a> Mover<'a> {
         if !actions.is_empty() {
             let _ = self
                 .tasks
-                .queues
+                .deliveries
                 .acknowledge(&self.task.source.0, actions)
                 .await;
         }
@@ -208,7 +204,11 @@ impl<'a> Mover<'a> {
             };
             // Without runs, each message of a group would need a transaction of its own.
             let runs = self.task.is_fifo;
-            (self.held, self.memory) = queues.acquire_with(source, &acquire, runs).await?;
+            (self.held, self.memory) = self
+                .tasks
+                .deliveries
+                .acquire_with(source, &acquire, runs)
+                .await?;
             tuning::report(RarePath::FullMoveBatch, || {
                 batch < left && self.held.len() as u64 == batch
             });
@@ -267,7 +267,7 @@ impl<'a> Mover<'a> {
         );
         if !expired.is_empty() {
             let count = expired.len() as u64;
-            tasks.queues.expire(&task.source.0, expired).await?;
+            tasks.deliveries.expire(&task.source.0, expired).await?;
             self.held.retain(|it| !is_expired(it));
             task.to_move = task.to_move.saturating_sub(count);
         }
@@ -326,7 +326,7 @@ impl<'a> Mover<'a> {
     /// The queue that gave a message up.
     fn origin(&self, message: &Message) -> Option<GroupName> {
         let is_letter = message.topic.as_str() == self.task.source.0.as_str();
-        let queue = header(message, DEAD_LETTER_HEADERS[0]).filter(|_| is_letter)?;
+        let queue = header(&message.record.record, DEAD_LETTER_HEADERS[0]).filter(|_| is_letter)?;
         queue.parse().ok()
     }
 
@@ -335,8 +335,8 @@ impl<'a> Mover<'a> {
         let Some(origin) = self.origin(message) else {
             return Ok(false);
         };
-        let queues = &self.tasks.queues;
-        queues
+        self.tasks
+            .dead_letters
             .fence_redrive(&origin, self.task.topic, message)
             .await
     }
@@ -347,15 +347,15 @@ impl<'a> Mover<'a> {
         message: &Message,
         lookups: &mut Lookups,
     ) -> Result<Option<(TopicName, Record)>, Setback> {
-        let [queue, topic, ..] = DEAD_LETTER_HEADERS.map(|it| header(message, it));
+        let [queue, topic, ..] = DEAD_LETTER_HEADERS.map(|it| header(&message.record.record, it));
         let origin = self.origin(message);
         if let Some(origin) = &origin {
             let handled = match lookups.handled.entry(origin.clone()) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(unknown) => unknown.insert(
                     self.tasks
-                        .queues
-                        .handled_letters(origin, self.task.topic)
+                        .dead_letters
+                        .handled(origin, self.task.topic)
                         .await?,
                 ),
             };
@@ -369,13 +369,13 @@ impl<'a> Mover<'a> {
             (None, _) => return Err(Setback::Fatal(NO_SOURCE.into())),
         };
         let to = self.destination(to, lookups).await?;
-        let copy = message_in(&message.record.record).ok_or_else(|| {
-            Setback::Fatal(format!(
+        if is_cut(&message.record.record) {
+            return Err(Setback::Fatal(format!(
                 "dead letter {}:{} lacks its contents: run `pilgrimage queue redrive` on its source, or delete it",
                 message.partition, message.record.offset
-            ))
-        })?;
-        Ok(Some((to, copy)))
+            )));
+        }
+        Ok(Some((to, message_of(message.record.record.clone()))))
     }
 
     /// The topic of a queue that may get the messages.

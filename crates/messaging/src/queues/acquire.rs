@@ -1,20 +1,22 @@
-//! Acquiring and acknowledging the messages of a queue.
+//! Acquires the messages of a queue.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
-use super::{Acknowledge, Nothing, Queues, Reserve, Take};
-use crate::budget::{READ_COPIES, Share};
+use super::waiters::Looking;
+use super::{Nothing, Queues, Reserve};
+use crate::budget::Share;
+use crate::coordinators::Coordinators;
 use crate::coordinators::error::Denial;
-use crate::read::any_changed;
-use crate::{From, GroupError};
-use pilgrimage_core::record::StoredRecord;
-use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
-use pilgrimage_engine::queue::{Action, LockLost, Refusal, Reservation, Settings, Token};
+use crate::read::{Reader, any_changed};
+use crate::{FetchError, From, GroupError};
+use pilgrimage_core::record::{Batch, StoredRecord};
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName, TopicPartition};
+use pilgrimage_engine::queue::{Settings, Token};
 use pilgrimage_node::coordinator::Lost;
+use pilgrimage_node::node::Node;
 
 /// What a consumer asks a queue for.
 #[derive(Debug, Clone)]
@@ -54,12 +56,69 @@ const OTHERS: Duration = Duration::from_millis(250);
 const LEFT: Duration = Duration::from_millis(10);
 /// How long it is looked for a message among what is none any more.
 const SEARCH: Duration = Duration::from_secs(5);
-/// Partitions that are read at once.
-pub(super) const AT_ONCE: usize = 16;
-/// Bytes of messages for one consumer at a time, about.
-pub(super) const TAKE_BYTES: usize = 16 * 1024 * 1024;
 
-impl Queues {
+/// Hands the messages of queues to consumers, and takes their acknowledgements.
+pub struct Deliveries {
+    pub(super) node: Arc<Node>,
+    pub(super) coordinators: Arc<Coordinators>,
+    reader: Arc<Reader>,
+    pub(super) queues: Arc<Queues>,
+    looking: Looking,
+}
+
+impl Deliveries {
+    pub(crate) fn new(
+        node: &Arc<Node>,
+        coordinators: &Arc<Coordinators>,
+        reader: &Arc<Reader>,
+        queues: &Arc<Queues>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node: node.clone(),
+            coordinators: coordinators.clone(),
+            reader: reader.clone(),
+            queues: queues.clone(),
+            looking: Looking::default(),
+        })
+    }
+
+    /// The record at this position, unless it is gone.
+    pub async fn record_at(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        offset: Offset,
+    ) -> Result<Option<StoredRecord>, FetchError> {
+        let mut batches = match self.reader.fetch(topic, partition, offset, 1).await {
+            // This node may have heard of it and not opened it yet.
+            Err(error @ FetchError::TopicNotFound(_)) => {
+                return match self.node.is_deleted(topic).await {
+                    true => Ok(None),
+                    false => Err(error),
+                };
+            }
+            Err(error) if error.goes_on().is_some() => return Ok(None),
+            fetched => fetched?.batches,
+        };
+        let corrupt = |_| FetchError::Corrupt {
+            partition: TopicPartition {
+                topic: topic.clone(),
+                partition,
+            },
+            offset,
+            goes_on: None,
+        };
+        let batch = Batch::take(&mut batches).map_err(corrupt)?;
+        let unpacked = batch.unpack().map_err(corrupt)?;
+        for record in unpacked.records() {
+            let record = record.map_err(corrupt)?;
+            if record.offset == offset {
+                return Ok(Some(record.to_stored()));
+            }
+        }
+        Ok(None)
+    }
+
     /// Messages for one consumer, which has them to itself until their lock ends: it accepts, releases, rejects or
     /// renews each with [`acknowledge`](Self::acknowledge). They come with their share of the read budget.
     pub async fn acquire(
@@ -100,7 +159,11 @@ impl Queues {
                     return Ok(Default::default());
                 }
                 (Err(GroupError::Denied(Denial::NoQueue(_))), Some((settings, start))) => {
-                    Box::pin(self.configure(queue, settings.clone(), *start, None, true)).await?;
+                    Box::pin(
+                        self.queues
+                            .configure(queue, settings.clone(), *start, None, true),
+                    )
+                    .await?;
                     continue;
                 }
                 (reserved, _) => reserved?,
@@ -118,6 +181,8 @@ impl Queues {
                 Ok(reservation) => {
                     turn = None;
                     let (messages, share) = self
+                        .queues
+                        .message_reader
                         .take(queue, reservation, lock_ms, false, &mut |_| true)
                         .await?;
                     if !messages.is_empty() || is_closing || is_over(SEARCH) {
@@ -127,7 +192,7 @@ impl Queues {
                 }
                 Err(nothing) => nothing,
             };
-            self.note_full(queue, is_full);
+            self.queues.full.note(queue, is_full);
             let due = Instant::now()
                 + due_in_ms
                     .map_or(AGAIN, Duration::from_millis)
@@ -137,7 +202,7 @@ impl Queues {
                 let names = self.node.names(followed.iter().map(|(topic, _)| *topic));
                 let topics = names.values().filter_map(|name| self.node.find_topic(name));
                 progress.extend(topics.map(|topic| self.reader.progress_of(&topic)));
-                ends = self.ends(&followed, &names).await;
+                ends = self.queues.message_reader.ends(&followed, &names).await;
                 if !ends.is_empty() {
                     continue;
                 }
@@ -174,107 +239,4 @@ impl Queues {
             progress.clear();
         }
     }
-
-    /// Reads where the queue says, and takes what it hands out of that. With `early`, it does not wait until
-    /// the locks are committed. There are no messages if the reservation has ended, so the caller reserves again.
-    /// Nor are there any if `fits` refuses their size.
-    pub(crate) async fn take(
-        &self,
-        queue: &GroupName,
-        reservation: Reservation,
-        lock_ms: Option<u32>,
-        early: bool,
-        fits: &mut (dyn FnMut(usize) -> bool + Send),
-    ) -> Result<(Vec<Message>, Share), GroupError> {
-        let wanted = reservation
-            .reads
-            .iter()
-            .map(|read| read.max_messages() as usize)
-            .sum();
-        let mut share = self.reader.budget.take(self.expected_bytes(wanted)).await;
-        let (mut found, retained_from, key_tails, mut records) =
-            self.look(queue, &reservation.reads).await;
-        if !fits(records.values().map(|it| it.record.size()).sum()) {
-            found.fill_with(|| None);
-            records.clear();
-        }
-        share.shrink(READ_COPIES * records.values().map(memory_of).sum::<usize>());
-        let take = Take {
-            queue: queue.clone(),
-            reservation,
-            found,
-            retained_from,
-            key_tails,
-            lock_ms,
-        };
-        let leases = match self.coordinators.consult_ahead(queue, take, early).await {
-            // Reservations are not stored, so a new coordinator does not know this one.
-            Err(GroupError::Denied(Denial::Queue(Refusal::ReservationOver))) => Vec::new(),
-            taken => taken?.0,
-        };
-        let names = self.node.names(leases.iter().map(|lease| lease.topic));
-        let messages = leases.into_iter().filter_map(|lease| {
-            let place = (lease.topic, lease.partition, lease.offset);
-            Some(Message {
-                topic: names.get(&lease.topic)?.clone(),
-                partition: lease.partition,
-                record: records.remove(&place)?,
-                token: lease.token,
-                attempt: lease.attempt,
-                lock: Duration::from_millis(lease.until),
-            })
-        });
-        Ok((messages.collect(), share))
-    }
-
-    /// The most that so many messages are likely to take under a memory limit.
-    fn expected_bytes(&self, messages: usize) -> usize {
-        let budget = &self.reader.budget;
-        let batch = budget.batch_bytes();
-        (messages * batch).min(budget.bound(TAKE_BYTES)).max(batch)
-    }
-
-    /// Accepts, releases, rejects or renews messages; answers for each in turn.
-    pub async fn acknowledge(
-        &self,
-        queue: &GroupName,
-        actions: Vec<(Token, Action)>,
-    ) -> Result<Vec<Result<(), LockLost>>, GroupError> {
-        let may_kill = actions
-            .iter()
-            .any(|(_, it)| matches!(it, Action::Release { .. } | Action::Reject { .. }));
-        let acknowledge = Acknowledge {
-            queue: queue.clone(),
-            actions,
-        };
-        match may_kill {
-            true => Box::pin(self.acknowledge_failures(acknowledge)).await,
-            false => self.coordinators.consult(queue, acknowledge).await,
-        }
-    }
-
-    /// Up to where these partitions can be read.
-    pub(super) async fn ends(
-        &self,
-        followed: &[(TopicId, u32)],
-        names: &BTreeMap<TopicId, TopicName>,
-    ) -> Vec<(TopicId, Partition, Offset)> {
-        let partitions = followed.iter().flat_map(|(topic, partitions)| {
-            let name = names.get(topic);
-            (0..*partitions)
-                .filter_map(move |partition| Some((*topic, name?, Partition(partition))))
-        });
-        let ends = partitions.map(|(topic, name, partition)| async move {
-            let bounds = self.reader.bounds(name, partition);
-            let (_, end) = self.reader.while_led(name, partition, bounds).await.ok()?;
-            Some((topic, partition, end))
-        });
-        let ends: Vec<_> = ends.collect();
-        let ends: Vec<Option<_>> = stream::iter(ends).buffered(AT_ONCE).collect().await;
-        ends.into_iter().flatten().collect()
-    }
-}
-
-fn memory_of(stored: &StoredRecord) -> usize {
-    size_of::<Message>() + stored.record.size()
 }

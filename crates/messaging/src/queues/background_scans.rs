@@ -69,7 +69,10 @@ async fn scan_each(queues: &Queues) -> bool {
             is_behind |= at.offset < end;
         }
         if is_behind {
-            let state = queues.apply_replacements(&queue, false).await;
+            let state = queues
+                .message_reader
+                .apply_replacements(&queue, false)
+                .await;
             has_more |= state.is_ok_and(|state| state.is_scanning);
         }
     }

@@ -13,17 +13,19 @@ use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::due_summaries::Allowance;
+use super::due_summaries::{Allowance, DueSummaries};
 use super::look::deliver_at;
-use super::{QueuePartition, Queues, find, keep};
-use crate::coordinators::question;
+use super::{QueuePartition, find, keep};
+use crate::coordinators::{Coordinators, question};
 use crate::groups::offsets::AT_ONCE;
+use crate::read::Reader;
 use pilgrimage_core::record::{Batch, RedrivenCopy};
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{
     Capability, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
 };
 use pilgrimage_engine::queue::{Position, Ranges, Standing};
+use pilgrimage_node::node::Node;
 use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
 use pilgrimage_node::partition::PartitionHandle;
 
@@ -144,10 +146,31 @@ impl Backlog {
     }
 }
 
-impl Queues {
+/// Counts what the coordinators of queues cannot know.
+pub(crate) struct Backlogs {
+    node: Arc<Node>,
+    coordinators: Arc<Coordinators>,
+    reader: Arc<Reader>,
+    due_summaries: DueSummaries,
+}
+
+impl Backlogs {
+    pub(super) fn new(
+        node: &Arc<Node>,
+        coordinators: &Arc<Coordinators>,
+        reader: &Arc<Reader>,
+    ) -> Self {
+        Self {
+            node: node.clone(),
+            coordinators: coordinators.clone(),
+            reader: reader.clone(),
+            due_summaries: DueSummaries::new(node.memory()),
+        }
+    }
+
     /// Counts deleted messages as expired and scheduled ones as delayed. Where a node does not respond
     /// in time, or is too old to know the request, the coordinator's counts remain.
-    pub(crate) async fn correct_backlogs(&self, backlogs: &mut [Backlog]) {
+    pub(crate) async fn correct(&self, backlogs: &mut [Backlog]) {
         let deadline = Instant::now() + TIMEOUT;
         let mut expiries = Vec::new();
         for backlog in backlogs.iter_mut() {
@@ -237,7 +260,7 @@ impl Queues {
             &[],
             |handle| async move {
                 let _share = self.reader.budget.take(READ_BYTES).await;
-                let count = scheduled(self, &handle, request.clone()).await;
+                let count = self.scheduled(&handle, request.clone()).await;
                 Ok((count, Bytes::new()))
             },
         );
@@ -258,6 +281,56 @@ impl Queues {
         counts.unseen = counts.unseen.saturating_sub(scheduled + compacted);
     }
 
+    /// Counts the records that are not due yet, and the offsets without a record for `queue`. It stops at records that cannot
+    /// be read.
+    async fn scheduled(&self, handle: &PartitionHandle, ask: CountScheduled) -> Counted {
+        let (now, partitions) = (self.node.now(), (SCAN_BYTES / ask.max_bytes.max(1)).max(1));
+        let allowance = Allowance {
+            partitions,
+            deadline: Instant::now() + SUMMARY_TIME / partitions as u32,
+        };
+        let mut scan = Scan {
+            queue: ask.queue,
+            offsets: ask.offsets,
+            only: Arc::new(ask.only.unwrap_or_else(|| vec![0].into())),
+            bytes_left: ask.max_bytes.min(SCAN_BYTES),
+            count: 0,
+            compacted: 0,
+        };
+        while !scan.is_over() {
+            let rest = scan.offsets.start.0..scan.offsets.end.0;
+            let Some(next) = scan.only.within(rest).next() else {
+                break;
+            };
+            scan.offsets.start = Offset(next.start);
+            let bytes = scan.bytes_left.min(READ_BYTES);
+            let Ok(batches) = handle.read(scan.offsets.start, bytes).await else {
+                break;
+            };
+            let before = scan.clone();
+            match tokio::task::spawn_blocking(move || before.through(batches, now)).await {
+                Ok(Some(after)) if scan.offsets.start < after.offsets.start => scan = after,
+                _ => break,
+            }
+        }
+        if scan.bytes_left == 0 {
+            let rest = (scan.offsets.start.0..scan.offsets.end.0, &*scan.only);
+            let is_compacted = self.node.view().cleanup_of(ask.key.topic).compacts();
+            let counted = self
+                .due_summaries
+                .count(handle, rest, is_compacted, now, allowance);
+            let (delayed, gaps) = counted.await;
+            (scan.count, scan.compacted) = (scan.count + delayed, scan.compacted + gaps);
+        }
+        match scan.compacted {
+            0 => Counted::Scheduled(scan.count),
+            compacted => Counted::WithGaps {
+                scheduled: scan.count,
+                compacted,
+            },
+        }
+    }
+
     /// Serves [`CountScheduled`].
     pub(crate) async fn serve_count_scheduled(
         &self,
@@ -265,7 +338,7 @@ impl Queues {
     ) -> <CountScheduled as Ask>::Answer {
         let (_, handle) = self.node.led_partition(ask.key)?;
         let _share = self.reader.budget.take(READ_BYTES).await;
-        Ok(scheduled(self, &handle, ask).await)
+        Ok(self.scheduled(&handle, ask).await)
     }
 }
 
@@ -277,59 +350,6 @@ fn has_gaps(standing: &Standing) -> bool {
 async fn run_until(deadline: Instant, work: Vec<impl Future<Output = ()>>) {
     let all = stream::iter(work).buffer_unordered(AT_ONCE).count();
     let _ = tokio::time::timeout_at(deadline, all).await;
-}
-
-/// Counts the records that are not due yet, and the offsets without a record for `queue`. It stops at records that cannot
-/// be read.
-async fn scheduled(queues: &Queues, handle: &PartitionHandle, ask: CountScheduled) -> Counted {
-    let (now, partitions) = (
-        queues.node.now(),
-        (SCAN_BYTES / ask.max_bytes.max(1)).max(1),
-    );
-    let allowance = Allowance {
-        partitions,
-        deadline: Instant::now() + SUMMARY_TIME / partitions as u32,
-    };
-    let mut scan = Scan {
-        queue: ask.queue,
-        offsets: ask.offsets,
-        only: Arc::new(ask.only.unwrap_or_else(|| vec![0].into())),
-        bytes_left: ask.max_bytes.min(SCAN_BYTES),
-        count: 0,
-        compacted: 0,
-    };
-    while !scan.is_over() {
-        let rest = scan.offsets.start.0..scan.offsets.end.0;
-        let Some(next) = scan.only.within(rest).next() else {
-            break;
-        };
-        scan.offsets.start = Offset(next.start);
-        let bytes = scan.bytes_left.min(READ_BYTES);
-        let Ok(batches) = handle.read(scan.offsets.start, bytes).await else {
-            break;
-        };
-        let before = scan.clone();
-        match tokio::task::spawn_blocking(move || before.through(batches, now)).await {
-            Ok(Some(after)) if scan.offsets.start < after.offsets.start => scan = after,
-            _ => break,
-        }
-    }
-    if scan.bytes_left == 0 {
-        let rest = (scan.offsets.start.0..scan.offsets.end.0, &*scan.only);
-        let is_compacted = queues.node.view().cleanup_of(ask.key.topic).compacts();
-        let counted = queues
-            .due_summaries
-            .count(handle, rest, is_compacted, now, allowance);
-        let (delayed, gaps) = counted.await;
-        (scan.count, scan.compacted) = (scan.count + delayed, scan.compacted + gaps);
-    }
-    match scan.compacted {
-        0 => Counted::Scheduled(scan.count),
-        compacted => Counted::WithGaps {
-            scheduled: scan.count,
-            compacted,
-        },
-    }
 }
 
 #[derive(Clone)]

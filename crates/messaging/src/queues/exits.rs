@@ -2,26 +2,18 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
 
-use super::{Acknowledge, Configure, Queues, find, keep};
+use super::{Configure, Queues, find, keep};
 use crate::GroupError;
 use crate::coordinators::error::Denial;
 use crate::coordinators::{Question, question};
 use crate::topics::letters::{CopyWait, drain};
 use crate::topics::sqs::ExpireBacklog;
 use pilgrimage_core::types::{Capability, GroupName, Partition, Timestamp, TopicName};
-use pilgrimage_engine::queue::{
-    Action, Exits, Extent, LockLost, Position, Refusal, Settings, Token, Uncopied,
-};
+use pilgrimage_engine::queue::{Exits, Extent, Position, Refusal, Settings, Uncopied};
 use pilgrimage_node::coordinator::{Desk, Held, Subject};
-
-/// How long a rejection or release waits while its queue defers deaths, and how often it is retried.
-const DEFERRAL_TIMEOUT: Duration = Duration::from_secs(2);
-const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 
 fn check_copied(desk: &mut Desk<'_>, name: &GroupName, extents: &[Extent]) -> Result<(), Denial> {
     let checked = drain(desk, name, extents).check(name);
@@ -115,35 +107,6 @@ question!(ForceDelete, "/queue/force-delete", (), |asked, desk| {
     Ok(())
 });
 
-/// Acknowledges, unless the queue defers deaths. From cluster level 5.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct TryAcknowledge(Acknowledge);
-
-question!(
-    TryAcknowledge,
-    "/queue/try-acknowledge",
-    Option<Vec<Result<(), LockLost>>>,
-    |asked, desk| {
-        let now = desk.now;
-        match find(desk, &asked.0.queue)?.defers_deaths(now) {
-            true => Ok(None),
-            false => asked.0.answer(desk).map(Some),
-        }
-    },
-    confirmed
-);
-
-/// Finishes delivered messages as expired. From cluster level 5.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Expire(GroupName, Vec<Token>);
-
-question!(Expire, "/queue/expire", (), |asked, desk| {
-    let (now, wall) = (desk.now, desk.wall);
-    let changes = find(desk, &asked.0)?.expire(&asked.1, now, wall);
-    keep(desk, asked.0, changes, true);
-    Ok(())
-});
-
 /// Finishes the messages below these positions as expired. From cluster level 6.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ExpireBelow(GroupName, Vec<Position>);
@@ -170,7 +133,7 @@ question!(
 );
 
 impl Queues {
-    fn has_exits(&self) -> bool {
+    pub(super) fn has_exits(&self) -> bool {
         self.node.allows(Capability::QueueExits)
     }
 
@@ -285,38 +248,10 @@ impl Queues {
             deleted,
             Ok(()) | Err(GroupError::Denied(Denial::NoQueue(_)))
         ) {
-            self.note_full(queue, false);
+            self.full.note(queue, false);
             Box::pin(self.topics.sqs().clear(queue.as_str())).await?;
         }
         deleted
-    }
-
-    /// Sends an acknowledgement that may kill messages. It lets a change that waits for letters go first.
-    pub(super) async fn acknowledge_failures(
-        &self,
-        request: Acknowledge,
-    ) -> Result<Vec<Result<(), LockLost>>, GroupError> {
-        let (queue, began) = (request.queue.clone(), Instant::now());
-        while self.has_exits() && began.elapsed() < DEFERRAL_TIMEOUT {
-            let attempt = TryAcknowledge(request.clone());
-            if let Some(results) = self.coordinators.consult(&queue, attempt).await? {
-                return Ok(results);
-            }
-            sleep(RETRY_INTERVAL).await;
-        }
-        self.coordinators.consult(&queue, request).await
-    }
-
-    /// Finishes delivered messages that have outlived their retention. Below level 5 they count as accepted.
-    pub async fn expire(&self, queue: &GroupName, tokens: Vec<Token>) -> Result<(), GroupError> {
-        if self.has_exits() {
-            return self
-                .coordinators
-                .consult(queue, Expire(queue.clone(), tokens))
-                .await;
-        }
-        let accepted = tokens.into_iter().map(|it| (it, Action::Accept)).collect();
-        self.acknowledge(queue, accepted).await.map(drop)
     }
 
     /// The call by which a topic's SQS queue finishes its expired messages before the retention grows.

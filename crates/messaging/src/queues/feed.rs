@@ -134,9 +134,13 @@ impl Feed {
                         };
                         fits
                     };
-                    let taken =
-                        self.queues
-                            .take(&self.queue, reservation, None, self.is_early, &mut fits);
+                    let taken = self.queues.message_reader.take(
+                        &self.queue,
+                        reservation,
+                        None,
+                        self.is_early,
+                        &mut fits,
+                    );
                     let (messages, _) = taken.await?;
                     if !messages.is_empty() {
                         return Ok(messages);
@@ -147,7 +151,7 @@ impl Feed {
                     is_refreshed = true;
                 }
                 Err(nothing) => {
-                    self.queues.note_full(&self.queue, nothing.is_full);
+                    self.queues.full.note(&self.queue, nothing.is_full);
                     let longest = match self.is_incomplete {
                         _ if nothing.is_looked_at => SCAN_INTERVAL,
                         true => POLL_INTERVAL,
@@ -178,7 +182,7 @@ impl Feed {
                 self.progress.push(queues.reader.progress_of(&topic));
             }
         }
-        let ends = queues.ends(followed, &names).await;
+        let ends = queues.message_reader.ends(followed, &names).await;
         let topics = names.values().filter_map(|name| node.find_topic(name));
         let partitions: usize = topics.map(|topic| topic.partitions.len()).sum();
         self.is_incomplete = self.progress.len() < self.topics || ends.len() < partitions;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::record_cursor::RecordCursor;
-use super::{Queues, find};
+use super::{DescribeQueue, MessageReader, find};
 use crate::GroupError;
 use crate::coordinators::question;
 use pilgrimage_core::record::StoredRecord;
@@ -29,21 +29,21 @@ question!(
 );
 
 /// Whether a copy may take the place of its original. An older binary would then drop the copy as redundant.
-pub(super) fn can_replace(queues: &Queues) -> bool {
-    queues.node.allows(Capability::KeptOriginals)
+pub(super) fn can_replace(messages: &MessageReader) -> bool {
+    messages.node.allows(Capability::KeptOriginals)
 }
 
 /// The offsets of the copies whose originals the queue has certainly finished. In doubt, it gets a duplicate.
 pub(super) async fn redundant(
-    queues: &Queues,
+    messages: &MessageReader,
     queue: &GroupName,
     (topic, read): (&TopicName, &Read),
     copies: &[(Offset, StoredRecord)],
 ) -> BTreeSet<Offset> {
-    let finished = finished(queues, queue, read, copies)
+    let finished = finished(messages, queue, read, copies)
         .await
         .unwrap_or_default();
-    let mut originals = RecordCursor::new(&queues.reader, topic, read.partition);
+    let mut originals = RecordCursor::new(&messages.reader, topic, read.partition);
     let mut redundant = BTreeSet::new();
     for ((original, copy), is_finished) in copies.iter().zip(finished) {
         // A queue also gets past a record that compaction has removed, so the original must still exist.
@@ -58,14 +58,14 @@ pub(super) async fn redundant(
 }
 
 async fn finished(
-    queues: &Queues,
+    messages: &MessageReader,
     queue: &GroupName,
     &Read {
         topic, partition, ..
     }: &Read,
     copies: &[(Offset, StoredRecord)],
 ) -> Result<Vec<bool>, GroupError> {
-    if can_replace(queues) {
+    if can_replace(messages) {
         let position = |offset| Position {
             topic,
             partition,
@@ -76,12 +76,13 @@ async fn finished(
                 .iter()
                 .map(|(original, copy)| (position(*original), copy.offset)),
         );
-        return queues
+        return messages
             .coordinators
             .consult(queue, FindRedundant(queue.clone(), pairs))
             .await;
     }
-    let (_, all) = queues.coordinated_state(queue).await?;
+    let request = DescribeQueue(queue.clone());
+    let (_, all) = messages.coordinators.consult(queue, request).await?;
     let standing = all
         .iter()
         .find(|at| (at.topic, at.partition) == (topic, partition));

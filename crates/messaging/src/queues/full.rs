@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Queues;
 use pilgrimage_core::tuning::{self, RarePath};
 use pilgrimage_core::types::GroupName;
 
@@ -15,7 +14,8 @@ use pilgrimage_core::types::GroupName;
 const MAX_AGE: Duration = Duration::from_secs(90);
 
 /// When each was last found full.
-pub(super) type FullQueues = Mutex<BTreeMap<GroupName, Instant>>;
+#[derive(Default)]
+pub struct FullQueues(Mutex<BTreeMap<GroupName, Instant>>);
 
 pub(super) fn warning(queue: &GroupName) -> String {
     let (kind, name) = queue
@@ -27,14 +27,14 @@ pub(super) fn warning(queue: &GroupName) -> String {
     )
 }
 
-impl Queues {
+impl FullQueues {
     fn full(&self) -> MutexGuard<'_, BTreeMap<GroupName, Instant>> {
-        let mut full = self.full.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut full = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         full.retain(|_, at| at.elapsed() < MAX_AGE);
         full
     }
 
-    pub(super) fn note_full(&self, queue: &GroupName, is_full: bool) {
+    pub(super) fn note(&self, queue: &GroupName, is_full: bool) {
         tuning::report(RarePath::FullQueue, || is_full);
         if !is_full {
             self.full().remove(queue);

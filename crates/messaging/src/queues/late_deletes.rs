@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Acknowledge, Queues, find};
+use super::{Acknowledge, Deliveries, find};
 use crate::GroupError;
 use crate::coordinators::question;
 use pilgrimage_core::types::{Capability, GroupName};
@@ -59,7 +59,7 @@ question!(FindAccepted, "/queue/accepted", bool, |asked, desk| {
     Ok(find(desk, &asked.0)?.was_accepted(&asked.1, wall))
 });
 
-impl Queues {
+impl Deliveries {
     /// Whether a delivery is known to have been accepted. It is not below cluster level 5, or without a coordinator.
     pub async fn was_accepted(&self, queue: &GroupName, token: Token) -> bool {
         if !self.node.allows(Capability::SqsRedrive) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{Queues, find};
+use super::{MessageReader, Queues, find};
 use crate::GroupError;
 use crate::coordinators::question;
 use pilgrimage_core::types::{Capability, GroupName};
@@ -53,17 +53,13 @@ question!(ReadState, "/queue/state", State, |asked, desk| {
 });
 
 impl Queues {
-    pub(crate) fn has_scans(&self) -> bool {
-        self.node.allows(Capability::LatestPerKey) && self.coordinators.has_groups()
-    }
-
     /// Whether the queue has `latest_per_key`, and a warning if it is full.
     pub async fn queue_details(
         &self,
         queue: &GroupName,
     ) -> Result<(bool, Option<String>), GroupError> {
-        if !self.has_scans() {
-            return Ok((false, self.warning(queue)));
+        if !self.message_reader.has_scans() {
+            return Ok((false, self.full.warning(queue)));
         }
         let state = self
             .coordinators
@@ -73,6 +69,12 @@ impl Queues {
             state.latest_per_key,
             state.is_full.then(|| super::full::warning(queue)),
         ))
+    }
+}
+
+impl MessageReader {
+    pub(crate) fn has_scans(&self) -> bool {
+        self.node.allows(Capability::LatestPerKey) && self.coordinators.has_groups()
     }
 
     /// Applies the replacements that were written before this call. Without `latest_per_key`, it only continues the

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::{StreamExt, stream};
 
-use super::acquire::{AT_ONCE, TAKE_BYTES};
-use super::{Queues, foreign_copies};
+use super::foreign_copies;
+use super::message_reader::{AT_ONCE, MessageReader, TAKE_BYTES};
 use crate::FetchError;
 use pilgrimage_core::record::{Batch, RecordRef, RedrivenCopy, StoredRecord, due, hash_key};
 use pilgrimage_core::tuning::{self, RarePath, threshold};
@@ -23,7 +23,7 @@ const SMALL_MESSAGE: usize = 1024;
 const RUN_GAP: u64 = 4_096;
 const RUN_READS: usize = 256;
 
-impl Queues {
+impl MessageReader {
     /// For each read, what is there, the offset from which no record was lost, and the second halves of a scan's key
     /// hashes; and the records of all.
     pub(super) async fn look(

@@ -1,5 +1,6 @@
 //! Work queues: the requests to their coordinators, and their configuration.
 
+pub(super) mod acknowledge;
 mod acquire;
 pub(super) mod background_scans;
 pub(super) mod backlog;
@@ -12,6 +13,8 @@ mod full;
 pub(super) mod late_deletes;
 pub mod latest;
 mod look;
+pub(super) mod message_error;
+mod message_reader;
 mod moved_keys;
 pub(super) mod read_cache;
 pub(super) mod record_cursor;
@@ -21,27 +24,24 @@ pub mod routing;
 mod unreadable_delays;
 pub(super) mod waiters;
 
-pub use acquire::{Acquire, Message};
+pub use acquire::{Acquire, Deliveries, Message};
+pub use full::FullQueues;
+pub use message_reader::MessageReader;
+pub use reminder_topics::ReminderTopics;
 pub use unreadable_delays::UnreadableDelays;
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use self::backlog::Backlog;
-use self::due_summaries::DueSummaries;
+use self::backlog::{Backlog, Backlogs};
 use self::read_cache::ReadCache;
-use self::reminder_topics::ReminderTopics;
-use self::waiters::Looking;
 use super::coordinators::error::Denial;
 use super::coordinators::{Question, question};
 use super::{From, GroupError};
 use crate::coordinators::Coordinators;
-use crate::enforcement::Enforcement;
-use crate::groups::Groups;
 use crate::read::Reader;
 use crate::topics::Topics;
-use crate::write::Writer;
 use pilgrimage_core::tuning::{self, RarePath};
 use pilgrimage_core::types::{
     Capability, GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName, limits,
@@ -51,7 +51,6 @@ use pilgrimage_engine::queue::{
 };
 use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
 use pilgrimage_node::node::Node;
-use pilgrimage_node::replica::Replicas;
 
 pub(super) fn find<'a>(desk: &'a mut Desk<'_>, name: &GroupName) -> Result<&'a mut Queue, Denial> {
     match desk.held(&Subject::Group(name.clone())) {
@@ -390,52 +389,45 @@ pub struct QueueDescription {
     pub partitions: Vec<QueuePartition>,
 }
 
-/// Work queues and their dead letters.
+/// Creates, changes, describes and deletes work queues. [`Deliveries`] hands out their messages.
 pub struct Queues {
-    pub(crate) node: Arc<Node>,
-    replicas: Arc<Replicas>,
-    pub(crate) coordinators: Arc<Coordinators>,
-    pub(crate) topics: Arc<Topics>,
-    pub(crate) reader: Arc<Reader>,
-    pub(crate) enforcement: Arc<Enforcement>,
-    pub(crate) writer: Arc<Writer>,
-    pub(crate) groups: Arc<Groups>,
-    looking: Looking,
-    queue_reads: ReadCache,
-    full: full::FullQueues,
-    reminder_topics: ReminderTopics,
-    due_summaries: DueSummaries,
-    /// For health.
-    pub unreadable_delays: UnreadableDelays,
+    node: Arc<Node>,
+    coordinators: Arc<Coordinators>,
+    topics: Arc<Topics>,
+    reader: Arc<Reader>,
+    pub(crate) backlogs: Backlogs,
+    /// Reads their messages.
+    pub message_reader: MessageReader,
+    /// The topics of those with `latest_per_key`.
+    pub reminder_topics: Arc<ReminderTopics>,
+    /// Those that are full.
+    pub full: FullQueues,
 }
 
 impl Queues {
-    #[expect(clippy::too_many_arguments, reason = "one for each field")]
     pub(crate) fn new(
         node: &Arc<Node>,
-        replicas: &Arc<Replicas>,
         coordinators: &Arc<Coordinators>,
         topics: &Arc<Topics>,
         reader: &Arc<Reader>,
-        enforcement: &Arc<Enforcement>,
-        writer: &Arc<Writer>,
-        groups: &Arc<Groups>,
     ) -> Arc<Self> {
+        let reminder_topics = Arc::new(ReminderTopics::new(node, topics, reader));
         Arc::new(Self {
             node: node.clone(),
-            replicas: replicas.clone(),
             coordinators: coordinators.clone(),
             topics: topics.clone(),
             reader: reader.clone(),
-            enforcement: enforcement.clone(),
-            writer: writer.clone(),
-            groups: groups.clone(),
-            looking: Looking::default(),
-            queue_reads: ReadCache::default(),
-            full: Default::default(),
-            reminder_topics: ReminderTopics::new(node),
-            due_summaries: DueSummaries::new(node.memory()),
-            unreadable_delays: UnreadableDelays::default(),
+            backlogs: Backlogs::new(node, coordinators, reader),
+            message_reader: MessageReader {
+                node: node.clone(),
+                coordinators: coordinators.clone(),
+                reader: reader.clone(),
+                reminder_topics: reminder_topics.clone(),
+                cache: ReadCache::default(),
+                unreadable_delays: UnreadableDelays::default(),
+            },
+            reminder_topics,
+            full: FullQueues::default(),
         })
     }
 
@@ -569,7 +561,7 @@ impl Queues {
 
     /// What a queue does and where it stands.
     pub async fn describe_queue(&self, queue: &GroupName) -> Result<QueueDescription, GroupError> {
-        self.apply_replacements(queue, false).await?;
+        self.message_reader.apply_replacements(queue, false).await?;
         let (settings, standings) = self.coordinated_state(queue).await?;
         let names = self
             .node
@@ -585,7 +577,8 @@ impl Queues {
         for (topic, standing, bounds) in futures_util::future::join_all(partitions).await {
             backlog.push(topic, standing, bounds);
         }
-        self.correct_backlogs(std::slice::from_mut(&mut backlog))
+        self.backlogs
+            .correct(std::slice::from_mut(&mut backlog))
             .await;
         Ok(QueueDescription {
             settings,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Queues;
+use super::MessageReader;
 use super::look::Records;
 use super::reminder_topics::grown_at;
 use crate::FetchError;
@@ -19,7 +19,7 @@ const STALE_PRODUCER_MS: i64 = 600_000;
 /// After this time no further lookup begins, so that the reservation does not expire.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Queues {
+impl MessageReader {
     /// With `latest_per_key`, leaves out the messages that a record in their key's new partition replaces. A read fails
     /// if that is unknown.
     pub(super) async fn drop_replaced_elsewhere(

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::Queues;
+use super::MessageReader;
 use crate::FetchError;
 use pilgrimage_core::record::{Batch, HEADER_LEN, Header, Span};
 use pilgrimage_core::tuning::threshold;
@@ -111,7 +111,7 @@ fn decompressed_start(batches: &Bytes, offset: Offset, count: u32) -> Option<Bat
     span.build(None, None).ok()
 }
 
-impl Queues {
+impl MessageReader {
     /// The batches at `offset` of a queue's read, and the end of what readers may see. Only partitions that this
     /// node leads are cached, because it would not notice when another leader trims its log.
     pub(super) async fn fetch_for_queue(
@@ -127,7 +127,7 @@ impl Queues {
         };
         let led = self.node.led_partition(key).ok();
         let source = led.as_ref().map(|(_, handle)| (key, handle.role().epoch));
-        let cache = &self.queue_reads;
+        let cache = &self.cache;
         if let (Some((_, handle)), Some(source)) = (&led, source)
             && handle.start() <= offset
             && let Some(batches) = cache.get(source, offset, Instant::now())

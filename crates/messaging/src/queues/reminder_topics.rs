@@ -5,6 +5,8 @@ use std::sync::Arc;
 use quick_cache::sync::Cache;
 
 use super::{Queues, refuse};
+use crate::read::Reader;
+use crate::topics::Topics;
 use crate::topics::reminders::{has_one_key_form, mark_writes, misplaced_at, reminders_entry};
 use crate::{From, GroupError};
 use pilgrimage_core::auth::directory;
@@ -25,16 +27,20 @@ const GROWTH_RACE_MS: i64 = 1_000;
 /// The most topics whose misplaced keys wait to be stored.
 const UNREPORTED: usize = 1_024;
 
-/// Writes the catalog entries of topics with reminders.
-pub(super) struct ReminderTopics {
+/// Marks the topics with reminders in the catalog, and checks where their consumers start.
+pub struct ReminderTopics {
     node: Arc<Node>,
+    topics: Arc<Topics>,
+    reader: Arc<Reader>,
     unreported: Cache<TopicId, ()>,
 }
 
 impl ReminderTopics {
-    pub(super) fn new(node: &Arc<Node>) -> Self {
+    pub(super) fn new(node: &Arc<Node>, topics: &Arc<Topics>, reader: &Arc<Reader>) -> Self {
         Self {
             node: node.clone(),
+            topics: topics.clone(),
+            reader: reader.clone(),
             unreported: Cache::new(UNREPORTED),
         }
     }
@@ -75,32 +81,6 @@ impl ReminderTopics {
         }
     }
 
-    async fn store(&self, topic: TopicId, misplaced: Timestamp) {
-        if !self.node.allows(Capability::FinalCancellations) {
-            return;
-        }
-        let key = reminders_entry(topic);
-        let decide = |catalog: Arc<Catalog>| {
-            let one_form = match misplaced_at(&catalog, topic) {
-                Some(_) => has_one_key_form(&catalog, topic),
-                // In a cluster with users, the queue may be that of a mere reader.
-                None => catalog.get(directory::REVISION).is_none(),
-            };
-            let writes = mark_writes(&catalog, topic, one_form, misplaced);
-            std::future::ready(Ok::<_, CatalogError>((writes, ())))
-        };
-        if self.node.edit_catalog(&key, decide).await.is_err() {
-            tracing::debug!(%topic, "cannot mark a topic with reminders");
-        }
-    }
-}
-
-/// When the topic last got more partitions.
-pub(super) fn grown_at(topic: &Topic) -> Option<Timestamp> {
-    topic.partitions.last()?.record.added_at
-}
-
-impl Queues {
     /// Gives the keys of a topic with reminders one form, for a caller with `alter` on it.
     pub async fn require_one_key_form(&self, topic: &TopicName) -> Result<(), TopicError> {
         let Some(id) = self.node.known_topic(topic).await?.map(|it| it.entry.id) else {
@@ -119,11 +99,6 @@ impl Queues {
             Err(CatalogError::Apply(error)) => Err(TopicError::Apply(error)),
             Err(error) => Err(TopicError::Metadata(error.to_string())),
         }
-    }
-
-    /// Whether the topic has a key subject, and accepts a key in several forms. A tombstone could then miss its key.
-    pub(crate) fn accepts_several_key_forms(&self, topic: &TopicName) -> bool {
-        self.enforcement.accepts_several_key_forms(topic)
     }
 
     /// The topics in which a queue with `latest_per_key` has found a key in the wrong partition within the last hour.
@@ -189,17 +164,39 @@ impl Queues {
     }
 
     /// Refuses a start at which a new consumer with `latest_per_key` could miss cancellations.
-    pub async fn check_reminder_start(
-        &self,
-        topic: &TopicName,
-        start: From,
-    ) -> Result<(), GroupError> {
+    pub async fn check_start(&self, topic: &TopicName, start: From) -> Result<(), GroupError> {
         let topic = self.node.existing_topic(topic).await?;
         self.check_not_split_by_sqs(&topic)?;
         self.check_not_before_growth(&topic, |_| start).await
     }
 
-    /// The same for the topics that come under `latest_per_key` with these settings.
+    async fn store(&self, topic: TopicId, misplaced: Timestamp) {
+        if !self.node.allows(Capability::FinalCancellations) {
+            return;
+        }
+        let key = reminders_entry(topic);
+        let decide = |catalog: Arc<Catalog>| {
+            let one_form = match misplaced_at(&catalog, topic) {
+                Some(_) => has_one_key_form(&catalog, topic),
+                // In a cluster with users, the queue may be that of a mere reader.
+                None => catalog.get(directory::REVISION).is_none(),
+            };
+            let writes = mark_writes(&catalog, topic, one_form, misplaced);
+            std::future::ready(Ok::<_, CatalogError>((writes, ())))
+        };
+        if self.node.edit_catalog(&key, decide).await.is_err() {
+            tracing::debug!(%topic, "cannot mark a topic with reminders");
+        }
+    }
+}
+
+/// When the topic last got more partitions.
+pub(super) fn grown_at(topic: &Topic) -> Option<Timestamp> {
+    topic.partitions.last()?.record.added_at
+}
+
+impl Queues {
+    /// Refuses settings under which a topic that comes under `latest_per_key` could miss cancellations.
     pub(super) async fn check_reminder_settings(
         &self,
         queue: &GroupName,
@@ -211,7 +208,8 @@ impl Queues {
             .topics
             .iter()
             .filter_map(|it| self.node.find_topic(it));
-        let topics = topics.filter(|it| grown_at(it).is_some() || self.is_split_by_sqs(it));
+        let topics =
+            topics.filter(|it| grown_at(it).is_some() || self.reminder_topics.is_split_by_sqs(it));
         let doubtful = Vec::from_iter(topics);
         if doubtful.is_empty() {
             return Ok(());
@@ -229,8 +227,10 @@ impl Queues {
                         .get(at.0 as usize)
                         .map_or(start, |it| From::Offset(it.done))
                 };
-                self.check_not_split_by_sqs(&topic)?;
-                self.check_not_before_growth(&topic, start).await?;
+                self.reminder_topics.check_not_split_by_sqs(&topic)?;
+                self.reminder_topics
+                    .check_not_before_growth(&topic, start)
+                    .await?;
             }
         }
         Ok(())
@@ -252,6 +252,8 @@ impl Queues {
             let moved = all.find(|at| (at.topic, at.partition) == (topic.entry.id, partition));
             From::Offset(moved.map_or(Offset(u64::MAX), |at| at.offset))
         };
-        self.check_not_before_growth(&topic, start).await
+        self.reminder_topics
+            .check_not_before_growth(&topic, start)
+            .await
     }
 }

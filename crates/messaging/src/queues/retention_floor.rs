@@ -5,17 +5,25 @@ use std::time::Duration;
 
 use tokio::time::MissedTickBehavior;
 
-use super::{Needs, Queues};
+use super::Needs;
 use crate::Listed;
-use pilgrimage_node::node::Topic;
+use crate::coordinators::Coordinators;
 use pilgrimage_node::node::rpc::PartitionKey;
+use pilgrimage_node::node::{Node, Topic};
 use pilgrimage_node::partition::PartitionHandle;
-use pilgrimage_node::replica::Needed;
+use pilgrimage_node::replica::{Needed, Replicas};
+
+/// Keeps retention from deleting what queues need.
+pub(crate) struct RetentionFloor {
+    pub(crate) node: Arc<Node>,
+    pub(crate) replicas: Arc<Replicas>,
+    pub(crate) coordinators: Arc<Coordinators>,
+}
 
 /// Asks what queues need, while retention may find something. Of a coordinator that does not answer the
 /// last word counts.
-pub(crate) async fn run(queues: Weak<Queues>, every: Duration) {
-    let Some(stop) = queues.upgrade().map(|it| it.node.tasks().stopping()) else {
+pub(crate) async fn run(weak: Weak<RetentionFloor>, every: Duration) {
+    let Some(stop) = weak.upgrade().map(|it| it.node.tasks().stopping()) else {
         return;
     };
     let mut every = tokio::time::interval(every);
@@ -26,20 +34,19 @@ pub(crate) async fn run(queues: Weak<Queues>, every: Duration) {
             () = stop.cancelled() => return,
             _ = every.tick() => {}
         }
-        let Some(queues) = queues.upgrade() else {
+        let Some(this) = weak.upgrade() else {
             return;
         };
-        let known = queues.replicas.retention_floor();
-        if !queues.node.topics().values().any(|topic| may_delete(topic)) {
+        let known = this.replicas.retention_floor();
+        if !this.node.topics().values().any(|topic| may_delete(topic)) {
             // What was said before tells nothing of queues that are made from now on.
             last_needed = None;
             known.send_replace(None);
             continue;
         }
         // Read before the question, because a queue that is missing from the answer may need any later record.
-        let mut floor = queues.ends_of_bounded_logs();
-        let Some((mut needed, is_whole)) =
-            stop.run_until_cancelled(queues.needed_by_queues()).await
+        let mut floor = this.ends_of_bounded_logs();
+        let Some((mut needed, is_whole)) = stop.run_until_cancelled(this.needed_by_queues()).await
         else {
             return;
         };
@@ -75,7 +82,7 @@ fn may_delete(topic: &Topic) -> bool {
     is_bounded(topic) && topic.hosted().any(has_old)
 }
 
-impl Queues {
+impl RetentionFloor {
     fn ends_of_bounded_logs(&self) -> Needed {
         let topics = self.node.topics();
         let bounded = topics.values().filter(|topic| is_bounded(topic));

@@ -207,7 +207,7 @@ impl Runner {
             // If this fails, the locks expire.
             let released = self
                 .subscriptions
-                .queues
+                .deliveries
                 .acknowledge(&self.definition.queue, actions);
             let _ = timeout(RELEASE_TIMEOUT, released).await;
         }
@@ -359,7 +359,7 @@ impl Runner {
         let (subscriptions, queue) = (self.subscriptions.clone(), self.definition.queue.clone());
         self.work.push(Box::pin(async move {
             let results = subscriptions
-                .queues
+                .deliveries
                 .acknowledge(&queue, actions.clone())
                 .await;
             Event::Acknowledged(actions, now, results)

@@ -43,11 +43,11 @@ impl Call<'_> {
         let actions: Vec<Result<(Token, Action)>> = items.into_iter().map(renew).collect();
         let tokens = Vec::from_iter(actions.iter().map(|it| it.as_ref().ok().map(|it| it.0)));
         let mut results = self.acknowledge(queue, actions, false, outdated).await?;
-        let (queues, name) = (&self.features.queues, &queue.name.queue);
+        let (deliveries, name) = (&self.features.deliveries, &queue.name.queue);
         for (index, token) in tokens.into_iter().enumerate() {
             if results[index].is_err()
                 && let Some(token) = token
-                && Box::pin(queues.was_accepted(name, token)).await
+                && Box::pin(deliveries.was_accepted(name, token)).await
             {
                 results[index] = Err(invalid("the message of this ReceiptHandle was deleted"));
             }
@@ -66,10 +66,10 @@ impl Call<'_> {
             user.authorize_acknowledge(&queue.name.queue).await?;
         }
         let valid = actions.iter().flatten().cloned().collect();
-        let (queues, name) = (&self.features.queues, &queue.name.queue);
+        let (deliveries, name) = (&self.features.deliveries, &queue.name.queue);
         let outcomes = match only_in_time {
-            true => Box::pin(queues.acknowledge_in_time(name, valid)).await,
-            false => queues.acknowledge(name, valid).await,
+            true => Box::pin(deliveries.acknowledge_in_time(name, valid)).await,
+            false => deliveries.acknowledge(name, valid).await,
         };
         let mut outcomes = outcomes?.into_iter();
         let results = actions.into_iter().map(|action| {

@@ -31,7 +31,7 @@ impl Call<'_> {
         if let Some(user) = self.user {
             user.authorize_acknowledge(&name.queue).await?;
         }
-        let origins = queues.letter_sources(&name.topic).await?;
+        let origins = self.features.dead_letters.sources(&name.topic).await?;
         if origins.is_empty() {
             return Err(invalid(format!(
                 "SourceArn: no redrive policy names {} as its dead-letter queue",

@@ -50,8 +50,8 @@ impl Call<'_> {
         self.require_level_5("ListDeadLetterSourceQueues").await?;
         let mut names = self
             .features
-            .queues
-            .letter_sources(&queue.name.topic)
+            .dead_letters
+            .sources(&queue.name.topic)
             .await?;
         // This shows their redrive policies.
         names.retain(|name| {
@@ -231,7 +231,7 @@ impl Call<'_> {
             .get("RedrivePolicy")
             .is_some_and(|it| !it.is_empty())
         {
-            self.features.queues.spare_overdue(&name.queue).await?;
+            self.features.deliveries.spare_overdue(&name.queue).await?;
         }
         Ok(())
     }

@@ -101,7 +101,7 @@ impl Call<'_> {
             && queue.profile.dead_letter_arn.is_some()
             && request.wait.unwrap_or(queue.profile.wait) == 0
         {
-            Box::pin(self.features.queues.await_copies(&queue.name.queue)).await;
+            Box::pin(self.features.dead_letters.await_copies(&queue.name.queue)).await;
         }
         if let Some(user) = self.user {
             user.recheck()?;
@@ -149,10 +149,10 @@ impl Call<'_> {
 
     /// Retention deletes whole segments, so this finishes the expired messages that are still in the log.
     async fn acquire(&self, queue: &Queue, mut acquire: Acquire) -> Result<(Vec<Message>, Share)> {
-        let (queues, began, wait) = (&self.features.queues, Instant::now(), acquire.wait);
+        let (deliveries, began, wait) = (&self.features.deliveries, Instant::now(), acquire.wait);
         let sqs = self.features.topics.sqs();
         loop {
-            let (mut messages, memory) = queues
+            let (mut messages, memory) = deliveries
                 .acquire_with(&queue.name.queue, &acquire, queue.profile.is_fifo)
                 .await?;
             let is_own = |it: &Message| it.topic == queue.name.topic;
@@ -168,7 +168,7 @@ impl Call<'_> {
             if expired.is_empty() {
                 return Ok((messages, memory));
             }
-            queues.expire(&queue.name.queue, expired).await?;
+            deliveries.expire(&queue.name.queue, expired).await?;
             if !messages.is_empty() || wait.max(SKIP_TIMEOUT) <= began.elapsed() {
                 return Ok((messages, memory));
             }
@@ -228,9 +228,14 @@ impl Call<'_> {
         attempt: Attempt,
         lock: Option<Duration>,
     ) -> Result<Vec<Message>> {
-        let (queues, name) = (&self.features.queues, &queue.name.queue);
+        let (deliveries, name) = (&self.features.deliveries, &queue.name.queue);
         let lock = lock.unwrap_or(Duration::from_millis(
-            queues.queue_settings(name).await?.lock_ms.into(),
+            self.features
+                .queues
+                .queue_settings(name)
+                .await?
+                .lock_ms
+                .into(),
         ));
         let renewals = attempt
             .deliveries
@@ -244,10 +249,12 @@ impl Call<'_> {
                 )
             })
             .collect();
-        let (renewed, mut messages) = (queues.acknowledge(name, renewals).await?, Vec::new());
+        let (renewed, mut messages) = (deliveries.acknowledge(name, renewals).await?, Vec::new());
         for ((topic, partition, token), renewed) in attempt.deliveries.into_iter().zip(renewed) {
             if renewed.is_ok()
-                && let Some(record) = queues.record_at(&topic, partition, token.offset()).await?
+                && let Some(record) = deliveries
+                    .record_at(&topic, partition, token.offset())
+                    .await?
             {
                 messages.push(Message {
                     topic,

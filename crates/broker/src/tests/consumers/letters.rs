@@ -37,7 +37,7 @@ async fn a_letter_that_was_sent_cut_and_did_not_arrive_is_sent_again() {
     };
     broker
         .features
-        .queues
+        .dead_letters
         .copy(
             &queue,
             &letters,
@@ -69,7 +69,7 @@ async fn a_letter_that_was_sent_cut_and_did_not_arrive_is_sent_again() {
         .note(anew, &mark.key.unwrap());
     broker
         .features
-        .queues
+        .dead_letters
         .copy(
             &queue,
             &letters,

@@ -3,25 +3,23 @@
 //! A redrive appends its copy before it takes the letter out of the dead-letter queue. If it is slow or interrupted in
 //! between, only the log of the letter's source knows of the copy.
 
-use std::sync::Arc;
-
 use super::Redrive;
-use crate::queues::Queues;
+use crate::dead_letters::DeadLetters;
 use crate::{GroupError, Message, Once, Produce};
 use pilgrimage_core::types::{GroupName, TopicId};
 use pilgrimage_node::partition::FORBIDS;
 
-impl Queues {
+impl DeadLetters {
     /// Whether a redrive of `queue` has stored a copy of this letter, whose topic has the id `from_id`. If not, the log
     /// refuses a copy that is still on its way (PROTOCOL P6).
     pub(crate) async fn fence_redrive(
-        self: &Arc<Self>,
+        &self,
         queue: &GroupName,
         from_id: TopicId,
         letter: &Message,
     ) -> Result<bool, GroupError> {
         let redrive = Redrive {
-            queues: self,
+            letters: self,
             queue,
             from: &letter.topic,
             from_id,
@@ -50,7 +48,7 @@ impl Redrive<'_> {
             once: Once::Key(letter.idempotency_key.clone()),
             ..Produce::default()
         };
-        let (writer, to) = (&self.queues.writer, &letter.source.entry.name);
+        let (writer, to) = (&self.letters.writer, &letter.source.entry.name);
         let produced = writer.produce_checked(to, copy, &how, Some(u32::MAX));
         Ok(produced.await?.replayed)
     }

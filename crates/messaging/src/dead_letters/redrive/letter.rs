@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Redrive, unavailable};
-use crate::dead_letters::headers::{CUT, FIRST, is_letter_of, is_ours_or_due};
+use crate::dead_letters::headers::{FIRST, header, is_cut, is_letter_of, message_of};
 use crate::enforcement::{Checked, refusal};
 use crate::{DEAD_LETTER_HEADERS, FetchError, GroupError};
 use pilgrimage_core::record::{Record, RedrivenCopy, StoredRecord, hash_key};
@@ -27,12 +27,6 @@ impl Letter {
     }
 }
 
-fn message_of(mut record: Record) -> Record {
-    record.headers.retain(|(name, _)| !is_ours_or_due(name));
-    record.timestamp = None;
-    record
-}
-
 impl Redrive<'_> {
     /// Returns false if the letter is not this queue's, was redriven or deleted before, or its message was replaced.
     pub(in crate::dead_letters) async fn send(
@@ -48,7 +42,8 @@ impl Redrive<'_> {
         };
         // The setting can be turned on while a redrive runs, but never off.
         let latest_per_key = self.latest_per_key
-            || (letter.message.key.is_some() && self.queues.queue_details(self.queue).await?.0);
+            || (letter.message.key.is_some()
+                && self.letters.queues.queue_details(self.queue).await?.0);
         let sent = match &letter.message.key {
             Some(key) if latest_per_key || letter.source.cleanup.compacts() => {
                 Box::pin(self.check_origin(&letter)).await?;
@@ -78,14 +73,7 @@ impl Redrive<'_> {
         partition: Partition,
         stored: &StoredRecord,
     ) -> Result<Option<Letter>, GroupError> {
-        let header = |wanted: &str| {
-            let (_, value) = stored
-                .record
-                .headers
-                .iter()
-                .find(|(name, _)| name == wanted)?;
-            std::str::from_utf8(value).ok()
-        };
+        let header = |name| header(&stored.record, name);
         let [_, topic, from_partition, from_offset, time, ..] = DEAD_LETTER_HEADERS.map(header);
         let topic = topic.and_then(|name| TopicName::try_from(name).ok());
         let Some(topic) = topic.filter(|it| !it.is_internal() && is_letter_of(self.queue, stored))
@@ -105,7 +93,7 @@ impl Redrive<'_> {
         };
         let mut letter = Letter {
             name: format!("{partition}:{}", stored.offset),
-            source: self.queues.node.existing_topic(&topic).await?,
+            source: self.letters.node.existing_topic(&topic).await?,
             origin: origin(),
             message: message_of(stored.record.clone()),
             idempotency_key: format!(
@@ -113,7 +101,7 @@ impl Redrive<'_> {
                 u128::from_le_bytes(hash_key(identity.as_bytes()))
             ),
         };
-        if header(CUT).is_some() {
+        if is_cut(&stored.record) {
             // A recreated topic has another message there.
             match self
                 .original(&letter)
@@ -137,7 +125,7 @@ impl Redrive<'_> {
         let Some((partition, offset)) = letter.origin else {
             return Ok(());
         };
-        let (source, reader) = (&letter.source, &self.queues.reader);
+        let (source, reader) = (&letter.source, &self.letters.reader);
         let is_same_log = source.check_partition(partition).is_ok()
             && match self.original(letter).await? {
                 Some(found) => found.record.key == letter.message.key,
@@ -160,10 +148,12 @@ impl Redrive<'_> {
         let Some((partition, offset)) = letter.origin else {
             return Ok(None);
         };
-        let read =
-            self.queues
-                .reader
-                .records_from(&letter.source.entry.name, partition, offset.into(), 1);
+        let read = self.letters.reader.records_from(
+            &letter.source.entry.name,
+            partition,
+            offset.into(),
+            1,
+        );
         match read.await {
             Ok((records, _)) => Ok(records.into_iter().find(|it| it.offset == offset)),
             Err(FetchError::Partition(_) | FetchError::OutOfRange { .. }) => Ok(None),
@@ -179,7 +169,7 @@ impl Redrive<'_> {
         replaces: Vec<Offset>,
     ) -> Result<Checked, GroupError> {
         let topic = &letter.source.entry;
-        let node = &self.queues.node;
+        let node = &self.letters.node;
         let keeps_original = node.allows(Capability::KeptOriginals);
         let replaces = replaces.into_iter().filter(|_| !keeps_original);
         let copy = RedrivenCopy::mark(&letter.message, topic.id, self.queue, replaces);
@@ -189,7 +179,7 @@ impl Redrive<'_> {
             );
         }
         let mut checked = self
-            .queues
+            .letters
             .enforcement
             .check_records(&topic.name, vec![(to, copy)], false)
             .await?;

@@ -4,19 +4,17 @@ mod fence;
 mod letter;
 mod replaced;
 
-use std::sync::Arc;
-
+use super::DeadLetters;
+use super::handled::{HandledLetters, redrive_group};
 use super::headers::FIRST;
 use super::letter_queue::LetterQueue;
-use crate::coordinators::error::Denial;
 use crate::enforcement::Checked;
 use crate::queues::record_cursor::RecordCursor;
-use crate::queues::{Queues, refuse};
+use crate::queues::refuse;
 use crate::{GroupError, Once, Place, Produce, ProduceError};
 use pilgrimage_core::telemetry::QUEUE_REDRIVEN;
 use pilgrimage_core::tuning::{self, RarePath, threshold};
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
-use pilgrimage_engine::group::REDRIVE;
 use pilgrimage_node::node::TopicError;
 
 /// Offsets after which progress is stored, because the caller may disconnect at any time.
@@ -25,11 +23,11 @@ const COMMIT_INTERVAL: u64 = 100;
 const PENDING_MAX: usize = 10_000;
 
 /// Whether the caller may write so many bytes to a topic.
-type MayWrite<'a> = &'a (dyn Fn(&TopicName, usize) -> bool + Sync);
+pub(crate) type MayWrite<'a> = &'a (dyn Fn(&TopicName, usize) -> bool + Sync);
 
 /// One request to redrive letters.
 pub(super) struct Redrive<'a> {
-    queues: &'a Arc<Queues>,
+    letters: &'a DeadLetters,
     queue: &'a GroupName,
     /// The dead-letter topic. One that was recreated has another id, and other letters at the same offsets.
     from: &'a TopicName,
@@ -53,15 +51,16 @@ fn unavailable(partition: Partition, offset: Offset, why: &str) -> GroupError {
     GroupError::Denied(refuse("dead letter", &why))
 }
 
-impl Queues {
-    /// As `redrive`. A letter can name any topic; one that fails `may_write` counts as missing.
-    pub async fn redrive_where(
-        self: &Arc<Self>,
+impl DeadLetters {
+    /// Sends up to `max` letters back to their topics. A letter can name any topic; one that fails
+    /// `may_write` counts as missing.
+    pub async fn redrive(
+        &self,
         queue: &GroupName,
         max: usize,
         may_write: MayWrite<'_>,
     ) -> Result<usize, GroupError> {
-        let Some(from) = self.await_dead_letters(queue).await? else {
+        let Some(from) = self.await_dead(queue).await? else {
             return Ok(0);
         };
         if self.node.known_topic(&from).await?.is_none() {
@@ -76,43 +75,33 @@ impl Queues {
 
 impl<'a> Redrive<'a> {
     pub(super) async fn new(
-        queues: &'a Arc<Queues>,
+        letters: &'a DeadLetters,
         queue: &'a GroupName,
         from: &'a TopicName,
         may_write: MayWrite<'a>,
     ) -> Result<Self, GroupError> {
         Ok(Self {
-            queues,
+            letters,
             queue,
             from,
-            from_id: queues.node.existing_topic(from).await?.entry.id,
-            letter_queue: LetterQueue::of(queues, from),
-            latest_per_key: queues.queue_details(queue).await?.0,
+            from_id: letters.node.existing_topic(from).await?.entry.id,
+            letter_queue: LetterQueue::of(letters, from),
+            latest_per_key: letters.queues.queue_details(queue).await?.0,
             may_write,
         })
     }
 
-    /// The group whose offsets store the progress.
-    fn group(&self) -> Result<GroupName, GroupError> {
-        Ok(format!("{}{REDRIVE}", self.queue).parse()?)
+    async fn handled(&self) -> Result<HandledLetters, GroupError> {
+        self.letters.handled(self.queue, self.from_id).await
     }
 
     /// Fails only if no letter was sent. A partition that fails does not hold up the others.
     async fn send_all(&self, max: usize) -> Result<usize, GroupError> {
-        let known = match self.queues.groups.describe_group(&self.group()?).await {
-            Ok(described) => described.partitions,
-            Err(GroupError::Denied(Denial::NotFound(_))) => Vec::new(),
-            Err(error) => return Err(error),
-        };
+        // Nothing is sent if the progress could not be stored.
+        redrive_group(self.queue)?;
         let (mut progress, mut failure) = (Progress::default(), None);
-        for partition in (0..self.queues.reader.partition_count(self.from)?).map(Partition) {
-            let known = known
-                .iter()
-                .find(|at| at.topic == *self.from && at.partition == partition);
-            let first = known.and_then(|at| at.offset).unwrap_or(Offset::ZERO);
-            let sent = self
-                .send_partition(partition, first, max, &mut progress)
-                .await;
+        for partition in (0..self.letters.reader.partition_count(self.from)?).map(Partition) {
+            let sent = self.send_partition(partition, max, &mut progress).await;
             failure = failure.or(sent.err());
         }
         metrics::counter!(QUEUE_REDRIVEN).increment(progress.sent as u64);
@@ -125,19 +114,17 @@ impl<'a> Redrive<'a> {
     async fn send_partition(
         &self,
         partition: Partition,
-        first: Offset,
         max: usize,
         progress: &mut Progress,
     ) -> Result<(), GroupError> {
-        let messages = self.queues.queue_messages(self.queue.clone());
-        let mut removed = messages.removed(self.from).await?;
-        let (start, end) = self.queues.reader.bounds(self.from, partition).await?;
-        let mut letters = RecordCursor::new(&self.queues.reader, self.from, partition);
-        let mut at = first.max(start);
+        let mut handled = self.handled().await?;
+        let (start, end) = self.letters.reader.bounds(self.from, partition).await?;
+        let mut letters = RecordCursor::new(&self.letters.reader, self.from, partition);
+        let mut at = handled.first_open(partition, start);
         let (mut committed, mut pending, mut outcome) = (at, Vec::new(), Ok(()));
         while at < end && progress.sent < max && pending.len() < PENDING_MAX {
             let (sent, next) = match letters.get(at).await {
-                Ok((Some(letter), next)) if !removed.contains(partition, at) => {
+                Ok((Some(letter), next)) if !handled.contains(partition, at) => {
                     (self.send(partition, letter).await, next)
                 }
                 Ok((_, next)) => (Ok(false), next),
@@ -164,7 +151,7 @@ impl<'a> Redrive<'a> {
                 self.commit(partition, at, std::mem::take(&mut pending))
                     .await?;
                 committed = at;
-                removed = messages.removed(self.from).await?;
+                handled = self.handled().await?;
             }
         }
         // If only pending letters are left, they stay where they are.
@@ -182,7 +169,7 @@ impl<'a> Redrive<'a> {
         offset: Offset,
         pending: Vec<Offset>,
     ) -> Result<(), GroupError> {
-        let mut letters = RecordCursor::new(&self.queues.reader, self.from, partition);
+        let mut letters = RecordCursor::new(&self.letters.reader, self.from, partition);
         for at in pending {
             if self.has_left(partition, at).await? {
                 continue;
@@ -206,9 +193,9 @@ impl<'a> Redrive<'a> {
             offset,
             from: None,
         };
-        self.queues
+        self.letters
             .groups
-            .commit(&self.group()?, None, &[place])
+            .commit(&redrive_group(self.queue)?, None, &[place])
             .await
     }
 
@@ -218,7 +205,7 @@ impl<'a> Redrive<'a> {
             return Ok(false);
         };
         let name = &queue.name;
-        let why = if self.queues.topics.sqs().has_active_move(self.from_id) {
+        let why = if self.letters.topics.sqs().has_active_move(self.from_id) {
             format!("is in queue {name}, which has an active move task; wait for it, or cancel it")
         } else {
             match queue.finished(partition, offset.0..offset.0 + 1).await? {
@@ -255,7 +242,7 @@ impl<'a> Redrive<'a> {
             ..Produce::default()
         };
         let produced = self
-            .queues
+            .letters
             .writer
             .produce_checked(to, record, &how, Some(u32::MAX));
         Ok(!produced.await?.replayed)

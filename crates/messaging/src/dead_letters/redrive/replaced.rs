@@ -55,7 +55,7 @@ impl Redrive<'_> {
         key: &[u8],
         latest_per_key: bool,
     ) -> Result<bool, GroupError> {
-        let (source, reader) = (&letter.source, &self.queues.reader);
+        let (source, reader) = (&letter.source, &self.letters.reader);
         // An earlier queue of this name may have left the letter of a tombstone, which is no message for this one.
         if latest_per_key && letter.message.value.is_none() {
             metrics::counter!(QUEUE_DISCARDED).increment(1);
@@ -111,7 +111,7 @@ impl Redrive<'_> {
             let Some((_, copy)) = checked.records.pop() else {
                 break;
             };
-            let appended = self.queues.writer.append_if_unchanged(
+            let appended = self.letters.writer.append_if_unchanged(
                 source,
                 (to, since),
                 copy,
@@ -137,7 +137,7 @@ impl Redrive<'_> {
         };
         let found = self.original(letter).await?;
         let (start, end) = self
-            .queues
+            .letters
             .reader
             .bounds(&letter.source.entry.name, partition)
             .await?;

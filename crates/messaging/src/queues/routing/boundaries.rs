@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::history::{End, FilterHistory, LogEnds, Span};
 use crate::GroupError;
 use crate::coordinators::question;
-use crate::queues::acquire::AT_ONCE;
+use crate::queues::message_reader::AT_ONCE;
 use crate::queues::{Queues, find};
 use pilgrimage_core::types::{GroupName, Partition, TopicName};
 

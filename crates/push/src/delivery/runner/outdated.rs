@@ -111,7 +111,7 @@ impl Runner {
                 self.definition.queue.clone(),
             );
             self.work.push(Box::pin(async move {
-                Event::Scanned(queues.apply_replacements(&queue, true).await)
+                Event::Scanned(queues.message_reader.apply_replacements(&queue, true).await)
             }));
         }
         self.definition.settings.latest_per_key

@@ -1,0 +1,94 @@
+//! Acknowledges and expires the messages that consumers have acquired.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use super::{Acknowledge, Deliveries, find, keep};
+use crate::GroupError;
+use crate::coordinators::question;
+use pilgrimage_core::types::GroupName;
+use pilgrimage_engine::queue::{Action, LockLost, Token};
+
+/// How long a rejection or release waits while its queue defers deaths, and how often it is retried.
+const DEFERRAL_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(25);
+
+/// Acknowledges, unless the queue defers deaths. From cluster level 5.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct TryAcknowledge(Acknowledge);
+
+question!(
+    TryAcknowledge,
+    "/queue/try-acknowledge",
+    Option<Vec<Result<(), LockLost>>>,
+    |asked, desk| {
+        let now = desk.now;
+        match find(desk, &asked.0.queue)?.defers_deaths(now) {
+            true => Ok(None),
+            false => asked.0.answer(desk).map(Some),
+        }
+    },
+    confirmed
+);
+
+/// Finishes delivered messages as expired. From cluster level 5.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Expire(GroupName, Vec<Token>);
+
+question!(Expire, "/queue/expire", (), |asked, desk| {
+    let (now, wall) = (desk.now, desk.wall);
+    let changes = find(desk, &asked.0)?.expire(&asked.1, now, wall);
+    keep(desk, asked.0, changes, true);
+    Ok(())
+});
+
+impl Deliveries {
+    /// Accepts, releases, rejects or renews messages; answers for each in turn.
+    pub async fn acknowledge(
+        &self,
+        queue: &GroupName,
+        actions: Vec<(Token, Action)>,
+    ) -> Result<Vec<Result<(), LockLost>>, GroupError> {
+        let may_kill = actions
+            .iter()
+            .any(|(_, it)| matches!(it, Action::Release { .. } | Action::Reject { .. }));
+        let acknowledge = Acknowledge {
+            queue: queue.clone(),
+            actions,
+        };
+        match may_kill {
+            true => Box::pin(self.acknowledge_failures(acknowledge)).await,
+            false => self.coordinators.consult(queue, acknowledge).await,
+        }
+    }
+
+    /// Sends an acknowledgement that may kill messages. It lets a change that waits for letters go first.
+    async fn acknowledge_failures(
+        &self,
+        request: Acknowledge,
+    ) -> Result<Vec<Result<(), LockLost>>, GroupError> {
+        let (queue, began) = (request.queue.clone(), Instant::now());
+        while self.queues.has_exits() && began.elapsed() < DEFERRAL_TIMEOUT {
+            let attempt = TryAcknowledge(request.clone());
+            if let Some(results) = self.coordinators.consult(&queue, attempt).await? {
+                return Ok(results);
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+        self.coordinators.consult(&queue, request).await
+    }
+
+    /// Finishes delivered messages that have outlived their retention. Below level 5 they count as accepted.
+    pub async fn expire(&self, queue: &GroupName, tokens: Vec<Token>) -> Result<(), GroupError> {
+        if self.queues.has_exits() {
+            return self
+                .coordinators
+                .consult(queue, Expire(queue.clone(), tokens))
+                .await;
+        }
+        let accepted = tokens.into_iter().map(|it| (it, Action::Accept)).collect();
+        self.acknowledge(queue, accepted).await.map(drop)
+    }
+}

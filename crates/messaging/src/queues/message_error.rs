@@ -1,0 +1,55 @@
+//! The errors of operations on single messages and chosen dead letters.
+
+use crate::{FetchError, GroupError};
+use pilgrimage_core::types::{Capability, Code};
+use pilgrimage_node::node::Node;
+
+/// Why an operation on single messages failed.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum MessageError {
+    /// There is no such message or dead letter, or the message is finished.
+    #[error("{0}")]
+    NotFound(String),
+    /// A consumer has the message.
+    #[error(
+        "message {0} is in flight; it can be cancelled once it is released or its lock expires"
+    )]
+    InFlight(String),
+    /// The queue cannot remember more cancelled messages or removed dead letters.
+    #[error("{0}")]
+    Full(String),
+    /// The cluster's upgrade is not finalized.
+    #[error(
+        "operations on single messages need cluster level 3: run `pilgrimage cluster finalize`"
+    )]
+    NotFinalized,
+    /// The queue or a topic failed.
+    #[error(transparent)]
+    Queue(#[from] GroupError),
+}
+
+impl MessageError {
+    /// The code on the wire.
+    pub fn code(&self) -> Code {
+        match self {
+            Self::NotFound(_) => Code::RecordNotFound,
+            Self::InFlight(_) | Self::NotFinalized => Code::Conflict,
+            Self::Full(_) => Code::LimitReached,
+            Self::Queue(error) => error.code(),
+        }
+    }
+}
+
+impl From<FetchError> for MessageError {
+    fn from(error: FetchError) -> Self {
+        Self::Queue(error.into())
+    }
+}
+
+pub(crate) async fn require_single_messages(node: &Node) -> Result<(), MessageError> {
+    match node.allows_by_now(Capability::SingleMessages).await {
+        true => Ok(()),
+        false => Err(MessageError::NotFinalized),
+    }
+}

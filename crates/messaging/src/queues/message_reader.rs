@@ -1,0 +1,122 @@
+//! Reads the records that a queue's coordinator has reserved, and reports them to it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+
+use super::read_cache::ReadCache;
+use super::reminder_topics::ReminderTopics;
+use super::{Message, Take, UnreadableDelays};
+use crate::GroupError;
+use crate::budget::{READ_COPIES, Share};
+use crate::coordinators::Coordinators;
+use crate::coordinators::error::Denial;
+use crate::read::Reader;
+use pilgrimage_core::record::StoredRecord;
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
+use pilgrimage_engine::queue::{Refusal, Reservation};
+use pilgrimage_node::node::Node;
+
+/// Partitions that are read at once.
+pub(super) const AT_ONCE: usize = 16;
+/// Bytes of messages for one consumer at a time, about.
+pub(super) const TAKE_BYTES: usize = 16 * 1024 * 1024;
+
+/// Reads the logs for the coordinators of queues, which know only offsets.
+pub struct MessageReader {
+    pub(super) node: Arc<Node>,
+    pub(super) coordinators: Arc<Coordinators>,
+    pub(super) reader: Arc<Reader>,
+    pub(super) reminder_topics: Arc<ReminderTopics>,
+    pub(super) cache: ReadCache,
+    /// For health.
+    pub unreadable_delays: UnreadableDelays,
+}
+
+impl MessageReader {
+    /// Reads where the queue says, and takes what it hands out of that. With `early`, it does not wait until
+    /// the locks are committed. There are no messages if the reservation has ended, so the caller reserves again.
+    /// Nor are there any if `fits` refuses their size.
+    pub(super) async fn take(
+        &self,
+        queue: &GroupName,
+        reservation: Reservation,
+        lock_ms: Option<u32>,
+        early: bool,
+        fits: &mut (dyn FnMut(usize) -> bool + Send),
+    ) -> Result<(Vec<Message>, Share), GroupError> {
+        let wanted = reservation
+            .reads
+            .iter()
+            .map(|read| read.max_messages() as usize)
+            .sum();
+        let mut share = self.reader.budget.take(self.expected_bytes(wanted)).await;
+        let (mut found, retained_from, key_tails, mut records) =
+            self.look(queue, &reservation.reads).await;
+        if !fits(records.values().map(|it| it.record.size()).sum()) {
+            found.fill_with(|| None);
+            records.clear();
+        }
+        share.shrink(READ_COPIES * records.values().map(memory_of).sum::<usize>());
+        let take = Take {
+            queue: queue.clone(),
+            reservation,
+            found,
+            retained_from,
+            key_tails,
+            lock_ms,
+        };
+        let leases = match self.coordinators.consult_ahead(queue, take, early).await {
+            // Reservations are not stored, so a new coordinator does not know this one.
+            Err(GroupError::Denied(Denial::Queue(Refusal::ReservationOver))) => Vec::new(),
+            taken => taken?.0,
+        };
+        let names = self.node.names(leases.iter().map(|lease| lease.topic));
+        let messages = leases.into_iter().filter_map(|lease| {
+            let place = (lease.topic, lease.partition, lease.offset);
+            Some(Message {
+                topic: names.get(&lease.topic)?.clone(),
+                partition: lease.partition,
+                record: records.remove(&place)?,
+                token: lease.token,
+                attempt: lease.attempt,
+                lock: Duration::from_millis(lease.until),
+            })
+        });
+        Ok((messages.collect(), share))
+    }
+
+    /// The most that so many messages are likely to take under a memory limit.
+    fn expected_bytes(&self, messages: usize) -> usize {
+        let budget = &self.reader.budget;
+        let batch = budget.batch_bytes();
+        (messages * batch).min(budget.bound(TAKE_BYTES)).max(batch)
+    }
+
+    /// Up to where these partitions can be read.
+    pub(super) async fn ends(
+        &self,
+        followed: &[(TopicId, u32)],
+        names: &BTreeMap<TopicId, TopicName>,
+    ) -> Vec<(TopicId, Partition, Offset)> {
+        let partitions = followed.iter().flat_map(|(topic, partitions)| {
+            let name = names.get(topic);
+            (0..*partitions)
+                .filter_map(move |partition| Some((*topic, name?, Partition(partition))))
+        });
+        let ends = partitions.map(|(topic, name, partition)| async move {
+            let bounds = self.reader.bounds(name, partition);
+            let (_, end) = self.reader.while_led(name, partition, bounds).await.ok()?;
+            Some((topic, partition, end))
+        });
+        let ends: Vec<_> = ends.collect();
+        let ends: Vec<Option<_>> = stream::iter(ends).buffered(AT_ONCE).collect().await;
+        ends.into_iter().flatten().collect()
+    }
+}
+
+fn memory_of(stored: &StoredRecord) -> usize {
+    size_of::<Message>() + stored.record.size()
+}
