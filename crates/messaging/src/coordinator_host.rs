@@ -65,8 +65,10 @@ impl Messaging {
                     coordinator::spawn(handle.clone(), views, clock, deletes_by, table, tasks);
                 let burying = copier::run(Arc::downgrade(&self.dead_letters), coordinator.clone());
                 local.tasks().spawn("dead-letters", burying);
-                let finishing =
-                    transactions::run(Arc::downgrade(&self.transactions), coordinator.clone());
+                let finishing = transactions::completion::run(
+                    Arc::downgrade(&self.transactions),
+                    coordinator.clone(),
+                );
                 local.tasks().spawn("transactions", finishing);
                 let settling =
                     two_phase::run(Arc::downgrade(&self.transactions), coordinator.clone());

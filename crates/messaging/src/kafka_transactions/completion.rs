@@ -11,7 +11,7 @@ use super::KafkaTransactions;
 use super::requests::EndOffsets;
 use crate::coordinators::GroupError;
 use crate::error::ProduceError;
-use crate::transactions::decided_topic;
+use crate::transactions::completion::decided_topic;
 use pilgrimage_core::record::{Decision, TransactionKey};
 use pilgrimage_core::transaction::{Phase, TransactionalId};
 use pilgrimage_core::types::{Acks, GroupName, Partition, TopicId};

@@ -11,43 +11,34 @@
 //! If a transaction involves both a group and a queue, the group's coordinator decides and the queue's
 //! is prepared first: see [`two_phase`].
 
+pub(crate) mod completion;
+mod draft;
 mod escapes;
 mod fingerprint;
 pub mod requests;
 mod single;
 pub mod two_phase;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use bytes::Bytes;
-use futures_util::StreamExt;
-use futures_util::future::join_all;
-use futures_util::stream::FuturesUnordered;
 use uuid::Uuid;
 
-use self::requests::{Decided, Done, Finish, Judge, finish};
+use self::requests::{Finish, Judge};
 use super::coordinators::error::Denial;
 use super::groups::requests::Commit;
 use super::queues::Acknowledge;
-use super::write::batching::{self, Spread};
-use super::write::rehearse::check_first_append;
-use super::write::{owned, validate};
-use super::{FinishedOffsets, GroupError, Once, Placed, ProduceError};
+use super::write::{batching, validate};
+use super::{FinishedOffsets, GroupError, Once, Placed};
 use crate::coordinators::Coordinators;
 use crate::enforcement::Enforcement;
 use crate::groups::Groups;
 use crate::topics::Topics;
 use crate::write::Writer;
-use pilgrimage_core::record::{Batch, Fingerprint, Mark, PartOf, Record, TraceContext, hash_key};
-use pilgrimage_core::types::{
-    Acks, GroupName, Offset, Partition, Timestamp, TimestampType, TopicId, TopicName, limits,
-};
+use pilgrimage_core::record::{Fingerprint, PartOf, Record, TraceContext, hash_key};
+use pilgrimage_core::types::{GroupName, Offset, Partition, TimestampType, TopicName, limits};
 use pilgrimage_engine::queue::{Action, Token, Undecided};
-use pilgrimage_node::coordinator::{Coordinator, TransactionAppend};
-use pilgrimage_node::node::{Node, Topic, TopicError};
-use pilgrimage_node::partition::{AppendError, AppendRequest, Appended};
+use pilgrimage_node::node::{Node, TopicError};
 
 /// Messages of a queue that a transaction finishes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -363,202 +354,6 @@ impl Transactions {
             replayed,
         })
     }
-
-    /// The batches of a transaction, for topics that are made if need be.
-    async fn draft(
-        &self,
-        id: u128,
-        topics: &BTreeMap<&TopicName, OfTopic>,
-        how: (&Once, Storing<'_>),
-        now: Timestamp,
-        decides: Partition,
-    ) -> Result<Decided, GroupError> {
-        if !how.1.are_copies && topics.keys().any(|it| self.node.find_topic(it).is_none()) {
-            // A first pass creates nothing, so that a refusal for one topic leaves no other behind.
-            let names = Vec::from_iter(topics.keys().copied());
-            let planned = Box::pin(self.topics.plan_missing(&names)).await?;
-            Box::pin(self.draft_with(id, (topics, &planned), how, now, decides)).await?;
-        }
-        self.draft_with(id, (topics, &BTreeMap::new()), how, now, decides)
-            .await
-    }
-
-    /// As [`draft`](Self::draft), where `planned` topics stand in for missing ones.
-    async fn draft_with(
-        &self,
-        id: u128,
-        (topics, planned): (
-            &BTreeMap<&TopicName, OfTopic>,
-            &BTreeMap<TopicName, Arc<Topic>>,
-        ),
-        (once, storing): (&Once, Storing<'_>),
-        now: Timestamp,
-        decides: Partition,
-    ) -> Result<Decided, GroupError> {
-        let (mut batches, mut spread) = (Vec::new(), Vec::new());
-        for (name, (indexes, records)) in topics {
-            let topic = match planned.get(*name) {
-                Some(planned) => planned.clone(),
-                None if storing.are_copies => self.node.existing_topic(name).await?,
-                None => self.topics.topic_for_produce(name).await?,
-            };
-            // It may have been created since the records were checked.
-            if let Some(refusal) = super::enforcement::missing_key(&topic, records) {
-                return Err(refusal.in_request(indexes).into());
-            }
-            let mut marking = once.marking(records, now, Spread::of(&topic));
-            (marking.trace, marking.compress) = (storing.trace.cloned(), storing.compress);
-            marking.max_record_bytes = storing.are_copies.then_some(u32::MAX);
-            if let Some(key) = &mut marking.extension.key {
-                key.hash = id.to_le_bytes();
-            }
-            spread.push(topic.entry.settings.partitions);
-            let built = batching::batches(&topic, records, now, &marking);
-            for (partition, batch, _) in built.map_err(|error| error.in_request(indexes))? {
-                match planned.contains_key(*name) {
-                    true => check_first_append(&topic, partition, Acks::All)?,
-                    false => self.check_takes(&topic, partition).await?,
-                }
-                batches.push((topic.entry.id, partition, batch));
-            }
-        }
-        let bytes = batches.iter().map(|(.., batch)| batch.bytes().len());
-        let bytes = bytes.sum::<usize>();
-        if limits::TRANSACTION_BYTES < bytes || limits::TRANSACTION_PARTITIONS < batches.len() {
-            return Err(GroupError::TransactionTooLarge);
-        }
-        // Also a single one: it is appended until that is known, which may take longer than keys are (X4).
-        let appends = batches.into_iter().map(|(topic, partition, batch)| {
-            Ok(TransactionAppend {
-                topic,
-                partition,
-                batch: Bytes::from(batch.part_of(decides)?),
-            })
-        });
-        let appends: Result<Vec<_>, _> = appends.collect();
-        Ok(Decided {
-            id,
-            spread,
-            appends: appends.map_err(|source| ProduceError::Batch { index: 0, source })?,
-            holds: None,
-            appended: Vec::new(),
-        })
-    }
-
-    /// What is decided must be appended, and holds readers up until it is: where nobody takes records
-    /// nothing is decided.
-    async fn check_takes(
-        &self,
-        topic: &Arc<Topic>,
-        partition: Partition,
-    ) -> Result<(), GroupError> {
-        self.node.site(topic, partition).await?;
-        let record = topic.place(partition).map_err(TopicError::from)?;
-        let (in_sync, min) = (
-            record.record.isr.len(),
-            record
-                .record
-                .min_insync(topic.entry.settings.min_insync_replicas),
-        );
-        // A replica that is held out for being slow returns when it is needed (E10).
-        let view = self.node.view();
-        let returning = view.catalog.holds().nodes().into_iter().filter(|id| {
-            let is_live = view.node(*id).is_some_and(|it| it.status.is_live());
-            is_live && record.record.replica(*id).is_some() && !record.record.isr.contains(id)
-        });
-        if in_sync + returning.count() < min as usize {
-            let partition = topic.name_of(partition);
-            return Err(GroupError::Produce(ProduceError::from(
-                AppendError::NotEnoughReplicas {
-                    partition,
-                    in_sync,
-                    min,
-                },
-            )));
-        }
-        Ok(())
-    }
-
-    /// Does what is left of a decided transaction: tells where each batch went, and what those are to be
-    /// answered who send it again. A queue is told once the records are there: what it hands out next may
-    /// be made into others that are to stand behind them.
-    async fn carry_out(&self, decided: &Decided) -> Result<(Vec<Appended>, Done), GroupError> {
-        let appended = match decided.appends.is_empty() {
-            true => decided.appended.clone(),
-            false => self.append_all_of(&decided.appends).await?,
-        };
-        let told = match &decided.holds {
-            None => true,
-            // Readers wait for the end of this. A queue that is not told goes on holding the messages, and
-            // hears it later.
-            Some(queue) => {
-                let told = self.tell(queue, decided.id, true);
-                matches!(tokio::time::timeout(LOOK, told).await, Ok(Ok(())))
-            }
-        };
-        let done = Done {
-            appended: match decided.appends.is_empty() {
-                true => appended.clone(),
-                false => first_answers(&decided.appends, &appended),
-            },
-            told,
-        };
-        Ok((appended, done))
-    }
-
-    /// Appends what a decided transaction is to append, and tells where each batch went. A topic that
-    /// was deleted meanwhile takes its records with it.
-    pub async fn append_all_of(
-        &self,
-        appends: &[TransactionAppend],
-    ) -> Result<Vec<Appended>, GroupError> {
-        let appending = appends.iter().map(|append| async move {
-            let Some(topic) = decided_topic(&self.node, append.topic).await? else {
-                return Ok(Appended {
-                    base_offset: Offset::ZERO,
-                    count: 0,
-                    append_time: self.node.now(),
-                    replayed: None,
-                });
-            };
-            let batch = Batch::take(&mut append.batch.clone());
-            let batch = batch.map_err(|source| ProduceError::Batch { index: 0, source })?;
-            let request = AppendRequest {
-                batches: vec![owned(batch)],
-                expected: None,
-            };
-            let appended = self
-                .writer
-                .append(&topic, append.partition, request, Acks::All)
-                .await;
-            let appended = appended.map_err(ProduceError::from)?;
-            let first = appended.first().ok_or(TopicError::Closing);
-            Ok::<_, ProduceError>(*first.map_err(ProduceError::from)?)
-        });
-        let appended: Result<Vec<_>, _> = join_all(appending).await.into_iter().collect();
-        // It is decided: whatever went wrong, the records will be there.
-        appended.map_err(|error| GroupError::NotAllThereYet(Box::new(error.into())))
-    }
-}
-
-/// The topic of a batch that is decided; none once it was deleted. One that was made a moment ago may
-/// not have come to this node yet, and is not taken for deleted.
-pub(crate) async fn decided_topic(
-    node: &Node,
-    id: TopicId,
-) -> Result<Option<Arc<Topic>>, TopicError> {
-    if let Some(topic) = node.topic_by_id(id) {
-        return Ok(Some(topic));
-    }
-    let heard = node.store().read_barrier().await;
-    let is_there = node.store().view().borrow().topic_by_id(id).is_some();
-    match (heard, node.topic_by_id(id)) {
-        (_, Some(topic)) => Ok(Some(topic)),
-        (Ok(_), None) if !is_there => Ok(None),
-        _ => Err(TopicError::Metadata(
-            "this node has not received a topic's metadata yet".into(),
-        )),
-    }
 }
 
 /// The batches that a transaction's records became in a topic that had so many partitions: the
@@ -578,92 +373,4 @@ fn went(
         }
     }
     batches
-}
-
-/// What whoever sends the transaction again is answered: that each batch stands there since then.
-fn first_answers(appends: &[TransactionAppend], appended: &[Appended]) -> Vec<Appended> {
-    let arrived = |append: &TransactionAppend| {
-        let batch = Batch::take(&mut append.batch.clone()).ok()?;
-        let mark = Mark::of(&batch.header, batch.bytes()).ok()??;
-        Some(mark.arrived)
-    };
-    let all = appends.iter().zip(appended);
-    let all = all.map(|(append, at)| Appended {
-        replayed: at.replayed.or_else(|| arrived(append)),
-        ..*at
-    });
-    all.collect()
-}
-
-/// How often it is looked for transactions that nobody brings to their end.
-const LOOK: Duration = Duration::from_millis(500);
-/// How many of them are brought to their end at once: one whose partitions cannot be written keeps
-/// others waiting only with as many of its kind.
-const FINISHING: usize = 16;
-
-/// Brings those transactions to their end that whoever asked for them has left.
-pub(super) async fn run(transactions: Weak<Transactions>, coordinator: Coordinator) {
-    let Some(stop) = transactions.upgrade().map(|it| it.node.tasks().stopping()) else {
-        return;
-    };
-    // What was unfinished at the last look and still is has been left alone.
-    let mut before = BTreeSet::new();
-    let (mut busy, mut finishing) = (BTreeSet::new(), FuturesUnordered::new());
-    // The one that was begun last: it is gone on from there, so that each has its turn.
-    let mut last = 0;
-    let stirred = coordinator.stirred();
-    let mut looks = tokio::time::interval(LOOK);
-    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            Some(key) = finishing.next() => {
-                busy.remove(&key);
-                before.insert(key);
-                continue;
-            }
-            _ = async { coordinator.chores().await; looks.tick().await } => {}
-        }
-        // The partition went to another node.
-        if stirred.has_changed().is_err() {
-            return;
-        }
-        let (left, room) = (std::mem::take(&mut before), FINISHING - busy.len());
-        let skipped = busy.clone();
-        let unfinished = coordinator.ask(move |desk| {
-            let later = desk.unfinished().filter(|(key, _)| last < *key);
-            let others = desk.unfinished().filter(|(key, _)| *key <= last);
-            let unfinished = later.chain(others);
-            let (mut keys, mut decided) = (BTreeSet::new(), Vec::new());
-            for (key, transaction) in unfinished.filter(|(key, _)| !skipped.contains(key)) {
-                if left.contains(&key) && decided.len() < room {
-                    decided.push((key, Decided::of(transaction)));
-                }
-                keys.insert(key);
-            }
-            (keys, decided)
-        });
-        let (keys, decided) = unfinished.await.unwrap_or_default();
-        before = keys;
-        for (key, decided) in decided {
-            let Some(transactions) = transactions.upgrade() else {
-                return;
-            };
-            busy.insert(key);
-            last = key;
-            let coordinator = coordinator.clone();
-            finishing.push(async move {
-                match transactions.carry_out(&decided).await {
-                    // If this is not kept, it is found again.
-                    Ok((_, done)) => {
-                        let _ = coordinator.ask(move |desk| finish(desk, key, done)).await;
-                    }
-                    Err(error) => {
-                        tracing::warn!(%error, "a transaction is committed but not complete yet");
-                    }
-                }
-                key
-            });
-        }
-    }
 }

@@ -8,8 +8,9 @@ use std::sync::Weak;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::Transactions;
+use super::completion::LOOK;
 use super::requests::{Decided, Judge};
-use super::{LOOK, Transactions};
 use crate::GroupError;
 use crate::coordinators::error::Denial;
 use crate::coordinators::question;

@@ -1,0 +1,133 @@
+//! Builds the batches of a transaction, for its coordinator to decide on.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::requests::Decided;
+use super::{OfTopic, Storing, Transactions};
+use crate::write::batching::{self, Spread};
+use crate::write::rehearse::check_first_append;
+use crate::{GroupError, Once, ProduceError};
+use pilgrimage_core::types::{Acks, Partition, Timestamp, TopicName, limits};
+use pilgrimage_node::coordinator::TransactionAppend;
+use pilgrimage_node::node::{Topic, TopicError};
+use pilgrimage_node::partition::AppendError;
+
+impl Transactions {
+    /// The batches of a transaction, for topics that are made if need be.
+    pub(super) async fn draft(
+        &self,
+        id: u128,
+        topics: &BTreeMap<&TopicName, OfTopic>,
+        how: (&Once, Storing<'_>),
+        now: Timestamp,
+        decides: Partition,
+    ) -> Result<Decided, GroupError> {
+        if !how.1.are_copies && topics.keys().any(|it| self.node.find_topic(it).is_none()) {
+            // A first pass creates nothing, so that a refusal for one topic leaves no other behind.
+            let names = Vec::from_iter(topics.keys().copied());
+            let planned = Box::pin(self.topics.plan_missing(&names)).await?;
+            Box::pin(self.draft_with(id, (topics, &planned), how, now, decides)).await?;
+        }
+        self.draft_with(id, (topics, &BTreeMap::new()), how, now, decides)
+            .await
+    }
+
+    /// As [`draft`](Self::draft), where `planned` topics stand in for missing ones.
+    async fn draft_with(
+        &self,
+        id: u128,
+        (topics, planned): (
+            &BTreeMap<&TopicName, OfTopic>,
+            &BTreeMap<TopicName, Arc<Topic>>,
+        ),
+        (once, storing): (&Once, Storing<'_>),
+        now: Timestamp,
+        decides: Partition,
+    ) -> Result<Decided, GroupError> {
+        let (mut batches, mut spread) = (Vec::new(), Vec::new());
+        for (name, (indexes, records)) in topics {
+            let topic = match planned.get(*name) {
+                Some(planned) => planned.clone(),
+                None if storing.are_copies => self.node.existing_topic(name).await?,
+                None => self.topics.topic_for_produce(name).await?,
+            };
+            // It may have been created since the records were checked.
+            if let Some(refusal) = crate::enforcement::missing_key(&topic, records) {
+                return Err(refusal.in_request(indexes).into());
+            }
+            let mut marking = once.marking(records, now, Spread::of(&topic));
+            (marking.trace, marking.compress) = (storing.trace.cloned(), storing.compress);
+            marking.max_record_bytes = storing.are_copies.then_some(u32::MAX);
+            if let Some(key) = &mut marking.extension.key {
+                key.hash = id.to_le_bytes();
+            }
+            spread.push(topic.entry.settings.partitions);
+            let built = batching::batches(&topic, records, now, &marking);
+            for (partition, batch, _) in built.map_err(|error| error.in_request(indexes))? {
+                match planned.contains_key(*name) {
+                    true => check_first_append(&topic, partition, Acks::All)?,
+                    false => self.check_takes(&topic, partition).await?,
+                }
+                batches.push((topic.entry.id, partition, batch));
+            }
+        }
+        let bytes = batches.iter().map(|(.., batch)| batch.bytes().len());
+        let bytes = bytes.sum::<usize>();
+        if limits::TRANSACTION_BYTES < bytes || limits::TRANSACTION_PARTITIONS < batches.len() {
+            return Err(GroupError::TransactionTooLarge);
+        }
+        // Also a single one: it is appended until that is known, which may take longer than keys are (X4).
+        let appends = batches.into_iter().map(|(topic, partition, batch)| {
+            Ok(TransactionAppend {
+                topic,
+                partition,
+                batch: Bytes::from(batch.part_of(decides)?),
+            })
+        });
+        let appends: Result<Vec<_>, _> = appends.collect();
+        Ok(Decided {
+            id,
+            spread,
+            appends: appends.map_err(|source| ProduceError::Batch { index: 0, source })?,
+            holds: None,
+            appended: Vec::new(),
+        })
+    }
+
+    /// What is decided must be appended, and holds readers up until it is: where nobody takes records
+    /// nothing is decided.
+    async fn check_takes(
+        &self,
+        topic: &Arc<Topic>,
+        partition: Partition,
+    ) -> Result<(), GroupError> {
+        self.node.site(topic, partition).await?;
+        let record = topic.place(partition).map_err(TopicError::from)?;
+        let (in_sync, min) = (
+            record.record.isr.len(),
+            record
+                .record
+                .min_insync(topic.entry.settings.min_insync_replicas),
+        );
+        // A replica that is held out for being slow returns when it is needed (E10).
+        let view = self.node.view();
+        let returning = view.catalog.holds().nodes().into_iter().filter(|id| {
+            let is_live = view.node(*id).is_some_and(|it| it.status.is_live());
+            is_live && record.record.replica(*id).is_some() && !record.record.isr.contains(id)
+        });
+        if in_sync + returning.count() < min as usize {
+            let partition = topic.name_of(partition);
+            return Err(GroupError::Produce(ProduceError::from(
+                AppendError::NotEnoughReplicas {
+                    partition,
+                    in_sync,
+                    min,
+                },
+            )));
+        }
+        Ok(())
+    }
+}
