@@ -9,23 +9,48 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 
 use super::Transactions;
-use super::requests::{Decided, Done, finish};
+use super::decision::Name;
+use super::requests::{Decided, Done, Finish, finish};
 use crate::write::owned;
 use crate::{GroupError, ProduceError};
-use pilgrimage_core::record::{Batch, Mark};
-use pilgrimage_core::types::{Acks, Offset, TopicId};
+use pilgrimage_core::record::{Batch, Mark, PartOf};
+use pilgrimage_core::types::{Acks, Offset, Partition, TopicId};
 use pilgrimage_node::coordinator::{Coordinator, TransactionAppend};
 use pilgrimage_node::node::{Node, Topic, TopicError};
 use pilgrimage_node::partition::{AppendRequest, Appended};
 
 impl Transactions {
+    /// Completes a transaction for the node that has requested it, and returns where each batch went.
+    pub(super) async fn complete(
+        &self,
+        name: &Name,
+        decider: Partition,
+        decided: &Decided,
+    ) -> Result<Vec<Appended>, GroupError> {
+        if decided.is_over() {
+            return Ok(decided.appended.clone());
+        }
+        let (appended, done) = self.carry_out(decided).await?;
+        let finish = Finish {
+            key: name.number,
+            done,
+        };
+        let finished = self.coordinators.consult(&name.coordinator, finish).await;
+        finished.map_err(|error| GroupError::NotAllThereYet(Box::new(error)))?;
+        if !decided.appends.is_empty() {
+            let complete = PartOf {
+                coordinator: decider,
+                transaction: decided.id,
+            };
+            self.coordinators.tell_complete(complete, &decided.appends);
+        }
+        Ok(appended)
+    }
+
     /// Does what is left of a decided transaction: tells where each batch went, and what those are to be
     /// answered who send it again. A queue is told once the records are there: what it hands out next may
     /// be made into others that are to stand behind them.
-    pub(super) async fn carry_out(
-        &self,
-        decided: &Decided,
-    ) -> Result<(Vec<Appended>, Done), GroupError> {
+    async fn carry_out(&self, decided: &Decided) -> Result<(Vec<Appended>, Done), GroupError> {
         let appended = match decided.appends.is_empty() {
             true => decided.appended.clone(),
             false => self.append_all_of(&decided.appends).await?,

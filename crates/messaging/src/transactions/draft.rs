@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::checks::ByTopic;
 use super::requests::Decided;
-use super::{OfTopic, Storing, Transactions};
+use super::{Storing, Transactions};
 use crate::write::batching::{self, Spread};
 use crate::write::rehearse::check_first_append;
 use crate::{GroupError, Once, ProduceError};
@@ -15,38 +16,60 @@ use pilgrimage_node::coordinator::TransactionAppend;
 use pilgrimage_node::node::{Topic, TopicError};
 use pilgrimage_node::partition::AppendError;
 
+/// What the batches of a transaction are built from.
+#[derive(Clone, Copy)]
+pub(super) struct Draft<'a> {
+    pub(super) topics: &'a ByTopic<'a>,
+    pub(super) once: &'a Once,
+    pub(super) storing: Storing<'a>,
+    pub(super) now: Timestamp,
+    /// The partition of the coordinator that decides.
+    pub(super) decider: Partition,
+}
+
 impl Transactions {
-    /// The batches of a transaction, for topics that are made if need be.
+    /// The batches of a transaction. They leave the trace context out if it would make them too large.
     pub(super) async fn draft(
         &self,
         id: u128,
-        topics: &BTreeMap<&TopicName, OfTopic>,
-        how: (&Once, Storing<'_>),
-        now: Timestamp,
-        decides: Partition,
+        mut draft: Draft<'_>,
     ) -> Result<Decided, GroupError> {
-        if !how.1.are_copies && topics.keys().any(|it| self.node.find_topic(it).is_none()) {
-            // A first pass creates nothing, so that a refusal for one topic leaves no other behind.
-            let names = Vec::from_iter(topics.keys().copied());
-            let planned = Box::pin(self.topics.plan_missing(&names)).await?;
-            Box::pin(self.draft_with(id, (topics, &planned), how, now, decides)).await?;
+        loop {
+            match self.draft_and_create(id, draft).await {
+                Err(GroupError::TransactionTooLarge) if draft.storing.trace.is_some() => {
+                    draft.storing.trace = None
+                }
+                drafted => return drafted,
+            }
         }
-        self.draft_with(id, (topics, &BTreeMap::new()), how, now, decides)
-            .await
     }
 
-    /// As [`draft`](Self::draft), where `planned` topics stand in for missing ones.
+    /// Builds the batches, and creates their topics if need be.
+    async fn draft_and_create(&self, id: u128, draft: Draft<'_>) -> Result<Decided, GroupError> {
+        let is_missing = |name: &&TopicName| self.node.find_topic(name).is_none();
+        if !draft.storing.are_copies && draft.topics.keys().any(is_missing) {
+            // A first pass creates nothing, so that a refusal for one topic leaves no other behind.
+            let names = Vec::from_iter(draft.topics.keys().copied());
+            let planned = Box::pin(self.topics.plan_missing(&names)).await?;
+            Box::pin(self.draft_with(id, draft, &planned)).await?;
+        }
+        self.draft_with(id, draft, &BTreeMap::new()).await
+    }
+
+    /// Builds the batches, where `planned` topics stand in for missing ones.
     async fn draft_with(
         &self,
         id: u128,
-        (topics, planned): (
-            &BTreeMap<&TopicName, OfTopic>,
-            &BTreeMap<TopicName, Arc<Topic>>,
-        ),
-        (once, storing): (&Once, Storing<'_>),
-        now: Timestamp,
-        decides: Partition,
+        draft: Draft<'_>,
+        planned: &BTreeMap<TopicName, Arc<Topic>>,
     ) -> Result<Decided, GroupError> {
+        let Draft {
+            topics,
+            once,
+            storing,
+            now,
+            decider,
+        } = draft;
         let (mut batches, mut spread) = (Vec::new(), Vec::new());
         for (name, (indexes, records)) in topics {
             let topic = match planned.get(*name) {
@@ -84,7 +107,7 @@ impl Transactions {
             Ok(TransactionAppend {
                 topic,
                 partition,
-                batch: Bytes::from(batch.part_of(decides)?),
+                batch: Bytes::from(batch.part_of(decider)?),
             })
         });
         let appends: Result<Vec<_>, _> = appends.collect();

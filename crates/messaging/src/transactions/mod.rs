@@ -11,34 +11,33 @@
 //! If a transaction involves both a group and a queue, the group's coordinator decides and the queue's
 //! is prepared first: see [`two_phase`].
 
+mod checks;
 pub(crate) mod completion;
+mod decision;
 mod draft;
 mod escapes;
 mod fingerprint;
+mod places;
 pub mod requests;
 mod single;
 pub mod two_phase;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use uuid::Uuid;
-
-use self::requests::{Finish, Judge};
-use super::coordinators::error::Denial;
-use super::groups::requests::Commit;
-use super::queues::Acknowledge;
-use super::write::{batching, validate};
+use self::checks::{CheckedRecords, by_topic};
+use self::decision::Name;
+use self::draft::Draft;
+use self::places::places;
 use super::{FinishedOffsets, GroupError, Once, Placed};
 use crate::coordinators::Coordinators;
 use crate::enforcement::Enforcement;
 use crate::groups::Groups;
 use crate::topics::Topics;
 use crate::write::Writer;
-use pilgrimage_core::record::{Fingerprint, PartOf, Record, TraceContext, hash_key};
-use pilgrimage_core::types::{GroupName, Offset, Partition, TimestampType, TopicName, limits};
-use pilgrimage_engine::queue::{Action, Token, Undecided};
-use pilgrimage_node::node::{Node, TopicError};
+use pilgrimage_core::record::{Record, TraceContext};
+use pilgrimage_core::types::{GroupName, Partition, TopicName};
+use pilgrimage_engine::queue::{Action, Token};
+use pilgrimage_node::node::Node;
 
 /// Messages of a queue that a transaction finishes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,9 +70,6 @@ pub struct Transacted {
     /// All of it had been appended before.
     pub replayed: bool,
 }
-
-/// What a transaction has for one topic: the places of its records in the request, and the records.
-type OfTopic = (Vec<usize>, Vec<(Option<Partition>, Record)>);
 
 /// How a transaction's records are stored.
 #[derive(Clone, Copy, Default)]
@@ -149,228 +145,31 @@ impl Transactions {
         storing: Storing<'_>,
     ) -> Result<Transacted, GroupError> {
         self.writer.check_space().map_err(GroupError::Produce)?;
-        if let Some(key) = request.key.clone() {
-            Once::Key(key).check().map_err(GroupError::Produce)?;
-        }
-        let key = request
-            .key
-            .clone()
-            .unwrap_or_else(|| Uuid::new_v4().to_string());
-        let group = request.offsets.as_ref().map(|finished| &finished.group);
-        let queue = request.messages.as_ref().map(|finished| &finished.queue);
-        // A key is known to one coordinator: under another group or queue it is another one.
-        let key = match (group, queue) {
-            // No name has a plus.
-            (Some(group), Some(queue)) => format!("{group}+{queue}/{key}"),
-            (Some(one), None) | (None, Some(one)) => format!("{one}/{key}"),
-            (None, None) => format!("/{key}"),
+        let (name, now) = (Name::of(request)?, self.node.now());
+        let topics = by_topic(request)?;
+        self.check_destinations(&topics, storing).await?;
+        let CheckedRecords {
+            topics,
+            sum,
+            refusal,
+        } = self.check_records(topics, encode).await?;
+        let judge = self.judge_of(request, &name, sum).await?;
+        let (once, decider) = (Once::Key(name.key.clone()), judge.transaction.decider);
+        let draft = Draft {
+            topics: &topics,
+            once: &once,
+            storing,
+            now,
+            decider,
         };
-        let key = format!("transaction/{key}");
-        let number = u128::from_le_bytes(hash_key(key.as_bytes()));
-        let coordinator = match group.or(queue) {
-            Some(name) => name.clone(),
-            None => format!("{number:032x}").parse()?,
-        };
-        let once = Once::Key(key.clone());
-        let now = self.node.now();
-        let mut topics = BTreeMap::<&TopicName, OfTopic>::new();
-        for (index, (topic, partition, record)) in request.records.iter().enumerate() {
-            let of_topic = topics.entry(topic).or_default();
-            of_topic.0.push(index);
-            of_topic.1.push((*partition, record.clone()));
-        }
-        // Before a topic is made for it.
-        let bytes = request.records.iter().map(|(.., record)| record.size());
-        if limits::TRANSACTION_BYTES < bytes.sum() || limits::TRANSACTION_PARTITIONS < topics.len()
-        {
-            return Err(GroupError::TransactionTooLarge);
-        }
-        for (name, (indexes, records)) in &topics {
-            let checked = match self.node.known_topic(name).await? {
-                None if storing.are_copies => Err(TopicError::NotFound((*name).clone()).into()),
-                None => validate::for_new_topic(
-                    name,
-                    &self.node.options().defaults,
-                    records,
-                    self.node.now(),
-                ),
-                Some(topic) => records.iter().try_for_each(|(partition, _)| {
-                    let partitions = topic.partitions.len() as u32;
-                    Ok(validate::partition(name, *partition, partitions)?)
-                }),
-            };
-            checked.map_err(|error| error.in_request(indexes))?;
-        }
-        let (mut sum, mut refusal, mut bytes) = (Fingerprint::default(), None, 0);
-        for (name, (indexes, records)) in &mut topics {
-            let checked = self
-                .enforcement
-                .check_records(name, std::mem::take(records), encode);
-            let checked = checked.await.map_err(|error| error.in_request(indexes))?;
-            let refused = checked.refusal.map(|error| error.in_request(indexes));
-            (*records, refusal) = (checked.records, refusal.or(refused));
-            // Encoding can make records larger.
-            bytes += records.iter().map(|(_, it)| it.size()).sum::<usize>();
-            if limits::TRANSACTION_BYTES < bytes {
-                return Err(GroupError::TransactionTooLarge);
-            }
-            sum.add_bytes(name.as_str().as_bytes());
-            match checked.fingerprint {
-                Some(fingerprint) => sum.add_bytes(&fingerprint),
-                None => {
-                    for (partition, record) in records.iter() {
-                        sum.add(partition.map(|partition| partition.0), record);
-                    }
-                }
-            }
-        }
-        let mut commit = None;
-        if let Some(finished) = &request.offsets {
-            let offsets = self.groups.offsets_of(&finished.places).await?;
-            self.groups.check_ends(&finished.places).await?;
-            sum.add_bytes(fingerprint::of_offsets(&finished.group, &offsets).as_bytes());
-            commit = Some(Commit {
-                group: finished.group.clone(),
-                member: finished.member,
-                offsets,
-                begins: self.groups.begins_of(&finished.places).await?,
-            });
-        }
-        let mut acknowledge = request.messages.as_ref().map(|finished| {
-            sum.add_bytes(fingerprint::of_actions(&finished.queue, &finished.actions).as_bytes());
-            Acknowledge {
-                queue: finished.queue.clone(),
-                actions: finished.actions.clone(),
-            }
-        });
-        let held = acknowledge.take_if(|_| commit.is_some());
-        let decides = self.coordinators.coordinator_of(&coordinator).await?.1;
-        let undecided = Undecided {
-            key: number,
-            fingerprint: u128::from_le_bytes(sum.finish()),
-            decider: decides,
-        };
-        let mut judge = Judge {
-            transaction: undecided,
-            commit,
-            acknowledge,
-        };
-        let is_new = |name: &&TopicName| self.node.find_topic(name).is_none();
-        let judged = match held.is_some() || refusal.is_some() || topics.keys().any(is_new) {
-            true => {
-                self.coordinators
-                    .consult(&coordinator, judge.clone())
-                    .await?
-            }
-            false => None,
-        };
-        // A retry of what was decided before the schema changed is not refused.
-        if let (None, Some(refusal)) = (&judged, refusal) {
-            return Err(GroupError::Produce(refusal));
-        }
-        let trace = storing.trace;
-        let attempt = |id, trace| {
-            self.draft(
-                id,
-                &topics,
-                (&once, Storing { trace, ..storing }),
-                now,
-                decides,
-            )
-        };
-        let draft = |id| async move {
-            match attempt(id, trace).await {
-                Err(GroupError::TransactionTooLarge) if trace.is_some() => attempt(id, None).await,
-                drafted => drafted,
-            }
-        };
-        let decided = match (judged, held) {
-            (Some(known), _) => known,
-            (None, None) => match draft(Uuid::new_v4().as_u128()).await {
-                // What was decided before will happen, also if it could not be decided now.
-                Err(error) => {
-                    let known = self.coordinators.consult(&coordinator, judge.clone()).await;
-                    known.ok().flatten().ok_or(error)?
-                }
-                Ok(drafted) => match self.decide(&coordinator, judge.clone(), drafted).await {
-                    Err(error @ GroupError::Denied(Denial::KeyOrdered)) => {
-                        let held = judge.acknowledge.take().ok_or(error)?;
-                        self.decide_with(&coordinator, judge, held, draft).await?
-                    }
-                    decided => decided?,
-                },
-            },
-            (None, Some(held)) => self.decide_with(&coordinator, judge, held, draft).await?,
-        };
-        let appended = match decided.is_over() {
-            true => decided.appended,
-            false => {
-                let appends = &decided.appends;
-                let (appended, done) = self.carry_out(&decided).await?;
-                let finish = Finish { key: number, done };
-                let finished = self.coordinators.consult(&coordinator, finish).await;
-                finished.map_err(|error| GroupError::NotAllThereYet(Box::new(error)))?;
-                if !appends.is_empty() {
-                    let complete = PartOf {
-                        coordinator: decides,
-                        transaction: decided.id,
-                    };
-                    self.coordinators.tell_complete(complete, appends);
-                }
-                appended
-            }
-        };
-        let replayed = !appended.is_empty() && appended.iter().all(|at| at.replayed.is_some());
-        let mut placed = vec![None; request.records.len()];
-        let places = topics.iter().zip(decided.spread);
-        let places = places.flat_map(|((topic, (indexes, records)), partitions)| {
-            let batches = went(records, key.as_bytes(), partitions).into_iter();
-            batches.map(move |(partition, of_batch)| (*topic, partition, indexes, of_batch))
-        });
-        for (first, (topic, partition, indexes, of_batch)) in appended.into_iter().zip(places) {
-            let append_time = (self.node.find_topic(topic))
-                .filter(|it| it.entry.settings.timestamp_type == TimestampType::Append)
-                .map(|_| first.append_time);
-            let of_batch = of_batch
-                .into_iter()
-                .filter_map(|index| indexes.get(index).copied());
-            for (delta, index) in of_batch.enumerate() {
-                let own = request
-                    .records
-                    .get(index)
-                    .and_then(|(.., record)| record.timestamp);
-                let place = Placed {
-                    partition,
-                    offset: Offset(first.base_offset.0 + delta as u64),
-                    timestamp: append_time.or(own).or(first.replayed).unwrap_or(now),
-                };
-                if let Some(of_record) = placed.get_mut(index) {
-                    *of_record = Some((topic.clone(), place));
-                }
-            }
-        }
+        let decided = self
+            .reach_decision(&name.coordinator, judge, draft, refusal)
+            .await?;
+        let appended = self.complete(&name, decider, &decided).await?;
+        let stored = self.stored_batches(&topics, &name, &decided.spread, &appended);
         Ok(Transacted {
-            places: placed.into_iter().flatten().collect(),
-            replayed,
+            places: places(request, stored, now),
+            replayed: !appended.is_empty() && appended.iter().all(|at| at.replayed.is_some()),
         })
     }
-}
-
-/// The batches that a transaction's records became in a topic that had so many partitions: the
-/// partition of each, and which of the records it has.
-fn went(
-    records: &[(Option<Partition>, Record)],
-    key: &[u8],
-    partitions: u32,
-) -> Vec<(Partition, Vec<usize>)> {
-    let mut batches: Vec<(Partition, Vec<usize>)> = Vec::new();
-    for (index, (partition, record)) in records.iter().enumerate() {
-        let chosen = batching::place(record, Some(key), partitions).unwrap_or_default();
-        let partition = partition.unwrap_or(Partition(chosen));
-        match batches.iter_mut().find(|(other, _)| *other == partition) {
-            Some((_, indexes)) => indexes.push(index),
-            None => batches.push((partition, vec![index])),
-        }
-    }
-    batches
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use sha2::{Digest, Sha256};
 
+use super::draft::Draft;
 use super::requests::Decided;
 use super::{Storing, Transactions};
 use crate::{GroupError, Once};
@@ -32,13 +33,13 @@ impl Transactions {
         let id = u128::from_le_bytes(std::array::from_fn(|index| digest[index]));
         let topics = BTreeMap::from([(topic, (Vec::from_iter(0..records.len()), records))]);
         self.node.existing_topic(topic).await?;
-        self.draft(
-            id,
-            &topics,
-            (&Once::Key(key), Storing::default()),
-            self.node.now(),
-            decides,
-        )
-        .await
+        let draft = Draft {
+            topics: &topics,
+            once: &Once::Key(key),
+            storing: Storing::default(),
+            now: self.node.now(),
+            decider: decides,
+        };
+        self.draft(id, draft).await
     }
 }

@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 use super::Transactions;
 use super::completion::LOOK;
+use super::draft::Draft;
 use super::requests::{Decided, Judge};
 use crate::GroupError;
 use crate::coordinators::error::Denial;
@@ -105,18 +106,14 @@ question!(
 );
 
 impl Transactions {
-    /// Has a queue hold messages, and then a group's coordinator decide for what `draft` makes of the
-    /// transaction's id.
-    pub(super) async fn decide_with<F>(
+    /// Has a queue hold messages, and then a group's coordinator decide the transaction.
+    pub(super) async fn decide_with(
         &self,
         coordinator: &GroupName,
         judge: Judge,
         messages: Acknowledge,
-        draft: impl FnOnce(u128) -> F,
-    ) -> Result<Decided, GroupError>
-    where
-        F: Future<Output = Result<Decided, GroupError>>,
-    {
+        draft: Draft<'_>,
+    ) -> Result<Decided, GroupError> {
         let (id, queue) = (Uuid::new_v4().as_u128(), messages.queue.clone());
         let prepare = Prepare {
             id,
@@ -131,7 +128,7 @@ impl Transactions {
         let deciding = async {
             let drafted = Decided {
                 holds: Some(queue.clone()),
-                ..draft(id).await?
+                ..self.draft(id, draft).await?
             };
             self.decide(coordinator, judge, drafted).await
         };
