@@ -243,7 +243,20 @@ impl Queue {
             for offset in &taken {
                 leased.insert(*offset..offset + 1);
             }
-            steps.insert(Step::Leased(lock_ms), leased);
+            if reserved.is_counted {
+                steps.insert(Step::Leased(lock_ms), leased);
+            } else {
+                // Only a tracked message can be renewed. New ones with a key are kept already.
+                if !look.known {
+                    let mut keyless = leased.clone();
+                    for range in steps.values().flat_map(Ranges::iter) {
+                        keyless.remove(range.clone());
+                    }
+                    let kept = steps.entry(Step::Kept(Timestamp(0), 0)).or_default();
+                    keyless.iter().for_each(|range| kept.insert(range.clone()));
+                }
+                steps.insert(Step::Renewed(lock_ms), leased);
+            }
             let (parked, offsets) = parker.finish();
             steps.insert(Step::PARKED, offsets);
             let steps = steps.into_iter().filter(|(_, offsets)| 0 < offsets.len());

@@ -84,6 +84,8 @@ pub(super) struct Reserved {
     pub(super) looks: Vec<Look>,
     /// Whether the consumer takes several messages of one key.
     pub(super) has_runs: bool,
+    /// Whether its leases count as deliveries.
+    pub(super) is_counted: bool,
 }
 
 /// A stretch of a partition that a consumer is about to get.
@@ -331,7 +333,8 @@ impl Bench<'_> {
 
     /// Notes when the message is due. Does nothing if that is known.
     pub(super) fn attach(&mut self, offset: u64, entry: &Entry) {
-        if entry.key != 0 && 0 < entry.attempt && self.settings.key_ordered {
+        let was_leased = !matches!(entry.stage, Stage::Kept { .. });
+        if entry.key != 0 && was_leased && self.settings.key_ordered {
             self.agenda.begun.insert((entry.key, self.slot));
         }
         let place = (self.due(entry), self.slot, offset);
@@ -390,7 +393,7 @@ impl Bench<'_> {
             Stage::Paused { until, .. } => return until,
             Stage::Kept { .. } => 0,
         };
-        if self.settings.max_deliveries <= entry.attempt {
+        if entry.attempt == 0 || self.settings.max_deliveries <= entry.attempt {
             return from;
         }
         from.saturating_add(self.settings.backoff(entry.attempt))
@@ -401,7 +404,10 @@ impl Bench<'_> {
         let Some(entry) = self.share.open.get(&offset) else {
             return;
         };
-        if self.settings.max_deliveries <= entry.attempt || self.share.replaced.contains(&offset) {
+        // Dead letters keep the order of their key.
+        let is_exhausted = self.settings.max_deliveries <= entry.attempt
+            && self.share.is_first_of_key(offset, entry.key);
+        if is_exhausted || self.share.replaced.contains(&offset) {
             self.agenda.exhausted.insert((self.slot, offset));
         } else if let Stage::Kept { at } = entry.stage
             && self.agenda.holds_back(self.slot, entry)

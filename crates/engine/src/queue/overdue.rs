@@ -17,18 +17,13 @@ impl Queue {
         !std::mem::replace(&mut self.spares_overdue, true)
     }
 
-    /// When a message dies at the latest, if its last lock has expired. A lock of no length was given up on purpose.
+    /// When a message dies at the latest, if its last lock has expired.
     fn overdue_until(&self, slot: Slot, offset: u64, now: u64) -> Option<u64> {
         let share = self
             .share(slot)
             .filter(|it| !it.replaced.contains(&offset))?;
         let entry = share.open.get(&offset)?;
-        let Stage::Leased {
-            lock_ms: 2..,
-            until,
-            ..
-        } = entry.stage
-        else {
+        let Stage::Leased { until, .. } = entry.stage else {
             return None;
         };
         let is_overdue = until <= now && self.settings.max_deliveries <= entry.attempt;
@@ -66,13 +61,19 @@ impl Queue {
         if !self.spares_overdue || self.defers_deaths(now) {
             return Vec::new();
         }
-        let (mut changes, mut draft) = (self.tick(now, wall), Draft::default());
-        for (_, slot, offset) in std::mem::take(&mut self.agenda.overdue) {
-            if self.overdue_until(slot, offset, now).is_some() {
-                draft.extend([(slot, Step::Died(Cause::MaxDeliveries), offset)]);
+        let (mut changes, mut draft) = (Vec::new(), Draft::default());
+        // Each death may leave the next message of its key overdue.
+        loop {
+            changes.extend(self.tick(now, wall));
+            for (_, slot, offset) in std::mem::take(&mut self.agenda.overdue) {
+                if self.overdue_until(slot, offset, now).is_some() {
+                    draft.extend([(slot, Step::Died(Cause::MaxDeliveries), offset)]);
+                }
+            }
+            match self.take(&mut draft, now) {
+                Some(deaths) => changes.push(deaths),
+                None => return changes,
             }
         }
-        changes.extend(self.take(&mut draft, now));
-        changes
     }
 }

@@ -27,6 +27,14 @@ impl Queue {
         self.reservation(looks, max, now)
     }
 
+    /// Lets the leases of a reservation count as no delivery, so that their messages keep their attempts.
+    #[doc(hidden)]
+    pub fn count_no_delivery(&mut self, reservation: &Reservation) {
+        if let Some(reserved) = self.agenda.reservations.get_mut(&reservation.id) {
+            reserved.is_counted = false;
+        }
+    }
+
     pub(super) fn choose_looks(&mut self, max: usize, now: u64, wall: Timestamp) -> Vec<Look> {
         self.pass(now, wall);
         self.agenda.wanted = now;
@@ -83,6 +91,7 @@ impl Queue {
             until: now.saturating_add(RESERVED_MS),
             looks,
             has_runs: false,
+            is_counted: true,
         };
         self.agenda.reservations.insert(id, reserved);
         Some(reservation)

@@ -363,9 +363,14 @@ impl Queue {
 
     /// What time has brought about: messages whose last delivery is over die.
     pub fn tick(&mut self, now: u64, wall: Timestamp) -> Vec<Change> {
+        // Each death may be followed by that of the next message of its key.
+        std::iter::from_fn(|| self.end_exhausted(now, wall)).collect()
+    }
+
+    fn end_exhausted(&mut self, now: u64, wall: Timestamp) -> Option<Change> {
         self.pass(now, wall);
         if self.defers_deaths(now) {
-            return Vec::new();
+            return None;
         }
         self.sort_overdue(now);
         let mut draft = Draft::default();
@@ -380,7 +385,7 @@ impl Queue {
             self.agenda.exits.replaced += u64::from(step == Step::Accepted);
             draft.extend([(slot, step, offset)]);
         }
-        self.take(&mut draft, now).into_iter().collect()
+        self.take(&mut draft, now)
     }
 
     /// When to call [`tick`](Self::tick) again: something ends or falls due then. None = nothing

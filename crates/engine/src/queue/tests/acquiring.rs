@@ -399,3 +399,24 @@ fn a_log_that_was_cut_off_does_not_send_consumers_where_nothing_is() {
     bed.queue.grown(TOPIC, P0, Offset(4));
     assert_eq!(bed.taken(1), [(3, 1)]);
 }
+
+#[test]
+fn a_lease_that_counts_no_delivery_leaves_the_attempts_alone() {
+    let settings = Settings {
+        key_ordered: true,
+        ..settings()
+    };
+    let mut bed = Bed::new(settings, 1);
+    bed.logs[0].append(Some(1), None);
+    bed.logs[0].append(None, None);
+    for _ in 0..5 {
+        let reserved = bed.reserve(9).unwrap();
+        bed.queue.count_no_delivery(&reserved.0);
+        let leases = bed.acquire(&reserved);
+        assert_eq!(Vec::from_iter(leases.iter().map(|it| it.attempt)), [0, 0]);
+        assert_eq!(bed.taken(9), []);
+        bed.pass(30_000);
+        bed.tick();
+    }
+    assert_eq!(bed.taken(9), [(0, 1), (1, 1)]);
+}

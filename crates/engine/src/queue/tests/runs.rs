@@ -50,3 +50,28 @@ fn a_run_starts_at_the_first_message_and_ends_before_one_in_flight() {
     bed.pass(60_000);
     assert_eq!(bed.taken(10), [(2, 3)]);
 }
+
+#[test]
+fn the_messages_of_a_run_die_in_their_order() {
+    let settings = Settings {
+        key_ordered: true,
+        max_deliveries: 1,
+        ..settings()
+    };
+    let mut bed = Bed::new(settings, 1);
+    bed.queue.spare_overdue();
+    bed.shadow.spare_overdue();
+    for _ in 0..3 {
+        bed.logs[0].append(Some(1), None);
+    }
+    let reservation = bed.queue.reserve_runs(3, 0, NOON).unwrap();
+    let found = vec![Some(bed.logs[0].read(&reservation.reads[0]))];
+    let leases = bed.acquire(&(reservation, found));
+    bed.say(leases[2].token, Action::Renew { lock_ms: 0 })
+        .unwrap();
+    assert_eq!(bed.queue.end_overdue(0, NOON), []);
+    bed.pass(30_000);
+    let deaths = bed.queue.end_overdue(bed.now, bed.wall);
+    bed.write(deaths);
+    assert_eq!(bed.counts(), json!({"dying": 3}));
+}
