@@ -40,6 +40,7 @@ def give_up(queue: Queue, texts: list[str]) -> None:
         batch = texts[at : at + 10]
         queue.send_message_batch(Entries=entries(*({"MessageBody": it, "MessageGroupId": it[-1]} for it in batch)))
         queue.take(len(batch), VisibilityTimeout=0)
+    equal(queue.receive(), [])
     queue.has(0)
 
 
@@ -67,6 +68,7 @@ def letters_return_whole_to_their_own_queues(node: Node, sqs: Any) -> None:
         attributes = TYPED | {"large": text("x" * 100_000)}
         sent = first.send("x" * (MIB - 101_000), MessageGroupId="g", MessageAttributes=attributes)
         first.one(VisibilityTimeout=0)
+        equal(first.receive(), [])
         give_up(second, ["a1", "b2"])
         dead.has(3)
         start(dead)
@@ -212,6 +214,30 @@ def a_message_dies_only_at_the_receive_after_its_last_timeout(node: Node, sqs: A
     equal(node.values(dead.name), ["abandoned"])
 
 
+def a_delete_after_a_timeout_of_zero_leaves_no_letter(node: Node, sqs: Any) -> None:
+    dead = create(sqs)
+    queue = create(sqs, RedrivePolicy=dead.after(1), VisibilityTimeout=0)
+    queue.send()
+    message = queue.one()
+    equal(dead.receive(WaitTimeSeconds=2), [])
+    queue.delete(message)
+    equal((queue.receive(), node.values(dead.name)), ([], []))
+
+
+def the_letters_of_a_group_keep_their_order(node: Node, sqs: Any) -> None:
+    (queue, dead), steps = pair(sqs, fifo), ["open", "pay", "close"]
+    for step in steps:
+        queue.send(step, MessageGroupId="g")
+    first, *others = queue.take(3)
+    for message in others:
+        queue.hide(message, 0)
+    equal((queue.receive(), node.values(dead.name)), ([], []))
+    queue.hide(first, 0)
+    equal(queue.receive(), [])
+    dead.has(3)
+    equal(node.values(dead.name), steps)
+
+
 def a_queue_owns_the_topic_that_a_letter_has_created_again(node: Node, sqs: Any) -> None:
     queue, dead = pair(sqs)
     dead.delete_queue()
@@ -233,6 +259,8 @@ def one_node() -> None:
         a_limit_of_deliveries_alone_drops_nothing,
         health_counts_only_the_letters_that_remain,
         a_message_dies_only_at_the_receive_after_its_last_timeout,
+        a_delete_after_a_timeout_of_zero_leaves_no_letter,
+        the_letters_of_a_group_keep_their_order,
         a_queue_owns_the_topic_that_a_letter_has_created_again,
     ]
     side_by_side(connect(node.url), *(update_wrapper(partial(it, node), it) for it in cases))

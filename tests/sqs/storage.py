@@ -81,6 +81,7 @@ def a_redriven_dead_letter_is_delivered_again() -> None:
         queue = make(sqs, RedrivePolicy=dead.after(1))
         queue.send(MessageGroupId="g", MessageAttributes=TYPED)
         queue.one(VisibilityTimeout=0)
+        equal(queue.receive(), [])
         dead.has(1)
         node.cli("queue", "redrive", queue.name)
         message = queue.one()
@@ -118,6 +119,7 @@ def state_survives_kills_and_ages_with_the_clock() -> None:
     brief.send("recent")
     queue.hide(held, 0)
     equal(identity(queue.one(VisibilityTimeout=0)), (held["MessageId"], 2))
+    equal(queue.receive(), [])
     dead.has(1)
 
     restart(5)
