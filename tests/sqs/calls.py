@@ -83,6 +83,21 @@ def a_node_remembers_its_receives(sqs: Any) -> None:
     equal(queue.one()["Attributes"], first["Attributes"] | {"ApproximateReceiveCount": "2"})
 
 
+def a_late_receiver_gets_no_part_of_a_group_that_another_has(sqs: Any) -> None:
+    queue = fifo(sqs)
+    for body in ("a1", "a2", "b1", "b2"):
+        queue.send(body, MessageGroupId=body[0])
+    queue.has(4)
+    _, a2, b1, b2 = queue.receive(ReceiveRequestAttemptId="lost", VisibilityTimeout=1, WaitTimeSeconds=20)
+    queue.has(4)
+    equal(queue.one()["Body"], "a1")
+    with refused("MessageNotInflight"):
+        queue.hide(a2, 900)
+    equal(queue.receive(ReceiveRequestAttemptId="lost"), [b1, b2])
+    queue.delete(b1)
+    equal(queue.receive(ReceiveRequestAttemptId="lost"), [b2])
+
+
 def other_requests_get_a_useful_error(sqs: Any) -> None:
     queue, endpoint = create(sqs), sqs.meta.endpoint_url
 
@@ -105,7 +120,13 @@ def other_requests_get_a_useful_error(sqs: Any) -> None:
 
 
 def one_node() -> None:
-    own = [limits_and_errors_are_those_of_sqs, the_rest_is_refused_by_name, a_node_remembers_its_receives, other_requests_get_a_useful_error]
+    own = [
+        limits_and_errors_are_those_of_sqs,
+        the_rest_is_refused_by_name,
+        a_node_remembers_its_receives,
+        a_late_receiver_gets_no_part_of_a_group_that_another_has,
+        other_requests_get_a_useful_error,
+    ]
     own += [a_purge_forgets_deduplication_ids, trace_headers_and_numbered_parameters_are_read]
     side_by_side(connect(Node().url), *own, *CASES)
 

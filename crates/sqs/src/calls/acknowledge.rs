@@ -22,7 +22,7 @@ impl Call<'_> {
             true => Err(invalid("the receipt handle has expired")),
             false => Ok(Done {}),
         };
-        let results = self.acknowledge(queue, actions, queue.profile.is_fifo, outdated);
+        let results = self.acknowledge(queue, actions, outdated);
         reply_for_each(ids, results.await?, Some(Vec::new()))
     }
 
@@ -37,12 +37,13 @@ impl Call<'_> {
             Ok((queue.name.token(&receipt)?, Action::Renew { lock_ms }))
         };
         let outdated = || {
-            Err(Kind::MessageNotInflight
-                .because("the message was deleted, moved or received again"))
+            Err(Kind::MessageNotInflight.because(
+                "the message was deleted, moved or received again, or is visible in a FIFO queue",
+            ))
         };
         let actions: Vec<Result<(Token, Action)>> = items.into_iter().map(renew).collect();
         let tokens = Vec::from_iter(actions.iter().map(|it| it.as_ref().ok().map(|it| it.0)));
-        let mut results = self.acknowledge(queue, actions, false, outdated).await?;
+        let mut results = self.acknowledge(queue, actions, outdated).await?;
         let (deliveries, name) = (&self.features.deliveries, &queue.name.queue);
         for (index, token) in tokens.into_iter().enumerate() {
             if results[index].is_err()
@@ -55,11 +56,11 @@ impl Call<'_> {
         reply_for_each(ids, results, Some(Vec::new()))
     }
 
+    /// In a FIFO queue, a receipt handle expires with its timeout, after which another consumer may have the group.
     async fn acknowledge(
         &self,
         queue: &Queue,
         actions: Vec<Result<(Token, Action)>>,
-        only_in_time: bool,
         outdated: impl Fn() -> Result<Done>,
     ) -> Result<Vec<Result<Done>>> {
         if let Some(user) = self.user {
@@ -67,7 +68,7 @@ impl Call<'_> {
         }
         let valid = actions.iter().flatten().cloned().collect();
         let (deliveries, name) = (&self.features.deliveries, &queue.name.queue);
-        let outcomes = match only_in_time {
+        let outcomes = match queue.profile.is_fifo {
             true => Box::pin(deliveries.acknowledge_in_time(name, valid)).await,
             false => deliveries.acknowledge(name, valid).await,
         };

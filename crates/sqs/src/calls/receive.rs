@@ -221,7 +221,8 @@ impl Call<'_> {
         Ok((messages, memory))
     }
 
-    /// The deliveries that are still current, with renewed locks.
+    /// The deliveries that are still current, with renewed locks. A group ends at a message that is no longer this
+    /// receive's, because the later ones wait for whoever has it now. So the locks are renewed one by one.
     async fn repeat(
         &self,
         queue: &Queue,
@@ -229,33 +230,32 @@ impl Call<'_> {
         lock: Option<Duration>,
     ) -> Result<Vec<Message>> {
         let (deliveries, name) = (&self.features.deliveries, &queue.name.queue);
-        let lock = lock.unwrap_or(Duration::from_millis(
-            self.features
-                .queues
-                .queue_settings(name)
-                .await?
-                .lock_ms
-                .into(),
-        ));
-        let renewals = attempt
-            .deliveries
-            .iter()
-            .map(|it| {
-                (
-                    it.2,
-                    Action::Renew {
-                        lock_ms: lock.as_millis() as u32,
-                    },
-                )
-            })
-            .collect();
-        let (renewed, mut messages) = (deliveries.acknowledge(name, renewals).await?, Vec::new());
-        for ((topic, partition, token), renewed) in attempt.deliveries.into_iter().zip(renewed) {
-            if renewed.is_ok()
-                && let Some(record) = deliveries
-                    .record_at(&topic, partition, token.offset())
+        let lock = match lock {
+            Some(lock) => lock,
+            None => Duration::from_millis(
+                self.features
+                    .queues
+                    .queue_settings(name)
                     .await?
-            {
+                    .lock_ms
+                    .into(),
+            ),
+        };
+        let renew = Action::Renew {
+            lock_ms: lock.as_millis() as u32,
+        };
+        let (mut messages, mut lost_groups) = (Vec::new(), Vec::new());
+        for (topic, partition, token) in attempt.deliveries {
+            let record = deliveries
+                .record_at(&topic, partition, token.offset())
+                .await?;
+            let Some(record) = record.filter(|it| !lost_groups.contains(&it.record.key)) else {
+                continue;
+            };
+            let renewed = deliveries
+                .acknowledge(name, vec![(token, renew.clone())])
+                .await?;
+            if renewed == [Ok(())] {
                 messages.push(Message {
                     topic,
                     partition,
@@ -264,6 +264,8 @@ impl Call<'_> {
                     attempt: token.attempt(),
                     lock,
                 });
+            } else if !deliveries.was_accepted(name, token).await {
+                lost_groups.push(record.record.key);
             }
         }
         Ok(messages)
