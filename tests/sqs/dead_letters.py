@@ -135,6 +135,38 @@ def wrong_tasks_are_refused_or_fail_and_keep_their_messages(node: Node, sqs: Any
     assert target.name not in [it["name"] for it in node.get("/v1/topics")["topics"]]
 
 
+def a_failed_task_uses_up_no_receive(node: Node, sqs: Any) -> None:
+    for make in (create, fifo):
+        dead, parked = pair(sqs, make)
+        make(sqs, RedrivePolicy=dead.after(1))
+        dead.send("from no source", MessageGroupId="g")
+        start(dead)
+        ends(dead, "FAILED")
+        equal((identity(dead.one())[1], node.values(parked.name)), (1, []))
+
+
+def a_task_waits_for_the_letters_that_it_has_counted(node: Node, sqs: Any) -> None:
+    (queue, dead), texts = pair(sqs, fifo), ["a1", "b1", "c1", "d2"]
+    give_up(queue, texts)
+    dead.has(4)
+    held = dead.one()
+    start(dead)
+    wait_for("the other group", lambda: latest(dead)[MOVED] == 1)
+    dead.hide(held, 0)
+    task = ends(dead, "COMPLETED")
+    equal((task[MOVED], task[TO_MOVE], node.values(queue.name)[4:]), (4, 4, ["d2", "a1", "b1", "c1"]))
+
+    # A letter that a consumer deletes meanwhile no longer counts.
+    queue.take(4, VisibilityTimeout=0)
+    equal(queue.receive(), [])
+    dead.has(4)
+    held = dead.one()
+    start(dead)
+    dead.delete(held)
+    task = ends(dead, "COMPLETED")
+    equal((task[MOVED], task[TO_MOVE]), (3, 3))
+
+
 def our_redrive_and_the_dead_letter_queue_agree(node: Node, sqs: Any) -> None:
     queue, dead = pair(sqs)
     give_up(queue, ["deleted", "held", "discarded", "waiting"])
@@ -253,6 +285,8 @@ def one_node() -> None:
         letters_return_whole_to_their_own_queues,
         a_slow_task_is_cancelled_and_another_moves_the_rest,
         wrong_tasks_are_refused_or_fail_and_keep_their_messages,
+        a_failed_task_uses_up_no_receive,
+        a_task_waits_for_the_letters_that_it_has_counted,
         our_redrive_and_the_dead_letter_queue_agree,
         a_redrive_is_refused_during_a_task,
         a_task_skips_the_letter_of_an_interrupted_redrive,

@@ -40,10 +40,10 @@ pub use pilgrimage_messaging::{
     LocalTopic, LocalTopics, Logins, LookupError, Message, MessageError, MoveStatus, MoveTask,
     MoveTasks, OffsetReset, Once, OrderedAppend, OrderedBatch, Page, PartitionOffset,
     PartitionStatus, Passed, PassedAnswer, PassedRequest, Place, Placed, Poll, Polled, Portion,
-    Produce, ProduceError, Produced, QueueDescription, QueueMessages, QueuePartition, RecordList,
-    ResetOffsets, SESSION, Schemas, ScramLogin, SingleSignOn, Skipped, Source, SqsEntry, SqsStore,
-    TopicDescription, TopicSchemaError, Transacted, TransactionRequest, budget, connections, gate,
-    kafka_group_id, kafka_group_name,
+    Produce, ProduceError, Produced, QueueDescription, QueueMessages, QueuePartition, Receiver,
+    RecordList, ResetOffsets, SESSION, Schemas, ScramLogin, SingleSignOn, Skipped, Source,
+    SqsEntry, SqsStore, TopicDescription, TopicSchemaError, Transacted, TransactionRequest, budget,
+    connections, gate, kafka_group_id, kafka_group_name,
 };
 pub use pilgrimage_metadata::{EncryptionError, MasterKeys, ReplicaChange};
 pub use pilgrimage_node::node::{

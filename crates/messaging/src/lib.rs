@@ -46,7 +46,7 @@ pub use kafka_transactions::{AbortTransactionError, KafkaTransactionError, Kafka
 pub use local::{LedPartition, LocalReplica, LocalTopic, LocalTopics, OrderedAppend, OrderedBatch};
 pub use move_tasks::{MoveTask, MoveTasks};
 pub use queues::message_error::MessageError;
-pub use queues::{Acquire, Message, QueueDescription, QueuePartition};
+pub use queues::{Acquire, Message, QueueDescription, QueuePartition, Receiver};
 pub use read::{ConsumeError, Fetched, From, LookupError, Source};
 pub use schemas::Schemas;
 pub use topics::{MoveStatus, PartitionStatus, SqsEntry, SqsStore, TopicDescription};

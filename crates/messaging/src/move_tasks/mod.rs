@@ -21,7 +21,7 @@ pub use self::task::MoveTask;
 use crate::auth::Access;
 use crate::coordinators::runner_of;
 use crate::dead_letters::DeadLetters;
-use crate::queues::{Deliveries, Queues};
+use crate::queues::{Deliveries, QueuePartition, Queues};
 use crate::topics::{MoveStatus, SqsEntry, Topics};
 use crate::transactions::Transactions;
 use pilgrimage_core::tasks::boxed;
@@ -35,6 +35,12 @@ const HISTORY: usize = 10;
 const AT_ONCE: usize = 16;
 /// The least time between two searches for tasks.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The messages of a partition that no consumer has.
+fn movable(at: &QueuePartition) -> u64 {
+    // Parked letters of a FIFO queue can count as delayed.
+    at.unseen() + at.standing.counts.waiting + at.standing.counts.delayed
+}
 
 /// Starts, lists, cancels and runs move tasks.
 pub struct MoveTasks {
@@ -51,6 +57,17 @@ impl MoveTasks {
     /// The tasks of the queue with this topic, the latest first, as this node knows them.
     pub fn list(&self, topic: TopicId) -> Vec<MoveTask> {
         task::parse(self.topics.sqs().get(topic, SqsEntry::MoveTasks).as_deref())
+    }
+
+    /// How many messages a new task is to move out of a queue with these partitions.
+    pub fn count(partitions: &[QueuePartition], is_fifo: bool) -> u64 {
+        let visible = partitions.iter().map(movable).sum();
+        let in_flight = partitions.iter().map(|at| at.standing.counts.in_flight);
+        match is_fifo && visible != 0 {
+            // A message in flight may return, and then goes ahead of the rest of its group.
+            true => visible + in_flight.sum::<u64>(),
+            false => visible,
+        }
     }
 
     /// Stores a task, and returns false instead if its queue has an active one.

@@ -9,14 +9,14 @@ use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
 use super::task::REFUSED;
-use super::{MoveTask, MoveTasks};
+use super::{MoveTask, MoveTasks, movable};
 use crate::budget::Share;
 use crate::dead_letters::handled::HandledLetters;
 use crate::dead_letters::headers::{header, is_cut, message_of};
 use crate::gate::{Ending, Gate, Metering};
 use crate::topics::MoveStatus;
 use crate::{
-    Acquire, DEAD_LETTER_HEADERS, FinishedMessages, GroupError, Message, ProduceError,
+    Acquire, DEAD_LETTER_HEADERS, FinishedMessages, GroupError, Message, ProduceError, Receiver,
     TransactionRequest,
 };
 use pilgrimage_core::auth::{AuthError, Operation};
@@ -88,10 +88,10 @@ pub(super) struct Mover<'a> {
     tasks: &'a MoveTasks,
     /// Its counts are ahead of the stored ones.
     task: MoveTask,
-    /// Acquired, and not moved yet. A retry keeps them, because another delivery could use up their receives.
+    /// Acquired, and not moved yet. A retry keeps them, so that it learns whether their transaction has happened.
     held: Vec<Message>,
     memory: Share,
-    /// Since when the queue has had no visible message.
+    /// Since when the queue has had only messages in flight.
     empty_since: Option<Instant>,
 }
 
@@ -117,8 +117,8 @@ impl<'a> Mover<'a> {
                 self.task.status = MoveStatus::Cancelled;
             } else if self.task.status.is_active() {
                 match Box::pin(self.step()).await {
-                    Ok(()) if self.empty_since.is_some() => {}
-                    Ok(()) => pause = self.time_for(self.task.moved - moved),
+                    Ok(false) => {}
+                    Ok(true) => pause = self.time_for(self.task.moved - moved),
                     Err(setback) => self.note(setback),
                 }
             }
@@ -163,6 +163,10 @@ impl<'a> Mover<'a> {
             if !own.status.is_active() {
                 (it.status, it.failure) = (own.status, own.failure.clone());
             }
+            // The others were deleted or received meanwhile, or a crash has left them uncounted.
+            if own.status == MoveStatus::Completed {
+                it.to_move = it.moved;
+            }
         });
         if let Err(error) = stored.await {
             tracing::debug!(%error, "cannot store the progress of a move task");
@@ -182,14 +186,14 @@ impl<'a> Mover<'a> {
         }
     }
 
-    async fn step(&mut self) -> Result<(), Setback> {
+    /// Moves a batch, and returns whether there was one.
+    async fn step(&mut self) -> Result<bool, Setback> {
         let (queues, source) = (&self.tasks.queues, &self.task.source.0);
         let (left, mut lookups) = (self.left(), Lookups::default());
         if !self.held.is_empty() {
             let topics = self.held.iter().map(|it| &it.topic);
             self.permit(Operation::Read, topics, Metering::Exempt, 0)?;
         } else if left != 0 {
-            // Before the acquire, which counts as a receive.
             let topics = queues.queue_settings(source).await?.topics;
             self.permit(Operation::Read, &topics, Metering::Enforced, 0)?;
             if let Some((destination, _)) = &self.task.destination {
@@ -202,48 +206,51 @@ impl<'a> Mover<'a> {
                 wait: Duration::ZERO,
                 make: None,
             };
-            // Without runs, each message of a group would need a transaction of its own.
-            let runs = self.task.is_fifo;
-            (self.held, self.memory) = self
-                .tasks
-                .deliveries
-                .acquire_with(source, &acquire, runs)
-                .await?;
+            let acquiring =
+                self.tasks
+                    .deliveries
+                    .acquire_with(source, &acquire, Receiver::MoveTask);
+            (self.held, self.memory) = acquiring.await?;
             tuning::report(RarePath::FullMoveBatch, || {
                 batch < left && self.held.len() as u64 == batch
             });
         }
-        let is_drained = match self.held.is_empty() {
-            true => left == 0 || self.is_drained().await?,
-            false => {
-                self.empty_since = None;
-                self.expire().await?;
-                self.move_batch(&mut lookups).await?;
-                self.left() == 0
-            }
-        };
-        if is_drained {
+        let has_messages = !self.held.is_empty();
+        if has_messages {
+            self.empty_since = None;
+            self.expire().await?;
+            self.move_batch(&mut lookups).await?;
+        }
+        if self.left() == 0 || (!has_messages && self.is_drained().await?) {
             self.task.status = MoveStatus::Completed;
         }
-        Ok(())
+        Ok(has_messages)
     }
 
     fn left(&self) -> u64 {
         self.task.to_move.saturating_sub(self.task.moved)
     }
 
-    /// Whether no message is left that a crashed mover may have acquired.
+    /// Whether no message is left to move. One that is delayed, or waits behind another of its group, is still to come.
+    /// One in flight may be that of a crashed mover.
     async fn is_drained(&mut self) -> Result<bool, GroupError> {
         let queue = self
             .tasks
             .queues
             .describe_queue(&self.task.source.0)
             .await?;
-        let is_empty = queue.partitions.iter().all(|at| {
-            let counts = at.standing.counts;
-            at.end.is_some()
-                && at.unseen() + counts.waiting + counts.delayed + counts.in_flight == 0
-        });
+        if queue
+            .partitions
+            .iter()
+            .any(|at| at.end.is_none() || movable(at) != 0)
+        {
+            self.empty_since = None;
+            return Ok(false);
+        }
+        let is_empty = queue
+            .partitions
+            .iter()
+            .all(|at| at.standing.counts.in_flight == 0);
         let since = self.empty_since.get_or_insert_with(Instant::now);
         Ok(is_empty || IN_FLIGHT_TIMEOUT < since.elapsed())
     }

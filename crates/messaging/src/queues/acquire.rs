@@ -31,6 +31,17 @@ pub struct Acquire {
     pub make: Option<(Settings, From)>,
 }
 
+/// Who acquires messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Receiver {
+    /// Gets one message of a key at a time if the queue has `key_ordered`.
+    Consumer,
+    /// Gets a message with the next ones of its key, as from a FIFO queue of SQS.
+    FifoConsumer,
+    /// Gets the same, and that counts as no delivery.
+    MoveTask,
+}
+
 /// A message that a consumer has for a while.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
@@ -126,16 +137,15 @@ impl Deliveries {
         queue: &GroupName,
         acquire: &Acquire,
     ) -> Result<(Vec<Message>, Share), GroupError> {
-        self.acquire_with(queue, acquire, false).await
+        self.acquire_with(queue, acquire, Receiver::Consumer).await
     }
 
-    /// As [`acquire`](Self::acquire). With `runs`, a message of a queue with `key_ordered` comes with the next ones of
-    /// its key, as in SQS.
+    /// As [`acquire`](Self::acquire), for any receiver.
     pub async fn acquire_with(
         &self,
         queue: &GroupName,
         acquire: &Acquire,
-        runs: bool,
+        receiver: Receiver,
     ) -> Result<(Vec<Message>, Share), GroupError> {
         let until = Instant::now() + acquire.wait;
         let lock_ms = acquire.lock.map(|lock| lock.as_millis() as u32);
@@ -147,7 +157,8 @@ impl Deliveries {
                 queue: queue.clone(),
                 max: acquire.max,
                 ends: std::mem::take(&mut ends),
-                runs,
+                runs: receiver != Receiver::Consumer,
+                uncounted: receiver == Receiver::MoveTask,
             };
             let stirred = self.coordinators.stirred(queue);
             // A reservation is not stored, so it need not wait for the flush of other requests' changes.

@@ -101,6 +101,7 @@ impl Feed {
                 max: max.min(self.window),
                 ends: std::mem::take(&mut ends),
                 runs: false,
+                uncounted: false,
             };
             let mut turn = None;
             // A reservation is not stored, so there is no commit to wait for.

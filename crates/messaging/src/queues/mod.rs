@@ -24,7 +24,7 @@ pub mod routing;
 mod unreadable_delays;
 pub(super) mod waiters;
 
-pub use acquire::{Acquire, Deliveries, Message};
+pub use acquire::{Acquire, Deliveries, Message, Receiver};
 pub use full::FullQueues;
 pub use message_reader::MessageReader;
 pub use reminder_topics::ReminderTopics;
@@ -153,6 +153,9 @@ pub(super) struct Reserve {
     /// Whether the consumer takes several messages of one key. Older versions ignore it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) runs: bool,
+    /// Whether the leases count as no deliveries. Older versions ignore it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) uncounted: bool,
 }
 
 /// There is nothing to look at.
@@ -209,6 +212,9 @@ impl Reserve {
             true => queue.reserve_runs(self.max, now, wall),
             false => queue.reserve(self.max, now, wall),
         };
+        if let Some(reservation) = reserved.as_ref().filter(|_| self.uncounted) {
+            queue.count_no_delivery(reservation);
+        }
         let reserved = reserved.ok_or_else(|| Nothing {
             followed: queue.followed().collect(),
             is_looked_at: queue.is_looked_at(),

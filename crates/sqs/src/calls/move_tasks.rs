@@ -10,7 +10,7 @@ use crate::protocol::move_tasks::{StartMove, describe, handle_of, queue_in};
 use crate::protocol::names::QueueName;
 use crate::protocol::queue_attributes::Queue;
 use crate::service::Reply;
-use pilgrimage_broker::{MoveStatus, MoveTask};
+use pilgrimage_broker::{MoveStatus, MoveTask, MoveTasks};
 use pilgrimage_core::auth::{Operation, Resource};
 
 impl Call<'_> {
@@ -49,14 +49,10 @@ impl Call<'_> {
                 None
             }
         };
-        let mut to_move = 0;
-        for at in queues.describe_queue(&name.queue).await?.partitions {
-            if at.end.is_none() {
-                return Err(Kind::ServiceUnavailable
-                    .because("cannot count the messages: a partition has no leader"));
-            }
-            // Parked letters of a FIFO queue can count as delayed.
-            to_move += at.unseen() + at.standing.counts.waiting + at.standing.counts.delayed;
+        let partitions = queues.describe_queue(&name.queue).await?.partitions;
+        if partitions.iter().any(|at| at.end.is_none()) {
+            return Err(Kind::ServiceUnavailable
+                .because("cannot count the messages: a partition has no leader"));
         }
         let task = MoveTask {
             id: Uuid::new_v4(),
@@ -70,7 +66,7 @@ impl Call<'_> {
                 .map(|it| it.to_owner(&name.queue, None))
                 .transpose()?,
             started: self.features.topics.sqs().now(),
-            to_move,
+            to_move: MoveTasks::count(&partitions, source.profile.is_fifo),
             moved: 0,
             status: MoveStatus::Running,
             failure: None,

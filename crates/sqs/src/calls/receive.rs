@@ -13,7 +13,7 @@ use crate::protocol::queue_attributes::Queue;
 use crate::protocol::requests::Receive;
 use crate::service::Reply;
 use pilgrimage_broker::budget::{RESPONSE_TIMEOUT, Share};
-use pilgrimage_broker::{Acquire, AuthError, Message};
+use pilgrimage_broker::{Acquire, AuthError, Message, Receiver};
 use pilgrimage_core::record::hash_key;
 use pilgrimage_core::types::{Partition, Timestamp, TopicName};
 use pilgrimage_engine::queue::{Action, Token};
@@ -151,9 +151,13 @@ impl Call<'_> {
     async fn acquire(&self, queue: &Queue, mut acquire: Acquire) -> Result<(Vec<Message>, Share)> {
         let (deliveries, began, wait) = (&self.features.deliveries, Instant::now(), acquire.wait);
         let sqs = self.features.topics.sqs();
+        let receiver = match queue.profile.is_fifo {
+            true => Receiver::FifoConsumer,
+            false => Receiver::Consumer,
+        };
         loop {
             let (mut messages, memory) = deliveries
-                .acquire_with(&queue.name.queue, &acquire, queue.profile.is_fifo)
+                .acquire_with(&queue.name.queue, &acquire, receiver)
                 .await?;
             let is_own = |it: &Message| it.topic == queue.name.topic;
             let times = messages.iter().filter(|it| is_own(it));
