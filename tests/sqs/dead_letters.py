@@ -103,6 +103,18 @@ def a_slow_task_is_cancelled_and_another_moves_the_rest(node: Node, sqs: Any) ->
     equal(sorted(node.values(target.name)), texts)
 
 
+def slow_tasks_hold_up_no_other(node: Node, sqs: Any) -> None:
+    handles = []
+    # More than a node works on at once.
+    for _ in range(17):
+        queue, dead = pair(sqs)
+        node.append(dead.name, [{"value": "tea"}] * 900)
+        handles.append(start(dead, DestinationArn=queue.arn, MaxNumberOfMessagesPerSecond=1))
+    wait_for("progress of the last task", lambda: latest(dead)[MOVED])
+    for handle in handles:
+        sqs.cancel_message_move_task(TaskHandle=handle)
+
+
 def wrong_tasks_are_refused_or_fail_and_keep_their_messages(node: Node, sqs: Any) -> None:
     (queue, dead), target = pair(sqs), create(sqs)
     for error, source, options in (
@@ -284,6 +296,7 @@ def one_node() -> None:
     cases = [
         letters_return_whole_to_their_own_queues,
         a_slow_task_is_cancelled_and_another_moves_the_rest,
+        slow_tasks_hold_up_no_other,
         wrong_tasks_are_refused_or_fail_and_keep_their_messages,
         a_failed_task_uses_up_no_receive,
         a_task_waits_for_the_letters_that_it_has_counted,

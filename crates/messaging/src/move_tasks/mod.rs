@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -31,7 +32,7 @@ use pilgrimage_node::node::{CatalogError, Node};
 
 /// The tasks that are remembered for one queue.
 const HISTORY: usize = 10;
-/// The tasks that one node runs at once. Others wait.
+/// The tasks of one node that work on a batch at once. The others wait for their turn.
 const AT_ONCE: usize = 16;
 /// The least time between two searches for tasks.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(200);
@@ -140,6 +141,7 @@ impl MoveTasks {
     /// Runs this node's tasks until `stop`. Authentication must be set up before.
     #[boxed]
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let turns = Semaphore::new(AT_ONCE);
         let mut views = self.node.store().view();
         let (mut ids, mut movers) = (BTreeSet::<Uuid>::new(), FuturesUnordered::new());
         let (mut is_stale, mut search_at) = (true, Instant::now());
@@ -157,8 +159,8 @@ impl MoveTasks {
                 () = sleep_until(search_at), if is_stale => {
                     views.mark_unchanged();
                     for task in self.assigned() {
-                        if ids.len() < AT_ONCE && ids.insert(task.id) {
-                            movers.push(Mover::new(&self, task).run());
+                        if ids.insert(task.id) {
+                            movers.push(Mover::new(&self, task).run(&turns));
                         }
                     }
                     (is_stale, search_at) = (false, Instant::now() + SEARCH_INTERVAL);

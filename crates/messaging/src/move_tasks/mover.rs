@@ -5,6 +5,7 @@ use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
@@ -33,6 +34,8 @@ const LOCK: Duration = Duration::from_secs(5);
 /// How long a task waits for messages in flight. That outlasts an undecided transaction and the lock after it.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a batch is retried before other tasks get a turn.
+const BATCH_RETRIES: u32 = 10;
 
 /// Reasons for a failure that programs know from SQS.
 const NO_QUEUE: &str = "AWS.SimpleQueueService.NonExistentQueue";
@@ -106,27 +109,34 @@ impl<'a> Mover<'a> {
         }
     }
 
-    /// Returns the task's id once it has ended, or has gone to another node.
-    pub(super) async fn run(mut self) -> Uuid {
+    /// Returns the task's id once it has ended, or has gone to another node. It holds messages only with one of the
+    /// `turns`, which it gives up between batches.
+    pub(super) async fn run(mut self, turns: &Semaphore) -> Uuid {
         let (tasks, id, topic) = (self.tasks, self.task.id, self.task.topic);
         let is_own = |it: &MoveTask| it.id == id && tasks.is_assigned(it);
+        let (mut turn, mut setbacks) = (None, 0);
         while let Some(stored) = tasks.list(topic).into_iter().find(is_own) {
             let (began, moved) = (Instant::now(), self.task.moved);
             let mut pause = RETRY_INTERVAL;
             if stored.status == MoveStatus::Cancelling {
                 self.task.status = MoveStatus::Cancelled;
             } else if self.task.status.is_active() {
-                match Box::pin(self.step()).await {
+                if turn.is_none() {
+                    turn = turns.acquire().await.ok();
+                }
+                let stepped = Box::pin(self.step()).await;
+                setbacks = if stepped.is_ok() { 0 } else { setbacks + 1 };
+                match stepped {
                     Ok(false) => {}
                     Ok(true) => pause = self.time_for(self.task.moved - moved),
                     Err(setback) => self.note(setback),
                 }
             }
-            if !self.task.status.is_active() {
+            if !self.task.status.is_active() || BATCH_RETRIES < setbacks {
                 self.release().await;
             }
             if self.held.is_empty() {
-                self.memory = Share::default();
+                (self.memory, turn, setbacks) = (Share::default(), None, 0);
             }
             self.store().await;
             sleep_until(began + pause).await;
