@@ -9,4 +9,5 @@ mod messages;
 mod parked;
 mod redrive;
 mod runs;
+mod settings;
 pub mod timers;

@@ -112,19 +112,45 @@ pub(crate) async fn put_queue(
         latest_per_key,
         ..
     } = settings::queue_patch(body.as_deref().unwrap_or(b"{}"))?;
-    let (before, was_latest) = match app.queues.queue_settings(&queue).await {
+    for _ in 0..PUT_ATTEMPTS {
+        let status = match try_put(&app, &queue, &caller, &patch, latest_per_key).await? {
+            Some(true) => StatusCode::CREATED,
+            Some(false) => StatusCode::OK,
+            None => continue,
+        };
+        return Ok((status, described(&app, &queue).await?));
+    }
+    Err(ApiError::new(
+        Code::Overloaded,
+        format!("too many requests are changing queue {queue}; retry"),
+    ))
+}
+
+/// How often a patch is applied to settings that another request then changes first.
+const PUT_ATTEMPTS: usize = 16;
+
+/// Applies a patch to the present settings, and returns whether the queue is new. None if they changed meanwhile.
+async fn try_put(
+    app: &AdmittedApp,
+    queue: &GroupName,
+    caller: &Caller,
+    patch: &QueuePatch,
+    latest_per_key: Option<bool>,
+) -> Result<Option<bool>, ApiError> {
+    let (stored, was_latest) = match app.queues.queue_settings(queue).await {
         Ok(settings) => {
             caller
                 .require(Operation::Alter, Resource::Group(queue.clone()))
                 .await?;
-            (settings, app.queues.queue_details(&queue).await?.0)
+            (Some(settings), app.queues.queue_details(queue).await?.0)
         }
-        Err(error) if error.code() == Code::GroupNotFound => (defaults(&queue)?, false),
+        Err(error) if error.code() == Code::GroupNotFound => (None, false),
         Err(error) => return Err(error.into()),
     };
+    let before = stored.clone().map_or_else(|| defaults(queue), Ok)?;
     let known = was_latest.then(|| before.topics.clone());
     let limit = before.max_deliveries;
-    let mut settings = patched(before, &patch)?;
+    let mut settings = patched(before, patch)?;
     // A queue of SQS has no dead-letter topic only because it has no limit. A limit alone must not drop messages.
     if settings.max_deliveries != limit
         && limit == pilgrimage_core::types::limits::QUEUE_DELIVERIES_UNLIMITED
@@ -132,24 +158,22 @@ pub(crate) async fn put_queue(
         && settings.dead_letter.is_none()
         && TopicName::try_from(queue.as_str()).is_ok_and(|it| app.topics.sqs().has_profile(&it))
     {
-        settings.dead_letter = Settings::of(&queue).dead_letter;
+        settings.dead_letter = Settings::of(queue).dead_letter;
     }
     if let Some(user) = caller.user() {
         user.authorize_queue(&settings).await?;
     }
     let topics = settings.topics.clone();
-    let reminders = ReminderTopics::authorize(&caller, known, topics, latest_per_key).await?;
-    let start = start(patch.start.as_deref(), &app)?;
-    let status = match app
+    let reminders = ReminderTopics::authorize(caller, known, topics, latest_per_key).await?;
+    let start = start(patch.start.as_deref(), app)?;
+    let put = app
         .queues
-        .put_queue(&queue, settings, start, latest_per_key)
-        .await?
-    {
-        true => StatusCode::CREATED,
-        false => StatusCode::OK,
-    };
-    reminders.mark(&app, &caller).await?;
-    Ok((status, described(&app, &queue).await?))
+        .put_queue_over(queue, stored, settings, start, latest_per_key);
+    let is_new = put.await?;
+    if is_new.is_some() {
+        reminders.mark(app, caller).await?;
+    }
+    Ok(is_new)
 }
 
 type Described = (Warning, axum::Json<QueueDetails>);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::waiters::Looking;
-use super::{Nothing, Queues, Reserve};
+use super::{Configure, Nothing, Queues, Reserve};
 use crate::budget::Share;
 use crate::coordinators::Coordinators;
 use crate::coordinators::error::Denial;
@@ -170,11 +170,11 @@ impl Deliveries {
                     return Ok(Default::default());
                 }
                 (Err(GroupError::Denied(Denial::NoQueue(_))), Some((settings, start))) => {
-                    Box::pin(
-                        self.queues
-                            .configure(queue, settings.clone(), *start, None, true),
-                    )
-                    .await?;
+                    let request = Configure {
+                        only_make: true,
+                        ..Configure::new(queue, settings.clone(), None)
+                    };
+                    Box::pin(self.queues.configure(request, *start)).await?;
                     continue;
                 }
                 (reserved, _) => reserved?,

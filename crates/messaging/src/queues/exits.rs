@@ -158,8 +158,11 @@ impl Queues {
         }
     }
 
-    /// Creates or changes a queue, and returns whether it is new.
-    pub(super) async fn apply_settings(&self, request: Configure) -> Result<bool, GroupError> {
+    /// Creates or changes a queue, and returns whether it is new. None if it is not as the request expects.
+    pub(super) async fn apply_settings(
+        &self,
+        request: Configure,
+    ) -> Result<Option<bool>, GroupError> {
         let queue = [request.queue.clone()];
         if !request.only_make
             && let Ok(current) = self.queue_settings(&queue[0]).await
@@ -170,7 +173,8 @@ impl Queues {
         }
         let (topics, is_plain) = (request.settings.topics.clone(), request.only_make);
         let is_new = self.after_letters(&queue[0], request).await?;
-        if !is_plain && self.queue_details(&queue[0]).await.is_ok_and(|it| it.0) {
+        if is_new.is_some() && !is_plain && self.queue_details(&queue[0]).await.is_ok_and(|it| it.0)
+        {
             for topic in topics {
                 if let Some(topic) = self.node.find_topic(&topic) {
                     Box::pin(self.reminder_topics.mark(topic.entry.id)).await;

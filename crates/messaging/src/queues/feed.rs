@@ -235,11 +235,8 @@ impl Queues {
             }
         }
         let configure = Configure {
-            queue: queue.clone(),
-            settings,
             starts,
-            only_make: false,
-            latest_per_key: latest_per_key.then_some(true),
+            ..Configure::new(queue, settings, latest_per_key.then_some(true))
         };
         self.apply_settings(configure).await.map(drop)
     }

@@ -86,44 +86,85 @@ pub(super) struct Configure {
     /// From cluster level 4; none keeps what the queue has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     latest_per_key: Option<bool>,
+    /// Older versions ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    expected: Option<Expected>,
 }
 
-question!(Configure, "/queue/configure", bool, |asked, desk| {
-    let subject = Subject::Group(asked.queue.clone());
-    let (topics, now) = (desk.topics.clone(), desk.now);
-    if desk.held(&subject).is_none() {
-        // An earlier queue of this name has had other tokens: it began at another time.
-        let generation = desk.wall.0.unsigned_abs();
-        let mut queue = Queue::new(generation, asked.settings, &topics, &asked.starts)?
-            .with_latest_per_key(asked.latest_per_key == Some(true));
-        queue.resume(now, desk.wall);
-        desk.put(subject, Held::Queue(Box::new(queue)));
-        return Ok(true);
+/// What a change of settings was derived from, and what the queue must therefore still be.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+enum Expected {
+    Missing,
+    Settings(Settings),
+}
+
+impl Expected {
+    fn of(settings: Option<Settings>) -> Self {
+        settings.map_or(Self::Missing, Self::Settings)
     }
-    let queue = find(desk, &asked.queue)?;
-    if asked.only_make {
-        return Ok(false);
+}
+
+impl Configure {
+    fn new(queue: &GroupName, settings: Settings, latest_per_key: Option<bool>) -> Self {
+        Self {
+            queue: queue.clone(),
+            settings,
+            starts: Vec::new(),
+            only_make: false,
+            latest_per_key,
+            expected: None,
+        }
     }
-    let (mut settings, is_busy) = (asked.settings, queue.has_work_in_progress());
-    let enables_latest = asked.latest_per_key == Some(!queue.is_latest_per_key());
-    if enables_latest && (is_busy || queue.is_latest_per_key()) {
-        return Err(refuse(
-            "latest_per_key",
-            "cannot be turned off, and can be turned on only while no message is unfinished",
-        ));
-    }
-    let enables_order = settings.key_ordered && !queue.settings().key_ordered && !is_busy;
-    // The other settings go first, because they may be refused.
-    settings.key_ordered &= !enables_order;
-    exits::reconfigure(desk, asked.queue.clone(), settings, &asked.starts)?;
-    if enables_order || enables_latest {
+}
+
+// The response is whether the queue is new, or none if it is not as expected.
+question!(
+    Configure,
+    "/queue/configure",
+    Option<bool>,
+    |asked, desk| {
+        let subject = Subject::Group(asked.queue.clone());
+        let current = find(desk, &asked.queue)
+            .ok()
+            .map(|it| it.settings().clone());
+        if asked.expected.is_some_and(|it| it != Expected::of(current)) {
+            return Ok(None);
+        }
+        let (topics, now) = (desk.topics.clone(), desk.now);
+        if desk.held(&subject).is_none() {
+            // An earlier queue of this name has had other tokens: it began at another time.
+            let generation = desk.wall.0.unsigned_abs();
+            let mut queue = Queue::new(generation, asked.settings, &topics, &asked.starts)?
+                .with_latest_per_key(asked.latest_per_key == Some(true));
+            queue.resume(now, desk.wall);
+            desk.put(subject, Held::Queue(Box::new(queue)));
+            return Ok(Some(true));
+        }
         let queue = find(desk, &asked.queue)?;
-        queue.enable_key_modes(enables_order, enables_latest);
-        let whole = Held::Queue(Box::new(queue.clone()));
-        desk.put(subject, whole);
+        if asked.only_make {
+            return Ok(Some(false));
+        }
+        let (mut settings, is_busy) = (asked.settings, queue.has_work_in_progress());
+        let enables_latest = asked.latest_per_key == Some(!queue.is_latest_per_key());
+        if enables_latest && (is_busy || queue.is_latest_per_key()) {
+            return Err(refuse(
+                "latest_per_key",
+                "cannot be turned off, and can be turned on only while no message is unfinished",
+            ));
+        }
+        let enables_order = settings.key_ordered && !queue.settings().key_ordered && !is_busy;
+        // The other settings go first, because they may be refused.
+        settings.key_ordered &= !enables_order;
+        exits::reconfigure(desk, asked.queue.clone(), settings, &asked.starts)?;
+        if enables_order || enables_latest {
+            let queue = find(desk, &asked.queue)?;
+            queue.enable_key_modes(enables_order, enables_latest);
+            let whole = Held::Queue(Box::new(queue.clone()));
+            desk.put(subject, whole);
+        }
+        Ok(Some(false))
     }
-    Ok(false)
-});
+);
 
 /// Changes the first settings to the second, and returns whether the queue had the first. From cluster level 4.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -445,21 +486,44 @@ impl Queues {
         start: From,
         latest_per_key: Option<bool>,
     ) -> Result<bool, GroupError> {
-        if latest_per_key == Some(true) && !self.node.allows_by_now(Capability::LatestPerKey).await
+        let request = Configure::new(queue, settings, latest_per_key);
+        Ok(self.put(request, start).await? == Some(true))
+    }
+
+    /// As [`put_queue`](Self::put_queue), for settings that were derived from `before`, or from a missing queue. If another
+    /// change came in between, it changes nothing and returns none.
+    pub async fn put_queue_over(
+        &self,
+        queue: &GroupName,
+        before: Option<Settings>,
+        settings: Settings,
+        start: From,
+        latest_per_key: Option<bool>,
+    ) -> Result<Option<bool>, GroupError> {
+        let request = Configure {
+            expected: Some(Expected::of(before)),
+            ..Configure::new(queue, settings, latest_per_key)
+        };
+        self.put(request, start).await
+    }
+
+    async fn put(&self, request: Configure, start: From) -> Result<Option<bool>, GroupError> {
+        let queue = request.queue.clone();
+        if request.latest_per_key == Some(true)
+            && !self.node.allows_by_now(Capability::LatestPerKey).await
         {
             return Err(GroupError::Denied(refuse(
                 "latest_per_key",
                 "needs cluster level 4: run `pilgrimage cluster finalize`",
             )));
         }
-        let has_own_topic = settings
+        let has_own_topic = request
+            .settings
             .topics
             .iter()
             .any(|it| it.as_str() == queue.as_str());
-        let is_new = self
-            .configure(queue, settings, start, latest_per_key, false)
-            .await?;
-        if !has_own_topic {
+        let is_new = self.configure(request, start).await?;
+        if is_new.is_some() && !has_own_topic {
             Box::pin(self.topics.sqs().clear(queue.as_str())).await?;
         }
         Ok(is_new)
@@ -476,15 +540,19 @@ impl Queues {
             .await
     }
 
-    /// As [`put_queue`](Self::put_queue), but leaves a queue that is there as it is.
+    /// Checks the request, creates the missing topics, and sends it to the coordinator. New topics begin at `start`.
     async fn configure(
         &self,
-        queue: &GroupName,
-        settings: Settings,
+        mut request: Configure,
         start: From,
-        latest_per_key: Option<bool>,
-        only_make: bool,
-    ) -> Result<bool, GroupError> {
+    ) -> Result<Option<bool>, GroupError> {
+        let Configure {
+            ref queue,
+            ref settings,
+            only_make,
+            latest_per_key,
+            ..
+        } = request;
         // Before a topic is made for them.
         let sound = settings.check().and_then(|()| Settings::check_name(queue));
         let sound = sound.map_err(pilgrimage_engine::queue::Refusal::Settings);
@@ -528,23 +596,25 @@ impl Queues {
             }
         }
         if !only_make {
-            Box::pin(self.check_reminder_settings(queue, &settings, start, latest_per_key)).await?;
+            Box::pin(self.check_reminder_settings(queue, settings, start, latest_per_key)).await?;
         }
-        let configure = Configure {
-            queue: queue.clone(),
-            settings,
-            starts,
-            only_make,
-            latest_per_key,
-        };
+        request.starts = starts;
         // The coordinator may refuse the settings, so it gets them before a topic is created, and then again to
         // follow the new topics.
-        let is_first = !only_make && !missing.is_empty();
-        let is_new = is_first && Box::pin(self.apply_settings(configure.clone())).await?;
+        let mut first = None;
+        if !only_make && !missing.is_empty() {
+            first = Box::pin(self.apply_settings(request.clone())).await?;
+            if first.is_none() {
+                return Ok(None);
+            }
+            // The second request must not undo a change that has built on the first.
+            request.expected = Some(Expected::Settings(request.settings.clone()));
+        }
         for name in missing.keys() {
             self.topics.topic_for_produce(name).await?;
         }
-        Ok(Box::pin(self.apply_settings(configure)).await? || is_new)
+        let last = Box::pin(self.apply_settings(request)).await?;
+        Ok(first.or(last))
     }
 
     /// What the coordinator of a queue knows about it.
