@@ -5,6 +5,7 @@ use serde_json::json;
 
 use super::AccessKey;
 use crate::support::caller::{Caller, Reply};
+use crate::support::cluster::Cluster;
 use crate::support::fake_clock::FakeClock;
 use crate::support::{Node, command, wait_until};
 
@@ -48,4 +49,28 @@ async fn an_expired_message_stays_expired_when_the_retention_grows() {
     let request = json!({"QueueUrl": "q", "MaxNumberOfMessages": 10});
     let received = call(&http, "ReceiveMessage", request).await;
     assert_eq!(received.each("Messages", "Body"), ["new"]);
+}
+
+#[tokio::test]
+async fn a_longer_retention_is_refused_while_the_expired_messages_cannot_be_found() {
+    let mut cluster = Cluster::start_with(&["--replication", "1"]).await;
+    let (key, create) = (AccessKey::default(), json!({"QueueName": "q"}));
+    key.call(&cluster.caller(0), "CreateQueue", create)
+        .await
+        .expect(200);
+    let leader = cluster.leader(&"q".parse().unwrap(), 0).await;
+    let http = cluster.caller((leader + 1) % 3);
+    // The node has the queue's profile once it has described the queue.
+    key.call(&http, "GetQueueUrl", json!({"QueueName": "q"}))
+        .await
+        .expect(200);
+    cluster.kill(&[leader]);
+    wait_until("the refusal", || async {
+        let longer = http.request(Method::PATCH, "/v1/topics/q");
+        let reply = Reply::to(longer.json(&json!({"retention_ms": 1_000_000_000}))).await;
+        assert!(!reply.is_success());
+        let code = reply.expect(503).field("code");
+        code == "no_leader" || code == "node_unreachable"
+    })
+    .await;
 }

@@ -6,14 +6,15 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{Configure, Queues, find, keep};
-use crate::GroupError;
 use crate::coordinators::error::Denial;
 use crate::coordinators::{Question, question};
 use crate::topics::letters::{CopyWait, drain};
 use crate::topics::sqs::ExpireBacklog;
+use crate::{FetchError, GroupError};
 use pilgrimage_core::types::{Capability, GroupName, Partition, Timestamp, TopicName};
 use pilgrimage_engine::queue::{Exits, Extent, Position, Refusal, Settings, Uncopied};
 use pilgrimage_node::coordinator::{Desk, Held, Subject};
+use pilgrimage_node::node::{RouteError, TopicError};
 
 fn check_copied(desk: &mut Desk<'_>, name: &GroupName, extents: &[Extent]) -> Result<(), Denial> {
     let checked = drain(desk, name, extents).check(name);
@@ -264,10 +265,43 @@ impl Queues {
         Box::new(move |topic, time| {
             let queues = queues.upgrade();
             Box::pin(async move {
-                let (queues, queue) = (queues?, topic.as_str().parse().ok()?);
-                queues.expire_older(&queue, &topic, time).await.ok()
+                let queues = queues.ok_or(TopicError::Closing)?;
+                let queue = topic.as_str().parse()?;
+                match queues.expire_older(&queue, &topic, time).await {
+                    Ok(()) | Err(GroupError::Denied(Denial::NoQueue(_) | Denial::IsGroup(_))) => {
+                        Ok(())
+                    }
+                    Err(error) => Err(queues.refusal_of_extension(&queue, error).await),
+                }
             })
         })
+    }
+
+    /// The retryable error for a longer retention, if its queue could not finish the expired messages.
+    async fn refusal_of_extension(&self, queue: &GroupName, error: GroupError) -> TopicError {
+        let reason = match error {
+            GroupError::Topic(error) => return error,
+            GroupError::Route(error) | GroupError::Fetch(FetchError::Route(error)) => {
+                return error.into();
+            }
+            error => format!(
+                "queue {queue} must drop its expired messages before its retention grows: {error}"
+            ),
+        };
+        let Ok((groups, at)) = self.coordinators.coordinator_of(queue).await else {
+            return TopicError::Metadata(reason);
+        };
+        let partition = groups.name_of(at);
+        TopicError::Route(
+            match groups.place(at).ok().and_then(|it| it.record.leader) {
+                Some(leader) => RouteError::Unreachable {
+                    partition,
+                    node: self.node.name_of(leader),
+                    reason,
+                },
+                None => RouteError::NoLeader { partition },
+            },
+        )
     }
 
     /// Finishes the messages of a topic that are older than `time` as expired. Below level 6 it does nothing.

@@ -340,7 +340,7 @@ impl Topics {
         entry: Option<EntryEdit<'_>>,
     ) -> Result<(), TopicError> {
         if let Some(retention_ms) = patch.settings.retention_ms {
-            Box::pin(self.expire_before_extension(change.topic, retention_ms)).await;
+            Box::pin(self.expire_before_extension(change.topic, retention_ms)).await?;
         }
         let changed = Box::pin(self.node.change_topic(change, entry)).await;
         changed.map_err(|error| failure(name, error))?;

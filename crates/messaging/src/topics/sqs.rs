@@ -2,11 +2,9 @@
 
 use std::future::ready;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
 
 use super::Topics;
 use super::reminders::has_one_key_form;
@@ -14,12 +12,9 @@ use pilgrimage_core::types::{Capability, Timestamp, TimestampType, TopicId, Topi
 use pilgrimage_metadata::{Catalog, CatalogEntry, TopicEntry, data_keys};
 use pilgrimage_node::node::{CatalogError, Node, TopicError};
 
-/// How long a longer retention waits for its queue to finish the expired messages.
-const EXPIRY_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Finishes the messages of a topic's SQS queue that are older than a time. None if that failed.
+/// Finishes the messages of a topic's SQS queue that are older than a time.
 pub(crate) type ExpireBacklog =
-    Box<dyn Fn(TopicName, Timestamp) -> BoxFuture<'static, Option<()>> + Send + Sync>;
+    Box<dyn Fn(TopicName, Timestamp) -> BoxFuture<'static, Result<(), TopicError>> + Send + Sync>;
 
 /// A catalog entry that is deleted with its topic or its queue.
 #[derive(Debug, Clone, Copy)]
@@ -79,22 +74,24 @@ impl Topics {
         let _ = self.expire_backlog.set(expire);
     }
 
-    /// An SQS message expires only when a receive reaches it, so a longer retention would bring it back. A failure does
-    /// not prevent the change, without which further messages would be deleted.
-    pub(super) async fn expire_before_extension(&self, topic: TopicId, wanted_ms: Option<u64>) {
+    /// An SQS message expires only when a receive reaches it, so a longer retention would bring it back. If this fails,
+    /// the change must be refused.
+    pub(super) async fn expire_before_extension(
+        &self,
+        topic: TopicId,
+        wanted_ms: Option<u64>,
+    ) -> Result<(), TopicError> {
         let Some(entry) = self.node.view().topic_by_id(topic).cloned() else {
-            return;
+            return Ok(());
         };
         let present_ms = entry.settings.retention_ms;
         if wanted_ms.is_none_or(|ms| present_ms < Some(ms))
             && let Some(time) = self.sqs().expiry(topic, Timestamp(0))
             && let Some(expire) = self.expire_backlog.get()
         {
-            let expired = timeout(EXPIRY_TIMEOUT, expire(entry.name.clone(), time)).await;
-            if !matches!(expired, Ok(Some(()))) {
-                tracing::warn!(topic = %entry.name, "expired SQS messages may be delivered under the longer retention");
-            }
+            expire(entry.name.clone(), time).await?;
         }
+        Ok(())
     }
 
     /// The metadata of SQS queues.
