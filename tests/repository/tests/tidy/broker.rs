@@ -18,17 +18,18 @@ const ROWS: &[(&str, u8)] = &[
     ("local", 7),
     ("groups", 7),
     ("queues", 8),
-    ("transactions", 9),
-    ("consumers", 9),
-    ("auth", 10),
-    ("kafka_transactions", 10),
-    ("kafka_groups", 11),
-    ("move_tasks", 11),
+    ("dead_letters", 9),
+    ("transactions", 10),
+    ("consumers", 10),
+    ("auth", 11),
+    ("kafka_transactions", 11),
+    ("kafka_groups", 12),
+    ("move_tasks", 12),
     ("coordinator_host", TOP),
     ("features", TOP),
     ("peer_server", TOP),
 ];
-const TOP: u8 = 12;
+const TOP: u8 = 13;
 
 fn row(part: &str) -> Option<u8> {
     let found = ROWS.iter().find(|(name, _)| *name == part);
