@@ -8,6 +8,7 @@ mod exits;
 mod filtered;
 mod filtered_keys;
 mod gaps;
+mod golden;
 mod idle;
 mod keeping;
 mod latest;
