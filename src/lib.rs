@@ -147,10 +147,12 @@ pub mod producer {
 
 /// The state machine of a work queue.
 pub mod queue {
+    pub use pilgrimage_engine::queue::released::{
+        Candidate, Change, Found, Queue, Read, Reservation, Step,
+    };
     pub use pilgrimage_engine::queue::{
-        Action, Candidate, Cause, Change, Counts, DeadLetter, Found, InvalidToken, Lease, LockLost,
-        Position, Prepared, Queue, Ranges, Read, Refusal, Reservation, Settings, Slot, Standing,
-        Step, Token, Undecided,
+        Action, Cause, Counts, DeadLetter, InvalidToken, Lease, LockLost, Position, Prepared,
+        Ranges, Refusal, Settings, Slot, Standing, Token, Undecided,
     };
 }
 

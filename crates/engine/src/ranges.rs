@@ -49,7 +49,7 @@ impl Ranges {
         removed
     }
 
-    #[doc(hidden)]
+    /// Whether the offset is in the set.
     pub fn contains(&self, offset: u64) -> bool {
         let at = self.0.partition_point(|known| known.end <= offset);
         self.0.get(at).is_some_and(|known| known.start <= offset)
@@ -63,7 +63,6 @@ impl Ranges {
     }
 
     /// The parts that lie within `range`.
-    #[doc(hidden)]
     pub fn within(&self, range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
         let first = self.0.partition_point(|known| known.end <= range.start);
         let parts = self.0[first..].iter();

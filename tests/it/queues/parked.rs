@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::timers::fully_replicated;
 use crate::support::caller::Caller;
 use crate::support::cluster::{Cluster, NAMES, replicated};
-use crate::support::{Node, wait_for_within};
+use crate::support::{ANY_PORT, Node, command, wait_for, wait_for_within};
 
 const QUEUE: &str = "/v1/queues/t";
 const RECORDS: &str = "/v1/topics/t/records";
@@ -186,4 +186,41 @@ async fn delayed_messages_far_into_a_backlog_are_not_ready_although_there_is_no_
         api.post(RECORDS, records.collect()).await.success();
     }
     counted(&api, 480, 240).await;
+}
+
+#[tokio::test]
+async fn retries_fill_no_queue_and_outlast_a_kill() {
+    let dir = tempfile::tempdir().unwrap();
+    let start = async || {
+        let mut node = command(dir.path());
+        node.arg("start").env("TEST_TUNING", "queue_messages=50");
+        Node::start_as(node, &dir.path().join("data"), ANY_PORT).await
+    };
+    let mut node = start().await;
+    let api = Caller::anonymous(&node);
+    api.put(QUEUE, json!({"key_ordered": true})).await.success();
+    let record = |n: usize| json!({"key": n.to_string(), "value": n.to_string()});
+    write(&api, 0..201, record).await;
+    for _ in 0..10 {
+        let tokens = wait_for("twenty messages", || async {
+            let taken = api.post("/v1/queues/t/acquire", json!({"max": 20})).await;
+            Some(taken.each("messages", "token")).filter(|it| !it.is_empty())
+        });
+        let tokens = tokens.await.into_iter();
+        let release = Vec::from_iter(tokens.map(|token| json!({"token": token, "delay": "1h"})));
+        let release = json!({"release": release});
+        api.post("/v1/queues/t/acknowledge", release)
+            .await
+            .success();
+    }
+    // More than twice what the queue can track.
+    let counts = api.get(QUEUE).await.json()["counts"].take();
+    let delayed = counts["delayed"].as_u64().unwrap() as usize;
+    assert!(100 < delayed, "{counts}");
+
+    node.kill();
+    let node = start().await;
+    let api = api.at(&node);
+    assert_eq!(next(&api).await, delayed.to_string());
+    counted(&api, 200 - delayed, delayed).await;
 }

@@ -115,7 +115,7 @@ impl Queue {
         if share.generation != token.generation || share.unseen.contains(token.offset) {
             return Err(LockLost);
         }
-        let Some(entry) = share.open.get(&token.offset) else {
+        let Some(entry) = share.entry(token.offset) else {
             let end = match share.dying.get(&token.offset) {
                 Some(dying) => Some(End::Dead(dying.attempt)),
                 None => share.ends.get(&token.offset).copied(),

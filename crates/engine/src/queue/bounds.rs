@@ -1,7 +1,18 @@
 //! The limits of a queue that several modules apply, and that a test may shrink.
 
-use pilgrimage_core::tuning::threshold;
+#[cfg(not(test))]
+pub(super) use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::limits;
+
+#[cfg(test)]
+pub(super) use super::tests::threshold;
+
+/// The most records in one scan.
+pub(super) const SCAN_MESSAGES: u32 = 5_000;
+
+pub(super) fn scan_messages() -> u32 {
+    threshold("scan_messages", 2, SCAN_MESSAGES)
+}
 
 /// The most messages that a queue tracks.
 pub(super) fn messages() -> usize {

@@ -5,7 +5,7 @@ use std::ops::Range;
 use pilgrimage_core::types::{Offset, Partition, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
-use super::share::Stage;
+use super::share::{Entry, Stage};
 use super::{Change, Position, Queue, Ranges, Refusal, Step, bounds};
 
 /// What became of a request to cancel a message.
@@ -62,7 +62,6 @@ impl Queue {
     ///
     /// # Errors
     /// [`Refusal::UnknownPartition`].
-    #[doc(hidden)]
     pub fn cancel(
         &mut self,
         at: Position,
@@ -97,7 +96,6 @@ impl Queue {
 
     /// The stretch that begins at `from` and has at most `most` delayed messages and as many unseen ranges. None if
     /// the queue does not consume the partition.
-    #[doc(hidden)]
     pub fn outlook(
         &self,
         from: Position,
@@ -108,14 +106,20 @@ impl Queue {
         let share = self.share(self.slot(from.topic, from.partition)?)?;
         let mut unseen = share.untracked(from.offset.0, most.saturating_add(1));
         let mut until = unseen.get(most).map_or(u64::MAX, |range| range.start);
-        let open = share.open.range(from.offset.0..until);
-        let mut known = open.filter_map(|(offset, entry)| match entry.stage {
+        let delay = |(offset, entry): (&u64, &Entry)| match entry.stage {
             Stage::Kept { at } if wall < at => Some((Offset(*offset), at, entry.attempt)),
             Stage::Paused { at, until, .. } if now < until => {
                 Some((Offset(*offset), at, entry.attempt))
             }
             _ => None,
+        };
+        let known = [&share.open, share.states.entries()].map(|entries| {
+            let delayed = entries.range(from.offset.0..until).filter_map(delay);
+            delayed.take(most.saturating_add(1))
         });
+        let mut known = Vec::from_iter(known.into_iter().flatten());
+        known.sort_unstable();
+        let mut known = known.into_iter();
         let delayed = known.by_ref().take(most).collect();
         if let Some((next, ..)) = known.next() {
             until = next.0;
@@ -129,7 +133,6 @@ impl Queue {
     }
 
     /// The offsets of a partition that [`describe`](Self::describe) counts as unseen.
-    #[doc(hidden)]
     pub fn unseen(&self, topic: TopicId, partition: Partition, wall: Timestamp) -> Option<Ranges> {
         let slot = self.slot(topic, partition)?;
         let mut unseen = self.share(slot)?.unseen.clone();

@@ -74,7 +74,6 @@ fn refuse(setting: &'static str, why: String) -> Refusal {
 
 impl Queue {
     /// As [`cancel`](Self::cancel), and remembers the cancellation. From cluster level 5.
-    #[doc(hidden)]
     pub fn cancel_permanently(
         &mut self,
         at: Position,
@@ -99,13 +98,12 @@ impl Queue {
         };
         let mut draft = Draft::default();
         let cancelled = slot.filter(|_| outcome == Cancellation::Cancelled);
-        draft.extend(cancelled.map(|slot| (slot, Step::CANCELLED, offset)));
+        draft.extend(cancelled.map(|slot| (slot, Step::Cancelled, offset)));
         changes.extend(self.take(&mut draft, now));
         Ok((outcome, changes))
     }
 
     /// Refuses a reset that could deliver a cancelled message.
-    #[doc(hidden)]
     pub fn check_reset(&self, positions: &[Position]) -> Result<(), Refusal> {
         for at in positions {
             let share = self

@@ -3,11 +3,11 @@
 use pilgrimage_core::types::{Offset, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
-use super::{Position, Prepared, Ranges, Settings, Slot};
+use super::{Key, Position, Prepared, Ranges, Settings, Slot, released};
 
 /// One durable transition. A queue is the fold of its changes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[serde(from = "released::Change", into = "released::Change")]
 pub enum Change {
     /// The settings are these.
     Configured(Settings),
@@ -32,11 +32,18 @@ pub(super) type Moves = Vec<(Slot, Vec<(Step, Ranges)>)>;
 
 /// What becomes of a message. In the order in which the steps of one change are taken.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[serde(from = "released::Step", into = "released::Step")]
 pub enum Step {
-    /// It waits, until that time at least. With the hash of its key where the order of keys counts,
-    /// otherwise 0.
-    Kept(Timestamp, u64),
+    /// It is a redriven dead letter, and waits for its turn.
+    Redriven(Key),
+    /// It is tracked, and waits until that time at least. One that was parked with its state gets that back instead.
+    Kept(Timestamp, Key),
+    /// It was cancelled by its offset, and stays so after a reset. From cluster level 5.
+    Cancelled,
+    /// It waits, and only its offset is stored. From cluster level 5.
+    Parked,
+    /// It was tracked, and goes on waiting among the parked messages. From cluster level 6.
+    ParkedWithState,
     /// A consumer has it, for so many milliseconds.
     Leased(u32),
     /// The consumer that has it keeps it for so many milliseconds more.
@@ -55,14 +62,6 @@ pub enum Step {
     Buried,
     /// The log no longer has it.
     Expired,
-}
-
-// `Step` is released and cannot gain variants, so newer steps use a time and a hash that no message has.
-impl Step {
-    /// It was cancelled by its offset, and stays so after a reset. From cluster level 5.
-    pub(super) const CANCELLED: Self = Self::Kept(Timestamp(i64::MAX), u64::MAX - 1);
-    /// It waits, and only its offset is stored. A later `Kept` tracks it again. From cluster level 5.
-    pub(super) const PARKED: Self = Self::Kept(Timestamp(i64::MAX), u64::MAX);
 }
 
 /// Why a message is dead.

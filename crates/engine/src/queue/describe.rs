@@ -73,7 +73,6 @@ impl Queue {
 
     /// As [`describe`](Self::describe), with the messages below these log starts counted as expired. Only
     /// a consumer that has one of them can still finish it.
-    #[doc(hidden)]
     pub fn describe_retained(
         &self,
         log_starts: &[Position],
@@ -154,6 +153,20 @@ impl Share {
         let due = self.parked.index.past_due(start, wall).count() as u64;
         counts.waiting += due;
         counts.delayed += self.parked.offsets.count(start..u64::MAX) - due;
+        for (offset, entry) in self.states.entries().range(start..) {
+            let is_in_backoff =
+                matches!(entry.stage, Stage::Released { .. } | Stage::Leased { .. });
+            if is_in_backoff
+                && self
+                    .parked
+                    .index
+                    .get(*offset)
+                    .is_none_or(|it| wall < it.due)
+            {
+                counts.delayed -= 1;
+                counts.waiting += 1;
+            }
+        }
         counts.expired += self.parked.offsets.count(0..start);
         done = done.min(self.parked.first_from(start).unwrap_or(u64::MAX));
         for (offset, entry) in &self.open {

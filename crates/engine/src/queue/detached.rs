@@ -45,7 +45,6 @@ impl Detached {
 impl Queue {
     /// As [`configure`](Self::configure), but keeps the cancellations of removed topics. Also returns whether there
     /// were any; the queue must then be written as a whole. From cluster level 6.
-    #[doc(hidden)]
     pub fn configure_keeping_cancellations(
         &mut self,
         settings: Settings,
@@ -74,7 +73,6 @@ impl Queue {
 
     /// For removed topics, the positions below which cancellations may have been forgotten. A topic that returns starts
     /// there at the earliest.
-    #[doc(hidden)]
     pub fn forgotten_cancellations(&self) -> Vec<Position> {
         let positions = self.detached.0.iter().flat_map(|(topic, partitions)| {
             partitions.iter().map(|(partition, cancelled)| Position {
@@ -88,7 +86,6 @@ impl Queue {
 
     /// Forgets the cancellations in removed topics whose logs were truncated to these ends. Returns whether there were
     /// any; the queue must then be written as a whole.
-    #[doc(hidden)]
     pub fn cut_detached(&mut self, ends: &BTreeMap<TopicId, BTreeMap<Partition, Offset>>) -> bool {
         let mut is_changed = false;
         for (topic, partitions) in &mut self.detached.0 {

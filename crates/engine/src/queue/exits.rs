@@ -57,7 +57,6 @@ impl Share {
 
 impl Queue {
     /// Whether a message of the topic below these ends is still to be delivered or acknowledged.
-    #[doc(hidden)]
     pub fn has_unfinished(&self, topic: TopicId, ends: &[(Partition, Offset)]) -> bool {
         ends.iter().any(|(partition, end)| {
             let share = self.slot(topic, *partition).and_then(|it| self.share(it));
@@ -70,14 +69,12 @@ impl Queue {
     }
 
     /// Whether the queue consumes the partition, and has no message among these offsets to deliver or acknowledge.
-    #[doc(hidden)]
     pub fn has_finished(&self, topic: TopicId, partition: Partition, offsets: Range<u64>) -> bool {
         let share = self.slot(topic, partition).and_then(|it| self.share(it));
         share.is_some_and(|share| share.unfinished(offsets) == 0)
     }
 
     /// The totals, including what is not stored yet.
-    #[doc(hidden)]
     pub fn exits(&self) -> Exits {
         let (stored, new) = (self.exits, self.agenda.exits);
         Exits {
@@ -93,14 +90,12 @@ impl Queue {
     }
 
     /// Sets the stored totals, and returns the previous ones.
-    #[doc(hidden)]
     pub fn store_exits(&mut self, totals: Exits) -> Exits {
         self.agenda.exits = Exits::default();
         std::mem::replace(&mut self.exits, totals)
     }
 
     /// Learns which offsets the partitions of a topic hold, so that a reset or the topic's removal counts exactly.
-    #[doc(hidden)]
     pub fn learn_bounds(
         &mut self,
         topic: TopicId,
@@ -125,7 +120,6 @@ impl Queue {
     }
 
     /// Finishes delivered messages as expired. Outdated tokens change nothing.
-    #[doc(hidden)]
     pub fn expire(&mut self, tokens: &[Token], now: u64, wall: Timestamp) -> Vec<Change> {
         let is_current = |it: &&Token| matches!(self.judge(it, &Action::Accept, wall), Ok(Some(_)));
         let (current, mut draft) = (tokens.iter().filter(is_current), Draft::default());
@@ -134,7 +128,6 @@ impl Queue {
     }
 
     /// Finishes all messages below these positions as expired.
-    #[doc(hidden)]
     pub fn expire_below(&mut self, ends: &[Position], now: u64) -> Vec<Change> {
         let moves = Vec::from_iter(ends.iter().filter_map(|at| {
             let (slot, mut below) = (self.slot(at.topic, at.partition)?, Ranges::default());
@@ -147,7 +140,6 @@ impl Queue {
 
     /// Expires the parked messages below these log starts, and with `key_ordered` all delayed ones. No consumer would find
     /// them deleted before they are due, and until then they would take memory and hold back their keys.
-    #[doc(hidden)]
     pub fn expire_deleted(&mut self, log_starts: &[Position], now: u64) -> Vec<Change> {
         let mut draft = Draft::default();
         let most = self.per_partition(bounds::ends()).max(1);
@@ -170,7 +162,6 @@ impl Queue {
     }
 
     /// As [`cut`](Self::cut), and counts the lost messages as expired. The queue must then be written as a whole.
-    #[doc(hidden)]
     pub fn truncate(&mut self, positions: Vec<Position>, now: u64) {
         for at in &positions {
             if let Some(slot) = self.slot(at.topic, at.partition)

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{Offset, Partition, TopicId};
 use serde::{Deserialize, Serialize};
 
-use super::agenda::Bench;
+use super::bench::Bench;
+use super::bounds::threshold;
 use super::filtered_keys::Replacements;
 use super::share::Share;
 use super::{Change, Position, Queue, Ranges, Slot, Standing, Step};
@@ -74,7 +74,7 @@ pub struct Restart {
 }
 
 /// How far a partition's records were compared with the filter.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub(super) struct Filtered {
     round: u64,
     pub(super) to: u64,
@@ -96,7 +96,6 @@ pub struct Demand {
 impl Queue {
     /// Finishes the unseen records that the stretches exclude, and keeps the next reservation from reading past them.
     /// A partition without new offsets needs an empty stretch.
-    #[doc(hidden)]
     pub fn skip_filtered(&mut self, stretches: &[Stretch], now: u64) -> (Demand, Vec<Change>) {
         let stretches: BTreeMap<Slot, &Stretch> = stretches
             .iter()
@@ -198,21 +197,18 @@ impl Share {
     }
 }
 
-impl Standing {
-    /// Counts excluded offsets as finished although the queue has not stored that yet. Those behind a record that
-    /// waits for its first delivery still count as unseen.
-    #[doc(hidden)]
-    pub fn pass_excluded(&mut self, excluded: &Range<u64>, log_end: Offset) {
-        let (seen, end) = (self.seen.0, excluded.end.min(log_end.0));
-        let has_waiting = self.done.0 + self.counts.known() < seen;
-        if has_waiting || !(excluded.start..end).contains(&seen) {
-            return;
-        }
-        match self.done == self.seen {
-            true => self.done = Offset(end),
-            false => self.counts.finished_ahead += end - seen,
-        }
-        self.counts.unseen = self.counts.unseen.saturating_sub(end - seen);
-        self.seen = Offset(end);
+/// Counts excluded offsets as finished although the queue has not stored that yet. Those behind a record that waits for
+/// its first delivery still count as unseen.
+pub fn pass_excluded(standing: &mut Standing, excluded: &Range<u64>, log_end: Offset) {
+    let (seen, end) = (standing.seen.0, excluded.end.min(log_end.0));
+    let has_waiting = standing.done.0 + standing.counts.known() < seen;
+    if has_waiting || !(excluded.start..end).contains(&seen) {
+        return;
     }
+    match standing.done == standing.seen {
+        true => standing.done = Offset(end),
+        false => standing.counts.finished_ahead += end - seen,
+    }
+    standing.counts.unseen = standing.counts.unseen.saturating_sub(end - seen);
+    standing.seen = Offset(end);
 }

@@ -6,11 +6,10 @@
 
 use std::ops::Range;
 
-use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::Offset;
 
-use super::agenda::Bench;
-use super::latest::scan_messages;
+use super::bench::Bench;
+use super::bounds::{scan_messages, threshold};
 use super::salt::hint_of;
 use super::share::Share;
 use super::{Found, Queue, Ranges, Stretch};
@@ -26,7 +25,7 @@ const SHORT_SCANS: usize = 32;
 const CROSSED: u64 = 16;
 
 /// What the stretches of one partition have said about replacements.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub(super) struct Replacements {
     /// The reported records that the filter excludes.
     excluded: Ranges,
@@ -49,7 +48,6 @@ impl Replacements {
 impl Queue {
     /// Notes whether the consumer sends stretches. Returns whether the queue has changed, and must then be written as a
     /// whole. From cluster level 5.
-    #[doc(hidden)]
     pub fn set_filtered(&mut self, is_filtered: bool) -> bool {
         let is_change = self.latest_per_key && self.is_filtered != is_filtered;
         if is_change {
@@ -91,7 +89,7 @@ impl Share {
     pub(super) fn key_hints(&self, most: usize) -> Option<Vec<u32>> {
         let tracked = self.open.values().map(|entry| entry.key);
         let keys = tracked.chain(self.parked.index.keys());
-        (self.messages() <= most).then(|| keys.filter(|key| *key != 0).map(hint_of).collect())
+        (self.messages() <= most).then(|| keys.flatten().map(|key| hint_of(key.get())).collect())
     }
 
     /// Where the stretches end, and what they have said.

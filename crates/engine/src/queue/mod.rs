@@ -8,13 +8,15 @@
 //! The durable part is the fold of the queue's [`Change`]s. A method that changes it has applied its
 //! changes when it returns; its answer counts once they are committed. Times are of two kinds: `now`
 //! is the coordinator's monotonic clock in milliseconds, by which locks and pauses end; `wall` is
-//! for messages that are scheduled. A new coordinator gives every lock its full length again
+//! for messages that are scheduled. A new coordinator gives every lock its stored length again
 //! ([`resume`](Queue::resume)), so that none is shorter than was promised.
 
 mod acknowledge;
 mod acquire;
 mod agenda;
+mod bench;
 mod bounds;
+mod bytes;
 mod cancel;
 mod cancelled;
 mod change;
@@ -23,14 +25,18 @@ mod detached;
 mod exits;
 mod filtered;
 mod filtered_keys;
-mod hidden;
 mod idle;
+#[cfg(test)]
+mod invariants;
 mod key_modes;
 mod latest;
+mod new_messages;
 mod obstacles;
 mod overdue;
 mod parked;
 mod prepared;
+mod read;
+pub mod released;
 mod reserve;
 mod runs;
 mod salt;
@@ -38,6 +44,7 @@ mod settings;
 mod share;
 mod standing;
 mod state;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod token;
@@ -45,14 +52,15 @@ mod uncopied;
 
 pub use crate::ranges::Ranges;
 pub use acknowledge::{Action, DeadLetter, LockLost};
-pub use acquire::{Candidate, Found, Lease, Read, Reservation};
+pub use acquire::Lease;
 pub use cancel::{Cancellation, Outlook};
 pub use change::{Cause, Change, Step};
 pub use describe::{Counts, Standing};
 pub use exits::Exits;
-pub use filtered::{Demand, Restart, Stretch};
+pub use filtered::{Demand, Restart, Stretch, pass_excluded};
 pub use parked::{Claim, ParkingBudget};
 pub use prepared::{Prepared, Undecided};
+pub use read::{Candidate, CandidateKind, Found, Key, Read, ReadKind, Reservation};
 pub use salt::key_hint;
 pub use settings::Settings;
 pub use state::Queue;

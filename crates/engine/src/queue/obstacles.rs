@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pilgrimage_core::types::Timestamp;
 
-use super::Queue;
 use super::share::Stage;
+use super::{Key, Queue};
 
 /// Deliveries from which a message counts as failing again and again.
 const RETRIED: u32 = 3;
@@ -26,7 +26,6 @@ impl Stage {
 
 impl Queue {
     /// For how many milliseconds a consumer has had the oldest lock that has not expired.
-    #[doc(hidden)]
     pub fn oldest_lock(&self, now: u64) -> Option<u64> {
         let running = self.agenda.leases.iter().filter(|(until, ..)| now < *until);
         let starts = running.filter_map(|(_, slot, offset)| {
@@ -36,14 +35,14 @@ impl Queue {
     }
 
     /// The messages that have failed most often, each under a name that lasts across deliveries.
-    #[doc(hidden)]
     pub fn retried(&self) -> Vec<String> {
         let mut most = BTreeSet::new();
         for (slot, share) in self
             .slots()
             .filter_map(|slot| Some((slot, self.share(slot)?)))
         {
-            for (offset, entry) in share.open.iter().filter(|(_, it)| RETRIED <= it.attempt) {
+            let entries = share.open.iter().chain(share.states.entries());
+            for (offset, entry) in entries.filter(|(_, it)| RETRIED <= it.attempt) {
                 most.insert((Reverse(entry.attempt), slot, *offset));
                 if LISTED < most.len() {
                     most.pop_last();
@@ -56,7 +55,6 @@ impl Queue {
     }
 
     /// The messages that wait only because an earlier one of their key is not due yet.
-    #[doc(hidden)]
     pub fn behind_delays(&self, wall: Timestamp) -> u64 {
         let mut count = 0;
         for share in self
@@ -65,13 +63,13 @@ impl Queue {
             .filter_map(|slot| self.share(slot))
         {
             let mut delayed = BTreeSet::new();
-            for entry in share.open.values().filter(|it| it.key != 0) {
+            for entry in share.open.values().filter(|it| it.key.is_some()) {
                 match entry.stage {
                     Stage::Kept { at } if wall < at => _ = delayed.insert(entry.key),
                     _ => count += u64::from(delayed.contains(&entry.key)),
                 }
             }
-            let (index, mut parked) = (&share.parked.index, BTreeMap::<u64, u64>::new());
+            let (index, mut parked) = (&share.parked.index, BTreeMap::<Key, u64>::new());
             for message in index.past_due(0, wall) {
                 *parked.entry(message.key).or_default() += 1;
                 if PARKED_KEYS < parked.len() {
@@ -79,7 +77,9 @@ impl Queue {
                 }
             }
             for (key, messages) in parked {
-                if delayed.contains(&key) || index.first_of(key).is_some_and(|it| wall < it.due) {
+                let first = index.first_of(key).filter(|it| wall < it.due);
+                let is_retry = |offset| share.entry(offset).is_some_and(|it| 0 < it.attempt);
+                if delayed.contains(&key) || first.is_some_and(|it| !is_retry(it.offset)) {
                     count += messages;
                 }
             }

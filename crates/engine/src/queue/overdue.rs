@@ -5,6 +5,7 @@ use pilgrimage_core::types::Timestamp;
 
 use super::acknowledge::Draft;
 use super::share::Stage;
+use super::state::pop_if;
 use super::{Cause, Change, Queue, Slot, Step};
 
 /// How long a message waits for that acquire, in milliseconds. Retention could otherwise delete it without a letter.
@@ -12,7 +13,6 @@ const GRACE_MS: u64 = 3_600_000;
 
 impl Queue {
     /// Switches this on, and returns whether it was off. The queue must then be written as a whole.
-    #[doc(hidden)]
     pub fn spare_overdue(&mut self) -> bool {
         !std::mem::replace(&mut self.spares_overdue, true)
     }
@@ -35,14 +35,7 @@ impl Queue {
         if !self.spares_overdue {
             return;
         }
-        while let Some((_, slot, offset)) = self
-            .agenda
-            .overdue
-            .first()
-            .copied()
-            .filter(|it| it.0 <= now)
-        {
-            self.agenda.overdue.pop_first();
+        while let Some((_, slot, offset)) = pop_if(&mut self.agenda.overdue, |it| it.0 <= now) {
             if self.overdue_until(slot, offset, now).is_some() {
                 self.agenda.exhausted.insert((slot, offset));
             }
@@ -56,7 +49,6 @@ impl Queue {
     }
 
     /// Lets the messages die that have waited for an acquire.
-    #[doc(hidden)]
     pub fn end_overdue(&mut self, now: u64, wall: Timestamp) -> Vec<Change> {
         if !self.spares_overdue || self.defers_deaths(now) {
             return Vec::new();

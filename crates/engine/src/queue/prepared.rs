@@ -35,7 +35,7 @@ pub struct Prepared {
     transaction: Undecided,
     #[serde(rename = "m")]
     moves: Moves,
-    /// How long their consumer gets them if it does not: as long as the longest of their locks.
+    /// How long their consumer gets them if it does not: as long as the longest of their stored locks.
     #[serde(rename = "l")]
     lock_ms: u32,
 }
@@ -117,7 +117,7 @@ impl Queue {
             };
             cut(&mut step, &mut reasons);
             let entry = self.share(token.slot);
-            let entry = entry.and_then(|share| share.open.get(&token.offset));
+            let entry = entry.and_then(|share| share.entry(token.offset));
             if let Some(Stage::Leased { lock_ms: its, .. }) = entry.map(|entry| entry.stage) {
                 lock_ms = its.max(lock_ms);
             }

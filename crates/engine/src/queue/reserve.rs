@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{Offset, Partition, Timestamp, limits};
 
-use super::agenda::{Look, Reserved};
-use super::{Queue, Read, Reservation, Slot, bounds};
+use super::agenda::{Look, LookKind, Reserved};
+use super::bounds::{self, threshold};
+use super::{Queue, Read, Reservation, Slot};
 
 /// How long a reservation lasts, in milliseconds: longer than a read takes.
 const RESERVED_MS: u64 = 15_000;
@@ -28,7 +28,6 @@ impl Queue {
     }
 
     /// Lets the leases of a reservation count as no delivery, so that their messages keep their attempts.
-    #[doc(hidden)]
     pub fn count_no_delivery(&mut self, reservation: &Reservation) {
         if let Some(reserved) = self.agenda.reservations.get_mut(&reservation.id) {
             reserved.is_counted = false;
@@ -57,7 +56,7 @@ impl Queue {
             self.look_further(&mut left, &mut looks);
         }
         let is_crowded =
-            !self.agenda.ready.is_empty() || (left == 0 && looks.iter().all(|look| look.known));
+            !self.agenda.ready.is_empty() || (left == 0 && looks.iter().all(Look::is_tracked));
         self.agenda.due_streak = if is_crowded { streak + 1 } else { 0 };
         looks.splice(..0, self.index_looks(false));
         looks
@@ -80,7 +79,7 @@ impl Queue {
                 topic: self.topics.get(&look.slot.0)?.id,
                 partition: Partition(look.slot.1),
                 from: Offset(look.offsets.start),
-                count: (look.offsets.end - look.offsets.start) as u32,
+                kind: look.read_kind(),
             })
         });
         let reads = reads.collect();
@@ -145,8 +144,9 @@ impl Queue {
                 .copied()
             {
                 let last = looks.last_mut();
-                let last = last
-                    .filter(|look| look.known && look.slot == slot && look.offsets.end == offset);
+                let last = last.filter(|look| {
+                    look.is_tracked() && look.slot == slot && look.offsets.end == offset
+                });
                 if let Some(look) = last {
                     look.offsets.end += 1;
                 } else {
@@ -154,7 +154,7 @@ impl Queue {
                     looks.push(Look {
                         slot,
                         offsets,
-                        known: true,
+                        kind: LookKind::Tracked,
                     });
                 }
                 live.ready.remove(&offset);
@@ -172,7 +172,6 @@ impl Queue {
     }
 
     /// Whether the queue tracks as many messages as it can, and so cannot reach newer ones.
-    #[doc(hidden)]
     pub fn is_full(&self) -> bool {
         (self.room() == 0 && !self.agenda.fresh.is_empty()) || !self.agenda.stalled.is_empty()
     }
@@ -214,7 +213,7 @@ impl Queue {
             looks.push(Look {
                 slot,
                 offsets,
-                known: false,
+                kind: LookKind::New,
             });
             self.agenda.turn = Slot(slot.0, slot.1 + 1);
         }

@@ -1,9 +1,11 @@
 //! Salts the key hashes of a queue with `latest_per_key`, so that no producer can choose a key that replaces the
 //! message of another (PROTOCOL Q11).
 
+use std::num::NonZeroU64;
+
 use pilgrimage_core::record::hash_key;
 
-use super::{Found, Queue, Reservation};
+use super::{Found, Queue, ReadKind, Reservation};
 
 /// How many low bits of a key's hash are salted. The others are its hint, which is the same in every queue.
 const SALTED_BITS: u32 = 40;
@@ -20,7 +22,6 @@ pub(super) fn hint_of(hash: u64) -> u32 {
 
 impl Queue {
     /// Gives the queue a random salt if it needs one. It must then be written as a whole. From cluster level 5.
-    #[doc(hidden)]
     pub fn ensure_salt(&mut self, random: impl FnOnce() -> [u8; 16]) -> bool {
         let is_missing = self.latest_per_key && self.salt.is_none();
         if is_missing {
@@ -31,7 +32,6 @@ impl Queue {
 
     /// Replaces the key hashes that scans have found. Each is the first half of a 128-bit hash, and `tails` has the
     /// second halves for each read.
-    #[doc(hidden)]
     pub fn salt_keys(
         &mut self,
         reservation: &Reservation,
@@ -50,16 +50,19 @@ impl Queue {
                 let salted = u128::from_le_bytes(hash_key(&input)) as u64;
                 let salted = (salted & SALTED) | (plain & !SALTED);
                 // A key whose message is older than the salt keeps its plain hash until that is finished.
-                let latest = bench.share.latest();
-                let is_older = latest.contains_key(&plain) || bench.agenda.is_begun(plain);
+                let (unsalted, salted_key) = (message.key(), NonZeroU64::new(salted));
+                let share = &mut *bench.share;
+                let is_older = share.latest().contains_key(&unsalted)
+                    || bench.agenda.is_begun(unsalted)
+                    || !share.states.is_empty() && share.parked.index.first_of(unsalted).is_some();
                 if !is_older
-                    || read.is_for_index()
-                    || latest.contains_key(&salted)
-                    || bench.share.parked.index.first_of(salted).is_some()
+                    || read.kind == ReadKind::Index
+                    || share.latest().contains_key(&salted_key)
+                    || share.parked.index.first_of(salted_key).is_some()
                 {
                     message.key = Some(salted);
                 } else {
-                    bench.share.live.unsalted.insert(plain);
+                    share.live.unsalted.insert(unsalted);
                 }
             }
         }

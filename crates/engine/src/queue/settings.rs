@@ -150,7 +150,6 @@ impl Settings {
     }
 
     /// The action for a release with a reason. After the last delivery, the dead letter gets that reason.
-    #[doc(hidden)]
     pub fn release(&self, token: Token, delay_ms: Option<u64>, reason: &str) -> Action {
         match self.max_deliveries <= token.attempt && !reason.is_empty() {
             true => Action::Reject {

@@ -6,10 +6,12 @@ use std::ops::Range;
 use pilgrimage_core::types::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::acquire::Choice;
+use super::bytes::runs;
 use super::cancelled::Cancelled;
 use super::filtered::Filtered;
-use super::parked::Parked;
-use super::{Cause, Ranges};
+use super::parked::{Parked, States};
+use super::{Cause, Key, Ranges, Step};
 
 /// One partition as one queue consumes it (KIP-932 calls it a share-partition).
 ///
@@ -56,12 +58,15 @@ pub(super) struct Share {
     /// From cluster level 5.
     #[serde(rename = "p", default, skip_serializing_if = "Parked::is_empty")]
     pub(super) parked: Parked,
+    /// Of those parked messages whose state the log does not tell. From cluster level 6.
+    #[serde(rename = "s", default, skip_serializing_if = "States::is_empty")]
+    pub(super) states: States,
     #[serde(skip)]
     pub(super) live: Live,
 }
 
 /// What follows from the durable part, or concerns this coordinator only.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Live {
     /// What is unseen and not reserved.
     pub(super) free: Ranges,
@@ -74,11 +79,11 @@ pub(super) struct Live {
     /// Those of them that are new and had no delay.
     pub(super) undelayed: BTreeSet<u64>,
     /// The unfinished messages of each key.
-    pub(super) keys: BTreeSet<(u64, u64)>,
+    pub(super) keys: BTreeSet<(Key, u64)>,
     /// With `latest_per_key`, the offset of each key's latest unfinished message.
-    pub(super) latest: Option<BTreeMap<u64, u64>>,
+    pub(super) latest: Option<BTreeMap<Key, u64>>,
     /// The key hashes that are older than the salt. Their messages are not parked, because an index has salted ones.
-    pub(super) unsalted: BTreeSet<u64>,
+    pub(super) unsalted: BTreeSet<Key>,
     /// Whether the last scan stopped short of the end of the log.
     pub(super) is_scanning: bool,
     /// Up to where a full queue has compared unseen records with its open messages.
@@ -101,21 +106,21 @@ pub(super) struct Live {
 }
 
 /// A message that is not finished.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Entry {
     /// Number of deliveries.
     pub(super) attempt: u32,
-    /// Hash of its key in a queue that uses keys, otherwise 0.
-    pub(super) key: u64,
+    pub(super) key: Key,
     pub(super) stage: Stage,
 }
 
 /// Times are milliseconds of the coordinator's monotonic clock, but for those named `at`.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) enum Stage {
     /// A consumer has it, or had it and has let the time pass.
     #[serde(rename = "l")]
     Leased {
+        /// What a new coordinator grants: at least what is left of the lock.
         #[serde(rename = "m")]
         lock_ms: u32,
         #[serde(skip)]
@@ -153,29 +158,26 @@ pub(super) enum Stage {
     },
 }
 
-/// Queues are equal if what is written down of them is.
-impl PartialEq for Stage {
-    fn eq(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::Leased { lock_ms, .. }, Self::Leased { lock_ms: other, .. }) => lock_ms == other,
-            (Self::Held, Self::Held) | (Self::Released { .. }, Self::Released { .. }) => true,
-            (Self::Kept { at }, Self::Kept { at: other }) => at == other,
-            (
-                Self::Paused { delay_ms, at, .. },
-                Self::Paused {
-                    delay_ms: other,
-                    at: other_at,
-                    ..
-                },
-            ) => (delay_ms, at) == (other, other_at),
-            _ => false,
+impl Entry {
+    /// The entry without the times of this coordinator's clock.
+    pub(super) fn stored(mut self) -> Self {
+        match &mut self.stage {
+            Stage::Leased { until, since, .. } => (*until, *since) = (0, 0),
+            Stage::Released { since: time } | Stage::Paused { until: time, .. } => *time = 0,
+            Stage::Held | Stage::Kept { .. } => {}
         }
+        self
     }
 }
 
-impl PartialEq for Live {
-    fn eq(&self, _: &Self) -> bool {
-        true
+impl Stage {
+    /// Until when a consumer or a transaction has the message, or had it.
+    pub(super) fn locked_until(self) -> Option<u64> {
+        match self {
+            Self::Leased { until, .. } => Some(until),
+            Self::Held => Some(u64::MAX),
+            Self::Released { .. } | Self::Paused { .. } | Self::Kept { .. } => None,
+        }
     }
 }
 
@@ -216,7 +218,52 @@ impl Share {
             redriven: BTreeSet::new(),
             cancelled: Cancelled::default(),
             parked: Parked::default(),
+            states: States::default(),
             live: Live::default(),
+        }
+    }
+
+    /// A copy of what is stored.
+    pub(super) fn stored(&self) -> Self {
+        let mut states = self.states.clone();
+        states.values_mut().for_each(|it| *it = it.stored());
+        Self {
+            generation: self.generation,
+            unseen: self.unseen.clone(),
+            open: BTreeMap::from_iter(self.open.iter().map(|(at, it)| (*at, it.stored()))),
+            dying: self.dying.clone(),
+            ends: self.ends.clone(),
+            dead: self.dead,
+            expired: self.expired,
+            replaced: self.replaced.clone(),
+            redriven: self.redriven.clone(),
+            cancelled: self.cancelled.clone(),
+            parked: Parked {
+                offsets: self.parked.offsets.clone(),
+                ..Parked::default()
+            },
+            states,
+            live: Live::default(),
+        }
+    }
+
+    /// The state of a message that is tracked, or parked with it.
+    pub(super) fn entry(&self, offset: u64) -> Option<&Entry> {
+        let parked = || self.states.entries().get(&offset);
+        self.open.get(&offset).or_else(parked)
+    }
+
+    /// Takes offsets out of the unseen ones, and returns how many were there.
+    pub(super) fn see(&mut self, offsets: Range<u64>) -> u64 {
+        self.live.free.remove(offsets.clone());
+        self.unseen.remove(offsets)
+    }
+
+    /// A read has found nothing at these offsets.
+    pub(super) fn expire_unseen(&self, offsets: Range<u64>, choice: &mut Choice) {
+        if !offsets.is_empty() {
+            let missing = self.unseen.within(offsets);
+            missing.for_each(|part| choice.step(Step::Expired, part));
         }
     }
 
@@ -232,6 +279,7 @@ impl Share {
         self.ends.split_off(&end);
         self.cancelled.cut(end);
         self.parked.remove(end..u64::MAX);
+        self.states.remove(end..u64::MAX);
         self.live.end = None;
     }
 
@@ -282,9 +330,9 @@ impl Share {
     }
 
     /// Whether no unfinished message of that key stands before this one.
-    pub(super) fn is_first_of_key(&self, offset: u64, key: u64) -> bool {
+    pub(super) fn is_first_of_key(&self, offset: u64, key: Key) -> bool {
         let first = self.live.keys.range((key, 0)..).next();
-        key == 0 || first.is_none_or(|first| (key, offset) <= *first)
+        key.is_none() || first.is_none_or(|first| (key, offset) <= *first)
     }
 
     pub(super) fn bury(&mut self, offset: u64, attempt: u32) {
@@ -308,54 +356,4 @@ impl Share {
 
 fn is_zero(count: &u64) -> bool {
     *count == 0
-}
-
-/// Writes messages that stand side by side and have the same to tell as one: offsets since the last
-/// one, number, content.
-mod runs {
-    use super::*;
-    use serde::{Deserializer, Serializer};
-
-    type Run = (u64, u64, u32, Stage, u64);
-
-    pub(super) fn serialize<S: Serializer>(
-        open: &BTreeMap<u64, Entry>,
-        to: S,
-    ) -> Result<S::Ok, S::Error> {
-        let mut end = 0;
-        let mut runs: Vec<Run> = Vec::new();
-        for (offset, entry) in open {
-            let Entry {
-                attempt,
-                key,
-                stage,
-            } = *entry;
-            match runs.last_mut() {
-                Some(run) if end == *offset && (run.2, run.3, run.4) == (attempt, stage, key) => {
-                    run.1 += 1;
-                }
-                _ => runs.push((offset - end, 1, attempt, stage, key)),
-            }
-            end = offset + 1;
-        }
-        to.collect_seq(runs)
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
-        from: D,
-    ) -> Result<BTreeMap<u64, Entry>, D::Error> {
-        let mut open = BTreeMap::new();
-        let mut end: u64 = 0;
-        for (gap, count, attempt, stage, key) in Vec::<Run>::deserialize(from)? {
-            let start = end.saturating_add(gap);
-            end = start.saturating_add(count);
-            let entry = Entry {
-                attempt,
-                key,
-                stage,
-            };
-            open.extend((start..end).map(|offset| (offset, entry)));
-        }
-        Ok(open)
-    }
 }

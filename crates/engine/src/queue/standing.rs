@@ -7,10 +7,9 @@ use super::{Action, Queue, Ranges, Token};
 
 impl Queue {
     /// Whether this is a message's latest delivery, and its lock has expired.
-    #[doc(hidden)]
     pub fn has_expired(&self, token: &Token, now: u64) -> bool {
         let share = self.share(token.slot);
-        let entry = share.and_then(|it| it.open.get(&token.offset));
+        let entry = share.and_then(|it| it.entry(token.offset));
         entry.is_some_and(|it| {
             it.attempt == token.attempt
                 && matches!(it.stage, Stage::Leased { until, .. } if until <= now)
@@ -18,13 +17,11 @@ impl Queue {
     }
 
     /// Whether this delivery was accepted, or its message finished so long ago that the queue has forgotten how.
-    #[doc(hidden)]
     pub fn was_accepted(&self, token: &Token, wall: Timestamp) -> bool {
         matches!(self.judge(token, &Action::Accept, wall), Ok(None))
     }
 
     /// Which of these offsets the queue will not deliver again, and whether a consumer has one of the others.
-    #[doc(hidden)]
     pub fn finished_among(
         &self,
         (topic, partition): (TopicId, Partition),

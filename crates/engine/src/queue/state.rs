@@ -1,24 +1,23 @@
 //! The queue, its fold, and what time does to it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{Offset, Partition, Shape, Timestamp, TopicId, TopicName, limits};
 use serde::{Deserialize, Serialize};
 
 use super::acknowledge::Draft;
-use super::agenda::{Agenda, Bench};
+use super::agenda::{Agenda, Look};
+use super::bench::Bench;
+use super::bounds::{self, threshold};
 use super::change::Moves;
 use super::detached::Detached;
-use super::prepared::DECIDED_MS;
-use super::share::{Share, Stage};
+use super::share::Share;
 use super::{Cause, Change, Exits, Position, Prepared, Refusal, Settings, Slot, Step};
-use crate::queue::bounds;
 
 /// Longest time between two looks at the wall clock while messages are scheduled by it.
 pub(super) const WALL_CLOCK_MS: u64 = 10_000;
 
-/// A group that consumes topics as a work queue. Two are equal if what is written down of them is.
+/// A group that consumes topics as a work queue.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Queue {
     /// Raised by each reset.
@@ -90,6 +89,22 @@ impl Queue {
         };
         queue.follow(topics, starts, 0);
         Ok(queue)
+    }
+
+    /// A copy of what is stored: the queue as another coordinator loads it, before it [resumes](Self::resume).
+    pub fn stored(&self) -> Self {
+        let topics = self.topics.iter().map(|(number, Followed { id, shares })| {
+            let shares = shares.iter().map(Share::stored).collect();
+            (*number, Followed { id: *id, shares })
+        });
+        Self {
+            settings: self.settings.clone(),
+            topics: topics.collect(),
+            prepared: self.prepared.clone(),
+            detached: self.detached.clone(),
+            agenda: Agenda::default(),
+            ..*self
+        }
     }
 
     /// The settings.
@@ -206,7 +221,6 @@ impl Queue {
 
     /// Raises the generation to at least `floor`, which voids all tokens. Returns whether the queue has changed,
     /// and must then be written as a whole.
-    #[doc(hidden)]
     pub fn raise_generation(&mut self, floor: u64) -> bool {
         if floor <= self.generation {
             return false;
@@ -326,45 +340,12 @@ impl Queue {
         }
     }
 
-    /// Takes the queue over from another coordinator, after the fold: leases and pauses begin anew,
-    /// with their full length. Only of pauses that consumers chose is it known how much is left.
-    pub fn resume(&mut self, now: u64, wall: Timestamp) {
-        self.agenda.wanted = now;
-        self.agenda.exits = Exits::default();
-        let due = now.saturating_add(DECIDED_MS);
-        self.agenda.undecided = self.prepared.keys().map(|id| (*id, due)).collect();
-        for share in self.topics.values_mut().flat_map(|topic| &mut topic.shares) {
-            share.live.end = None;
-            for entry in share.open.values_mut() {
-                match &mut entry.stage {
-                    Stage::Leased {
-                        lock_ms,
-                        until,
-                        since,
-                    } => {
-                        (*since, *until) = (now, now.saturating_add((*lock_ms).into()));
-                    }
-                    Stage::Released { since } => *since = now,
-                    Stage::Paused {
-                        delay_ms,
-                        at,
-                        until,
-                    } => {
-                        let left = at.0.saturating_sub(wall.0);
-                        let left = u64::try_from(left).unwrap_or(0).min(*delay_ms);
-                        *until = now.saturating_add(left);
-                    }
-                    Stage::Held | Stage::Kept { .. } => {}
-                }
-            }
-        }
-        self.arrange();
-    }
-
-    /// What time has brought about: messages whose last delivery is over die.
+    /// What time has brought about: locks and backoffs end, and messages whose last delivery is over die.
     pub fn tick(&mut self, now: u64, wall: Timestamp) -> Vec<Change> {
         // Each death may be followed by that of the next message of its key.
-        std::iter::from_fn(|| self.end_exhausted(now, wall)).collect()
+        let mut changes = Vec::from_iter(std::iter::from_fn(|| self.end_exhausted(now, wall)));
+        changes.extend(self.store_progress(now, wall));
+        changes
     }
 
     fn end_exhausted(&mut self, now: u64, wall: Timestamp) -> Option<Change> {
@@ -409,14 +390,15 @@ impl Queue {
             .overdue
             .first()
             .map(|it| it.0.max(agenda.defers_until));
-        [timer, scheduled, reserved, overdue]
+        let alone = agenda.left_alone.first().map(|(until, _)| *until);
+        let progress = self.next_progress();
+        [timer, scheduled, reserved, overdue, alone, progress]
             .into_iter()
             .flatten()
             .min()
     }
 
     /// Whether messages are dying, or held for a transaction.
-    #[doc(hidden)]
     pub fn has_chores(&self) -> bool {
         !self.agenda.dying.is_empty() || !self.prepared.is_empty()
     }
@@ -432,39 +414,23 @@ impl Queue {
             let reserved = first.remove();
             self.return_all(&reserved);
         }
-        while let Some((until, slot, _)) = self.agenda.leases.first().copied()
-            && until <= now
-        {
-            self.agenda.leases.pop_first();
+        while let Some((_, slot, offset)) = pop_if(&mut self.agenda.leases, |it| it.0 <= now) {
+            self.agenda.lapsed.insert((slot, offset));
             if let Some(mut bench) = self.bench(slot) {
                 bench.share.live.leased -= 1;
                 bench.settle();
             }
         }
-        while let Some((_, slot, offset)) = self.agenda.timers.first().copied()
-            && self
-                .agenda
-                .timers
-                .first()
-                .is_some_and(|(due, ..)| *due <= now)
-        {
-            self.agenda.timers.pop_first();
+        while let Some((_, slot)) = pop_if(&mut self.agenda.left_alone, |it| it.0 <= now) {
+            self.settle(slot);
+        }
+        while let Some((_, slot, offset)) = pop_if(&mut self.agenda.timers, |it| it.0 <= now) {
             self.wake(slot, offset);
         }
-        while let Some((_, slot, offset)) = self.agenda.scheduled.first().copied()
-            && self
-                .agenda
-                .scheduled
-                .first()
-                .is_some_and(|(due, ..)| *due <= wall)
-        {
-            self.agenda.scheduled.pop_first();
+        while let Some((_, slot, offset)) = pop_if(&mut self.agenda.scheduled, |it| it.0 <= wall) {
             self.wake(slot, offset);
         }
-        while let Some((due, slot, start, end)) = self.agenda.passed.first().copied()
-            && due <= wall
-        {
-            self.agenda.passed.pop_first();
+        while let Some((_, slot, start, end)) = pop_if(&mut self.agenda.passed, |it| it.0 <= wall) {
             if let Some(mut bench) = self.bench(slot) {
                 bench.share.free_unseen(start..end);
                 bench.settle();
@@ -511,6 +477,13 @@ impl Queue {
         })
     }
 
+    pub(super) fn reserved_bench(&mut self, look: &Look) -> Bench<'_> {
+        match self.bench(look.slot) {
+            Some(bench) => bench,
+            None => unreachable!("reservations end when a topic is removed"),
+        }
+    }
+
     fn add(&mut self, id: TopicId, starts: &[Offset]) {
         let mut topics = self.topics.iter();
         let known = topics.find(|(_, topic)| topic.id == id);
@@ -554,6 +527,9 @@ impl Queue {
             next_reservation,
             undecided: std::mem::take(&mut self.agenda.undecided),
             claim: self.agenda.claim.take(),
+            lapsed: std::mem::take(&mut self.agenda.lapsed),
+            checkpoint: self.agenda.checkpoint,
+            resumed_at: self.agenda.resumed_at,
             wanted: self.agenda.wanted,
             exits: self.agenda.exits,
             now: self.agenda.now,
@@ -567,6 +543,11 @@ impl Queue {
         }
         self.update_claim();
     }
+}
+
+/// Takes out the first timer if it is due.
+pub(super) fn pop_if<T: Ord>(timers: &mut BTreeSet<T>, is_due: impl Fn(&T) -> bool) -> Option<T> {
+    is_due(timers.first()?).then(|| timers.pop_first())?
 }
 
 fn share(topics: &mut BTreeMap<u32, Followed>, slot: Slot) -> Option<&mut Share> {

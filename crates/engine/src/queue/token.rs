@@ -33,13 +33,11 @@ impl Token {
     }
 
     /// What the tokens of all deliveries of the message have in common.
-    #[doc(hidden)]
     pub fn without_attempt(self) -> Self {
         Self { attempt: 0, ..self }
     }
 
     /// Its generation, the two numbers of its slot, its offset and its attempt.
-    #[doc(hidden)]
     pub fn numbers(self) -> [u64; 5] {
         let Slot(topic, partition) = self.slot;
         [

@@ -77,7 +77,6 @@ impl Queue {
     }
 
     /// The uncopied letters there, including those of transactions that may have committed.
-    #[doc(hidden)]
     pub fn uncopied(&self, extents: &[Extent]) -> Uncopied {
         let mut uncopied = Uncopied::default();
         for (slot, offsets) in extents.iter().flat_map(|extent| self.within(extent)) {
@@ -99,7 +98,6 @@ impl Queue {
 
     /// Returns the letters that a change of these records must wait for. While there are any, further deaths are
     /// deferred, so that the wait ends however fast messages fail.
-    #[doc(hidden)]
     pub fn drain(
         &mut self,
         extents: &[Extent],
@@ -117,13 +115,11 @@ impl Queue {
     }
 
     /// Whether a change is waiting for letters, so that no message should die.
-    #[doc(hidden)]
     pub fn defers_deaths(&self, now: u64) -> bool {
         now < self.agenda.defers_until
     }
 
     /// Remembers why letters could not be copied, until none is left.
-    #[doc(hidden)]
     pub fn note_copy(&mut self, error: Option<String>) {
         if error.is_some() || self.agenda.dying.is_empty() {
             self.agenda.copy_error = error;

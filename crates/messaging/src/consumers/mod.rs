@@ -28,7 +28,7 @@ use crate::{GroupError, Listed, QueuePartition};
 use pilgrimage_core::health::{ConsumerKind, HealthState, Lane, Sample};
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName, TopicPartition};
 use pilgrimage_engine::group::{Description, Group, Phase, REDRIVE};
-use pilgrimage_engine::queue::Standing;
+use pilgrimage_engine::queue::{Standing, pass_excluded};
 use pilgrimage_node::coordinator::Held;
 use pilgrimage_node::node::Node;
 
@@ -437,7 +437,7 @@ impl Consumers {
                     let first = excluded.partition_point(|(at, _)| (at.topic, at.partition) < key);
                     for (at, offsets) in &excluded[first..] {
                         match bounds.filter(|_| (at.topic, at.partition) == key) {
-                            Some((_, end)) => standing.pass_excluded(offsets, *end),
+                            Some((_, end)) => pass_excluded(&mut standing, offsets, *end),
                             None => break,
                         }
                     }

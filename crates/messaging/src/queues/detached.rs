@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Queues, find, refuse};
+use super::{Queues, find, refuse, store_whole};
 use crate::coordinators::question;
 use crate::{From, GroupError};
 use pilgrimage_core::types::{Capability, Code, GroupName, TopicName};
 use pilgrimage_engine::group::Offsets;
 use pilgrimage_engine::queue::Position;
-use pilgrimage_node::coordinator::{Held, Subject};
+use pilgrimage_node::coordinator::Held;
 
 /// Tells a coordinator's queues that logs were truncated to these ends, and returns those that have forgotten
 /// cancellations in a removed topic. From cluster level 6.
@@ -29,8 +29,7 @@ question!(
         for name in names {
             let queue = find(desk, &name)?;
             if queue.cut_detached(&asked.0) {
-                let whole = Held::Queue(Box::new(queue.clone()));
-                desk.put(Subject::Group(name.clone()), whole);
+                store_whole(desk, &name)?;
                 cut.push((name, ()));
             }
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Configure, Queues, find, keep};
+use super::{Configure, Queues, find, keep, store_whole};
 use crate::coordinators::error::Denial;
 use crate::coordinators::{Question, question};
 use crate::topics::letters::{CopyWait, drain};
@@ -13,7 +13,7 @@ use crate::topics::sqs::ExpireBacklog;
 use crate::{FetchError, GroupError};
 use pilgrimage_core::types::{Capability, GroupName, Partition, Timestamp, TopicName};
 use pilgrimage_engine::queue::{Exits, Extent, Position, Refusal, Settings, Uncopied};
-use pilgrimage_node::coordinator::{Desk, Held, Subject};
+use pilgrimage_node::coordinator::{Desk, Subject};
 use pilgrimage_node::node::{RouteError, TopicError};
 
 fn check_copied(desk: &mut Desk<'_>, name: &GroupName, extents: &[Extent]) -> Result<(), Denial> {
@@ -43,10 +43,9 @@ pub(super) fn reconfigure(
         true => queue.configure_keeping_cancellations(settings, &topics, starts, now)?,
         false => (queue.configure(settings, &topics, starts, now)?, false),
     };
-    let whole = has_kept.then(|| Held::Queue(Box::new(queue.clone())));
     keep(desk, name.clone(), changes, true);
-    if let Some(whole) = whole {
-        desk.put(Subject::Group(name), whole);
+    if has_kept {
+        store_whole(desk, &name)?;
     }
     Ok(())
 }
@@ -80,8 +79,7 @@ question!(CutQueue, "/queue/cut", (), |asked, desk| {
     let now = desk.now;
     let queue = find(desk, &asked.queue)?;
     queue.truncate(asked.positions, now);
-    let whole = Held::Queue(Box::new(queue.clone()));
-    desk.put(Subject::Group(asked.queue), whole);
+    store_whole(desk, &asked.queue)?;
     desk.stir();
     Ok(())
 });

@@ -2,12 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Acknowledge, Deliveries, find};
+use super::{Acknowledge, Deliveries, find, store_whole};
 use crate::GroupError;
 use crate::coordinators::question;
 use pilgrimage_core::types::{Capability, GroupName};
 use pilgrimage_engine::queue::{Action, LockLost, Token};
-use pilgrimage_node::coordinator::{Held, Subject};
 
 /// Acknowledges only the messages whose locks have not expired.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -44,8 +43,7 @@ pub(crate) struct SpareOverdue(GroupName);
 question!(SpareOverdue, "/queue/spare-overdue", (), |asked, desk| {
     let queue = find(desk, &asked.0)?;
     if queue.spare_overdue() {
-        let whole = Held::Queue(Box::new(queue.clone()));
-        desk.put(Subject::Group(asked.0), whole);
+        store_whole(desk, &asked.0)?;
     }
     Ok(())
 });

@@ -13,7 +13,7 @@ use pilgrimage_core::tuning::{self, RarePath, threshold};
 use pilgrimage_core::types::{
     GroupName, Offset, Partition, Timestamp, TopicId, TopicName, TopicPartition,
 };
-use pilgrimage_engine::queue::{Candidate, Found, Read};
+use pilgrimage_engine::queue::{Candidate, CandidateKind, Found, Read, ReadKind};
 
 /// Bytes read at a time from one partition; at first as many as small messages take.
 const READ_BYTES: usize = 1024 * 1024;
@@ -100,7 +100,7 @@ impl MessageReader {
                 found[scan] = None;
             }
         }
-        if reads.iter().any(|it| it.is_scan() && !it.is_for_index()) {
+        if reads.iter().any(finds_replacements) {
             Box::pin(self.drop_replaced_elsewhere(reads, &records, &mut found)).await;
         }
         (found, retained_from, key_tails, records)
@@ -137,7 +137,7 @@ impl MessageReader {
                 .find_hidden(names.get(&topic)?, partition, since, &keys);
             for (message, occurs) in messages.into_iter().zip(search.await.ok()?.1) {
                 if occurs {
-                    message.mark_in_doubt();
+                    message.kind = CandidateKind::InDoubt;
                 }
             }
         }
@@ -152,7 +152,7 @@ impl MessageReader {
         read: Read,
     ) -> Result<(Found, Offset, Vec<u64>, bool), FetchError> {
         // A new leader may not know yet that the last tombstone is committed.
-        let acknowledged = if read.is_short_scan() {
+        let acknowledged = if matches!(read.kind, ReadKind::ShortScan(_)) {
             Offset::ZERO
         } else {
             let confirmed = self.reader.acknowledged_end(topic, read.partition);
@@ -168,11 +168,11 @@ impl MessageReader {
                 threshold("scan_bytes", 1024, READ_BYTES),
             )
             .await?;
-        tuning::report(RarePath::IndexRebuild, || read.is_for_index());
+        tuning::report(RarePath::IndexRebuild, || read.kind == ReadKind::Index);
         tuning::report(RarePath::PartialScan, || {
-            !read.is_for_index() && !read.is_short_scan() && found.to < found.end
+            read.kind == ReadKind::Scan && found.to < found.end
         });
-        if !read.is_for_index() {
+        if finds_replacements(&read) {
             // A copy may be written beside its original, wherever that is.
             let written = records
                 .iter()
@@ -186,7 +186,8 @@ impl MessageReader {
         let tails = records
             .iter()
             .map(|it| it.record.key.as_deref().map_or(0, tail));
-        let has_hidden = !read.is_for_index() && found.end <= found.to && found.end < acknowledged;
+        let has_hidden =
+            finds_replacements(&read) && found.end <= found.to && found.end < acknowledged;
         Ok((found, retained_from, tails.collect(), has_hidden))
     }
 
@@ -284,7 +285,7 @@ impl MessageReader {
                         true => bytes += stored.record.size(),
                         false => left -= 1,
                     }
-                    messages.push(match read.is_scan() && !read.is_for_index() {
+                    messages.push(match finds_replacements(read) {
                         true if is_replacing => {
                             candidate(&record).replacing(record.value.is_none())
                         }
@@ -338,16 +339,21 @@ fn candidate(record: &RecordRef<'_>) -> Candidate {
             let [a, b, c, d, e, f, g, h, ..] = hash_key(key);
             u64::from_le_bytes([a, b, c, d, e, f, g, h])
         }),
-        deliver_at: deliver_at(record),
+        kind: CandidateKind::Message(deliver_at(record)),
     }
 }
 
+fn finds_replacements(read: &Read) -> bool {
+    matches!(read.kind, ReadKind::Scan | ReadKind::ShortScan(_))
+}
+
 fn end_of(read: &Read) -> Offset {
-    Offset(read.from.0.saturating_add(read.count.into()))
+    Offset(read.from.0.saturating_add(read.max_messages().into()))
 }
 
 fn is_near(read: &Read, next: &Read) -> bool {
     (read.topic, read.partition) == (next.topic, next.partition)
+        && !(read.is_scan() || next.is_scan())
         && next
             .from
             .0

@@ -47,7 +47,8 @@ use pilgrimage_core::types::{
     Capability, GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName, limits,
 };
 use pilgrimage_engine::queue::{
-    Action, Change, Found, Lease, LockLost, Position, Queue, Reservation, Settings, Standing, Token,
+    Action, Change, Found, Lease, LockLost, Position, Queue, Reservation, Settings, Standing,
+    Token, released,
 };
 use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
 use pilgrimage_node::node::Node;
@@ -65,7 +66,17 @@ pub(super) fn keep(desk: &mut Desk<'_>, name: GroupName, changes: Vec<Change>, s
     if stirs {
         desk.stir();
     }
-    desk.write(Subject::Group(name), Entry::Queue(changes));
+    desk.write(
+        Subject::Group(name),
+        Entry::Queue(released::convert(changes)),
+    );
+}
+
+/// Has the whole queue written down, after a change that no [`Change`] describes.
+pub(super) fn store_whole(desk: &mut Desk<'_>, name: &GroupName) -> Result<(), Denial> {
+    let whole = Held::Queue(released::wrap(find(desk, name)?.stored()));
+    desk.write(Subject::Group(name.clone()), Entry::Whole(whole));
+    Ok(())
 }
 
 /// Whether other consumers may be waiting for what one request frees. A subscription is its queue's only consumer, and
@@ -137,7 +148,7 @@ question!(
             let mut queue = Queue::new(generation, asked.settings, &topics, &asked.starts)?
                 .with_latest_per_key(asked.latest_per_key == Some(true));
             queue.resume(now, desk.wall);
-            desk.put(subject, Held::Queue(Box::new(queue)));
+            desk.put(subject, Held::Queue(released::wrap(queue)));
             return Ok(Some(true));
         }
         let queue = find(desk, &asked.queue)?;
@@ -159,8 +170,7 @@ question!(
         if enables_order || enables_latest {
             let queue = find(desk, &asked.queue)?;
             queue.enable_key_modes(enables_order, enables_latest);
-            let whole = Held::Queue(Box::new(queue.clone()));
-            desk.put(subject, whole);
+            store_whole(desk, &asked.queue)?;
         }
         Ok(Some(false))
     }
@@ -228,8 +238,7 @@ question!(
 fn set_filtered(desk: &mut Desk<'_>, name: &GroupName, is_filtered: bool) -> Result<(), Denial> {
     let queue = find(desk, name)?;
     if queue.set_filtered(is_filtered) {
-        let whole = Held::Queue(Box::new(queue.clone()));
-        desk.put(Subject::Group(name.clone()), whole);
+        store_whole(desk, name)?;
     }
     Ok(())
 }
@@ -242,7 +251,18 @@ impl Reserve {
         if !deaths.is_empty() {
             keep(desk, self.queue.clone(), deaths, true);
         }
+        let (parking, may_make_room) = (
+            desk.parking.take(),
+            Capability::ParkedStates.level() <= desk.level,
+        );
         let queue = find(desk, &self.queue)?;
+        if let Some(budget) = &parking {
+            queue.allow_parking(budget);
+        }
+        let mut changes = match may_make_room {
+            true => queue.make_room(now, wall),
+            false => Vec::new(),
+        };
         for (topic, partition, end) in self.ends {
             queue.grown(topic, partition, end);
         }
@@ -263,7 +283,8 @@ impl Reserve {
             due_in_ms: queue.due_in(now, wall),
         });
         let stirs = !unparked.is_empty() && is_shared(&self.queue);
-        keep(desk, self.queue, unparked, stirs);
+        changes.extend(unparked);
+        keep(desk, self.queue, changes, stirs);
         Ok(reserved)
     }
 }
@@ -290,8 +311,7 @@ question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
     let is_salted = may_salt && queue.ensure_salt(|| uuid::Uuid::new_v4().into_bytes());
     // B3: the tokens that would come next may have been issued after a restored backup was taken.
     if queue.raise_generation(restored_at) || is_salted {
-        let whole = Held::Queue(Box::new(queue.clone()));
-        desk.put(Subject::Group(asked.queue.clone()), whole);
+        store_whole(desk, &asked.queue)?;
     }
     let parking = desk.parking.take();
     let queue = find(desk, &asked.queue)?;
@@ -300,7 +320,7 @@ question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
     }
     let had = queue.has_messages(now, wall);
     queue.salt_keys(&asked.reservation, &mut found, &asked.key_tails);
-    let (mut leases, changes) = queue.acquire_over_gaps(
+    let (mut leases, changes) = queue.acquire(
         &asked.reservation,
         &found,
         &asked.retained_from,

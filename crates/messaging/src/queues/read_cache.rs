@@ -15,7 +15,7 @@ use crate::FetchError;
 use pilgrimage_core::record::{Batch, HEADER_LEN, Header, Span};
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{LeaderEpoch, Offset, TopicName};
-use pilgrimage_engine::queue::Read;
+use pilgrimage_engine::queue::{Read, ReadKind};
 use pilgrimage_node::node::rpc::PartitionKey;
 
 const MAX_ENTRIES: usize = 32;
@@ -137,11 +137,9 @@ impl MessageReader {
         let fetching = self.reader.fetch(topic, read.partition, offset, max_bytes);
         let fetched = Box::pin(self.reader.while_led(topic, read.partition, fetching)).await?;
         let next = fetched.next.offset;
-        let count = match read.is_short_scan() {
-            true => read.max_messages(),
-            false => read.count,
-        };
-        let has_rest = read.from.0.saturating_add(count.into()) < next.0;
+        let count = read.max_messages();
+        let has_end = matches!(read.kind, ReadKind::Messages(_) | ReadKind::ShortScan(_));
+        let has_rest = has_end && read.from.0.saturating_add(count.into()) < next.0;
         if let Some(source) = source.filter(|_| has_rest) {
             let (batches, end) = match decompressed_start(&fetched.batches, offset, count) {
                 Some(start) => (start.bytes().clone(), start.header.end_offset()),

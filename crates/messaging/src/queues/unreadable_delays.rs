@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::types::{GroupName, Partition, TopicName};
-use pilgrimage_engine::queue::Candidate;
+use pilgrimage_engine::queue::{Candidate, CandidateKind};
 
 /// How long health reports such a record.
 const MAX_AGE: Duration = Duration::from_secs(3600);
@@ -26,7 +26,8 @@ impl UnreadableDelays {
         records: &[StoredRecord],
     ) {
         let found = std::iter::zip(messages, records).find(|(message, stored)| {
-            message.deliver_at.is_none() && stored.record.has_unreadable_due(stored.timestamp)
+            message.kind == CandidateKind::Message(None)
+                && stored.record.has_unreadable_due(stored.timestamp)
         });
         let Some((_, stored)) = found else { return };
         let (kind, name) = queue

@@ -13,7 +13,7 @@ use crate::coordinators::question;
 use pilgrimage_core::types::{
     Capability, GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName,
 };
-use pilgrimage_engine::queue::{Extent, Queue, Uncopied};
+use pilgrimage_engine::queue::{Extent, Queue, Uncopied, released};
 use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
 use pilgrimage_node::node::TopicError;
 use pilgrimage_node::replica::FirstUncopied;
@@ -72,7 +72,10 @@ pub(crate) fn drain(desk: &mut Desk<'_>, name: &GroupName, extents: &[Extent]) -
     if !changes.is_empty() || (is_first && uncopied.count != 0) {
         desk.stir();
     }
-    desk.write(Subject::Group(name.clone()), Entry::Queue(changes));
+    desk.write(
+        Subject::Group(name.clone()),
+        Entry::Queue(released::convert(changes)),
+    );
     uncopied
 }
 
@@ -115,7 +118,10 @@ question!(ReportBounds, "/queue/bounds", (), |asked, desk| {
     let now = desk.now;
     if let Some(queue) = find(desk, &asked.0) {
         let changes = queue.learn_bounds(asked.1, &asked.2, now);
-        desk.write(Subject::Group(asked.0), Entry::Queue(changes));
+        desk.write(
+            Subject::Group(asked.0),
+            Entry::Queue(released::convert(changes)),
+        );
     }
     Ok(())
 });

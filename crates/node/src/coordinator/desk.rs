@@ -72,7 +72,7 @@ impl Desk<'_> {
 
     /// Puts something in place of what went by this name.
     pub fn put(&mut self, subject: Subject, held: Held) {
-        self.write(subject.clone(), Entry::Whole(held.clone()));
+        self.write(subject.clone(), Entry::Whole(held.stored()));
         self.fold.put(subject, held);
     }
 

@@ -13,7 +13,7 @@ use super::transactional_ids::{IdIndex, state_of};
 use pilgrimage_core::record::{Batch, Record};
 use pilgrimage_core::types::{Cutoff, Offset, Timestamp, TopicId, limits};
 use pilgrimage_engine::group::{self, Group, Topics};
-use pilgrimage_engine::queue::{self, Queue};
+use pilgrimage_engine::queue::released::{self as queue, Queue};
 
 /// The state of one subject.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -28,6 +28,16 @@ pub enum Held {
     /// One that never will be: somebody asked what had become of it when it was not. A decision that comes
     /// later finds this. Since when.
     Aborted(Timestamp),
+}
+
+impl Held {
+    /// A copy for the log or the table, without what a queue keeps only in memory.
+    pub(super) fn stored(&self) -> Self {
+        match self {
+            Self::Queue(held) => Self::Queue(queue::wrap(held.stored())),
+            Self::Group(_) | Self::Transaction(_) | Self::Aborted(_) => self.clone(),
+        }
+    }
 }
 
 /// How long the key of a transaction is known, in milliseconds.
@@ -365,7 +375,7 @@ impl Fold {
         });
         let old = old.filter_map(|(_, subject)| {
             let kept = self.kept.get(subject)?;
-            Some((subject.clone(), Entry::Whole(kept.held.clone())))
+            Some((subject.clone(), Entry::Whole(kept.held.stored())))
         });
         old.collect()
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::fold::Fold;
+use super::fold::{Fold, Kept};
 use super::table::{Note, Position, Table};
 use super::task::COMMIT;
 use crate::partition::PartitionHandle;
@@ -121,7 +121,10 @@ impl Notes {
             false => changed,
         };
         let subjects = subjects.into_iter().map(|subject| {
-            let kept = fold.kept.get(&subject).cloned();
+            let kept = fold.kept.get(&subject).map(|kept| Kept {
+                held: kept.held.stored(),
+                whole: kept.whole,
+            });
             (subject, kept)
         });
         let (done, sent) = oneshot::channel();

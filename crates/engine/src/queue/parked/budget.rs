@@ -1,12 +1,14 @@
 //! Bounds the parked messages of all queues that a node coordinates.
 
-use pilgrimage_core::tuning::threshold;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use crate::queue::bounds::threshold;
+
 /// The memory of a parked message: 2 bytes for its offset, 28 in the index, and unused capacity.
 const MESSAGE_BYTES: usize = 32;
+/// The state of a parked message and its timer take as much memory as this many further messages.
+pub(super) const STATE_WEIGHT: usize = 5;
 /// The number of messages that a queue tracks before it parks any. Smaller queues never need to rebuild an index.
 const THRESHOLD: usize = 10_000;
 
@@ -66,10 +68,18 @@ impl Claim {
     }
 }
 
-/// The clone of a queue has no index.
+/// A clone holds as much again.
 impl Clone for Claim {
     fn clone(&self) -> Self {
-        Self::new(&self.budget)
+        let mut clone = Self::new(&self.budget);
+        clone.hold(self.held);
+        clone
+    }
+}
+
+impl PartialEq for Claim {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.budget.used, &other.budget.used) && self.held == other.held
     }
 }
 

@@ -1,25 +1,27 @@
 //! The due times and key hashes of parked messages. It is never stored: a new coordinator reads it from the log.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 
 use pilgrimage_core::types::Timestamp;
 
 use super::offsets::BLOCK;
 use super::sorted::{SortedSet, insert_at, remove_at};
+use crate::queue::Key;
+use crate::queue::read::AT_ONCE;
 
 /// A parked message.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(in crate::queue) struct Waiting {
     pub(in crate::queue) offset: u64,
-    /// The hash of its key in a queue that uses keys, otherwise 0.
-    pub(in crate::queue) key: u64,
+    pub(in crate::queue) key: Key,
     pub(in crate::queue) due: Timestamp,
 }
 
 /// A message in 16 bytes.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 struct Entry {
-    key: u64,
+    key: Key,
     /// From the highest bit: the due time, `BLOCKED`, and the offset within its block.
     packed: u64,
 }
@@ -27,6 +29,8 @@ struct Entry {
 /// An earlier message of its key is unfinished, in a queue with `key_ordered`.
 const BLOCKED: u64 = BLOCK;
 const DUE_SHIFT: u32 = BLOCKED.ilog2() + 1;
+/// The latest due time that fits, over 30,000 years ahead.
+pub(super) const LATEST: Timestamp = Timestamp(i64::MAX >> DUE_SHIFT);
 
 impl Entry {
     fn due(self) -> Timestamp {
@@ -48,7 +52,7 @@ impl Entry {
 
 const NEVER: Timestamp = Timestamp(i64::MAX);
 
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq)]
 struct Block {
     /// By offset.
     entries: Vec<Entry>,
@@ -64,7 +68,7 @@ impl Block {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub(in crate::queue) struct Index {
     /// By `offset / BLOCK`. No block is empty.
     blocks: BTreeMap<u64, Block>,
@@ -74,22 +78,9 @@ pub(in crate::queue) struct Index {
     pub(in crate::queue) complete_to: u64,
 }
 
-/// A queue is cloned in order to be stored, which needs no index and must not double its memory.
-impl Clone for Index {
-    fn clone(&self) -> Self {
-        Self::default()
-    }
-}
-
-impl PartialEq for Index {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
 /// Half of the hash, and the offset. A lookup compares the other half in the entry.
-fn key_item(key: u64, offset: u64) -> [u32; 3] {
-    [key as u32, (offset >> 32) as u32, offset as u32]
+fn key_item(hash: NonZeroU64, offset: u64) -> [u32; 3] {
+    [hash.get() as u32, (offset >> 32) as u32, offset as u32]
 }
 
 impl Index {
@@ -112,8 +103,7 @@ impl Index {
         let Err(index) = block.position(offset) else {
             return;
         };
-        // The latest time that fits is over 30,000 years ahead.
-        let due = due.0.clamp(0, i64::MAX >> DUE_SHIFT) as u64;
+        let due = due.clamp(AT_ONCE, LATEST).0 as u64;
         let packed = (due << DUE_SHIFT) | (u64::from(is_blocked) * BLOCKED) | (offset % BLOCK);
         let entry = Entry { key, packed };
         insert_at(&mut block.entries, index, entry);
@@ -121,14 +111,14 @@ impl Index {
             true => block.blocked += 1,
             false => block.earliest = block.earliest.min(entry.due()),
         }
-        if key != 0 {
-            self.by_key.insert(key_item(key, offset));
+        if let Some(hash) = key {
+            self.by_key.insert(key_item(hash, offset));
         }
         self.len += 1;
     }
 
     /// Returns the message's key.
-    pub(super) fn remove(&mut self, offset: u64) -> Option<u64> {
+    pub(super) fn remove(&mut self, offset: u64) -> Option<Key> {
         let block = self.blocks.get_mut(&(offset / BLOCK))?;
         let index = block.position(offset).ok()?;
         let entry = remove_at(&mut block.entries, index);
@@ -136,31 +126,36 @@ impl Index {
         if block.entries.is_empty() {
             self.blocks.remove(&(offset / BLOCK));
         }
-        self.by_key.remove(key_item(entry.key, offset));
+        if let Some(hash) = entry.key {
+            self.by_key.remove(key_item(hash, offset));
+        }
         self.len -= 1;
         Some(entry.key)
     }
 
-    pub(in crate::queue) fn keys(&self) -> impl Iterator<Item = u64> {
+    pub(in crate::queue) fn keys(&self) -> impl Iterator<Item = Key> {
         let entries = self.blocks.values().flat_map(|block| &block.entries);
         entries.map(|entry| entry.key)
     }
 
     /// The messages of a key, by offset.
-    pub(in crate::queue) fn of_key(&self, key: u64) -> impl Iterator<Item = Waiting> {
-        let items = self.by_key.starting_at(key_item(key, 0));
-        let items = items.take_while(move |[half, ..]| key != 0 && *half == key as u32);
+    pub(in crate::queue) fn of_key(&self, key: Key) -> impl Iterator<Item = Waiting> {
+        let items = key.into_iter().flat_map(|hash| {
+            let first = key_item(hash, 0);
+            let items = self.by_key.starting_at(first);
+            items.take_while(move |item| item[0] == first[0])
+        });
         let offsets = items.map(|[_, high, low]| (u64::from(high) << 32) | u64::from(low));
         let messages = offsets.filter_map(|offset| self.get(offset));
         messages.filter(move |message| message.key == key)
     }
 
-    pub(in crate::queue) fn first_of(&self, key: u64) -> Option<Waiting> {
+    pub(in crate::queue) fn first_of(&self, key: Key) -> Option<Waiting> {
         self.of_key(key).next()
     }
 
     /// Lets the first message of a key fall due.
-    pub(in crate::queue) fn unblock(&mut self, key: u64) {
+    pub(in crate::queue) fn unblock(&mut self, key: Key) {
         if let Some(first) = self.first_of(key)
             && let Some(block) = self.blocks.get_mut(&(first.offset / BLOCK))
             && let Ok(index) = block.position(first.offset)
@@ -169,6 +164,16 @@ impl Index {
             block.entries[index].packed &= !BLOCKED;
             block.blocked -= 1;
             block.earliest = block.earliest.min(first.due);
+        }
+    }
+
+    /// Makes a message due at once, because its timer has ended.
+    pub(in crate::queue) fn set_due(&mut self, offset: u64) {
+        if let Some(block) = self.blocks.get_mut(&(offset / BLOCK))
+            && let Ok(index) = block.position(offset)
+        {
+            block.entries[index].packed %= 1 << DUE_SHIFT;
+            block.earliest = AT_ONCE;
         }
     }
 

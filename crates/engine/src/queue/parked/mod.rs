@@ -2,6 +2,8 @@
 //! (PROTOCOL Q17). From cluster level 5.
 //!
 //! A queue with many tracked messages parks further ones that must wait, and tracks each again when it can be delivered.
+//! One that is nearly full also parks those that it tracks, whatever they wait for.
+//!
 //! Invariant: with `key_ordered`, the parked messages of a key come after its tracked ones. With `latest_per_key`, a key
 //! has at most one parked message, and then no tracked one that can still be delivered.
 
@@ -11,6 +13,7 @@ mod offsets;
 mod park;
 mod rebuild;
 mod sorted;
+mod states;
 #[cfg(test)]
 mod tests;
 mod unpark;
@@ -18,7 +21,7 @@ mod unpark;
 pub use budget::{Claim, ParkingBudget};
 pub(super) use index::Waiting;
 pub(super) use park::Parker;
-pub(super) use rebuild::INDEX_READ;
+pub(super) use states::States;
 
 use std::ops::Range;
 
@@ -26,7 +29,8 @@ use serde::{Deserialize, Serialize};
 
 use self::index::Index;
 use self::offsets::OffsetSet;
-use super::agenda::Bench;
+use super::Key;
+use super::bench::Bench;
 use super::share::Share;
 
 /// The parked messages of one partition. The index has a subset of the offsets.
@@ -53,12 +57,12 @@ impl Parked {
     }
 
     /// Removes the messages in `range`, and returns their keys as far as they are known.
-    pub(super) fn remove(&mut self, range: Range<u64>) -> Vec<Option<u64>> {
+    pub(super) fn remove(&mut self, range: Range<u64>) -> Vec<Key> {
         let offsets = Vec::from_iter(self.offsets.within(range));
         // From the end, so that little memory moves.
         let keys = offsets.into_iter().rev().map(|offset| {
             self.offsets.remove(offset);
-            self.index.remove(offset)
+            self.index.remove(offset).flatten()
         });
         keys.collect()
     }
@@ -80,23 +84,32 @@ impl Share {
     }
 
     /// With `key_ordered`, whether a tracked message has this key.
-    fn tracks_key(&self, key: u64) -> bool {
+    fn tracks_key(&self, key: Key) -> bool {
         !self.is_first_of_key(u64::MAX, key)
     }
 }
 
 impl Bench<'_> {
+    /// The fold of [`Step::Parked`](super::Step::Parked).
+    pub(super) fn park(&mut self, offsets: Range<u64>) {
+        self.share.see(offsets.clone());
+        for offset in offsets {
+            self.remove(offset);
+            self.share.parked.offsets.insert(offset);
+        }
+    }
+
     /// Finishes the parked messages in `range`, and returns their number.
     pub(super) fn finish_parked(&mut self, range: Range<u64>) -> u64 {
         let keys = self.share.parked.remove(range);
-        for key in keys.iter().flatten() {
+        for key in &keys {
             self.unblock_parked(*key);
         }
         keys.len() as u64
     }
 
     /// Lets the first parked message of a key fall due, unless a tracked one comes before it.
-    pub(super) fn unblock_parked(&mut self, key: u64) {
+    pub(super) fn unblock_parked(&mut self, key: Key) {
         if self.settings.key_ordered && !self.share.tracks_key(key) {
             self.share.parked.index.unblock(key);
         }

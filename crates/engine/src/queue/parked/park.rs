@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use super::budget::STATE_WEIGHT;
 use super::{Claim, ParkingBudget, Waiting};
 use crate::queue::share::Share;
-use crate::queue::{Queue, Ranges, Slot};
+use crate::queue::{Key, Queue, Slot};
 
-/// The most bytes that the parked offsets of a queue take in its stored state, which must fit into one batch.
+/// The most bytes that the parked messages of a queue take in its stored state, which must fit into one batch.
 const STORED_BYTES: usize = 8 * 1024 * 1024;
 
 /// Collects the messages that one read parks.
@@ -18,7 +19,7 @@ pub(in crate::queue) struct Parker {
     to_track: usize,
     to_track_undelayed: usize,
     messages: Vec<Waiting>,
-    keys: BTreeSet<u64>,
+    keys: BTreeSet<Key>,
 }
 
 impl Parker {
@@ -48,28 +49,23 @@ impl Parker {
     }
 
     /// Whether a message of this key is parked, by this read or an earlier one.
-    pub(in crate::queue) fn has_key(&self, share: &Share, key: u64) -> bool {
-        key != 0 && (self.keys.contains(&key) || share.parked.index.first_of(key).is_some())
+    pub(in crate::queue) fn has_key(&self, share: &Share, key: Key) -> bool {
+        key.is_some() && (self.keys.contains(&key) || share.parked.index.first_of(key).is_some())
     }
 
     pub(in crate::queue) fn len(&self) -> usize {
         self.messages.len()
     }
 
-    /// The messages by offset, and their offsets.
-    pub(in crate::queue) fn finish(mut self) -> (Vec<Waiting>, Ranges) {
+    /// The messages by offset.
+    pub(in crate::queue) fn finish(mut self) -> Vec<Waiting> {
         self.messages.sort_unstable_by_key(|it| it.offset);
-        let mut offsets = Ranges::default();
-        for message in &self.messages {
-            offsets.insert(message.offset..message.offset + 1);
-        }
-        (self.messages, offsets)
+        self.messages
     }
 }
 
 impl Queue {
     /// Lets the queue park messages within this budget. From cluster level 5.
-    #[doc(hidden)]
     pub fn allow_parking(&mut self, budget: &ParkingBudget) {
         self.agenda.claim.get_or_insert_with(|| Claim::new(budget));
         self.update_claim();
@@ -87,7 +83,9 @@ impl Queue {
 
     pub(in crate::queue) fn update_claim(&mut self) {
         let shares = self.shares_with_parked();
-        let messages = shares.map(|(_, share)| share.parked.offsets.len()).sum();
+        let weight =
+            |it: &Share| it.parked.offsets.len() + STATE_WEIGHT * it.states.entries().len();
+        let messages = shares.map(|(_, share)| weight(share)).sum();
         if let Some(claim) = &mut self.agenda.claim {
             claim.hold(messages);
         }
@@ -96,7 +94,8 @@ impl Queue {
     /// How many more messages the queue can park.
     pub(super) fn parking_room(&self) -> usize {
         let shares = self.shares_with_parked();
-        let stored: usize = shares.map(|(_, it)| it.parked.offsets.stored_bytes()).sum();
+        let bytes = |it: &Share| it.parked.offsets.stored_bytes() + it.states.stored_bytes();
+        let stored: usize = shares.map(|(_, share)| bytes(share)).sum();
         let claim = self.agenda.claim.as_ref().filter(|_| stored < STORED_BYTES);
         claim.map_or(0, Claim::room)
     }

@@ -1,32 +1,14 @@
 //! Reads the due times and keys of parked messages from the log, after a queue has got a new coordinator.
 
-use std::collections::BTreeMap;
-
 use super::Waiting;
-use crate::queue::agenda::{Bench, Look};
+use crate::queue::acquire::Choice;
+use crate::queue::agenda::{Look, LookKind};
+use crate::queue::bench::Bench;
 use crate::queue::reserve::PARTITIONS;
-use crate::queue::{Found, Queue, Ranges, Read, Step};
-
-/// The count of a [`Read`] for the index. `Read` is released and cannot gain a field.
-pub(in crate::queue) const INDEX_READ: u32 = u32::MAX - 1;
-
-impl Read {
-    /// Whether it is a scan that asks for plain candidates, to rebuild an index. From cluster level 5.
-    #[doc(hidden)]
-    pub fn is_for_index(&self) -> bool {
-        self.count == INDEX_READ
-    }
-}
-
-impl Look {
-    pub(in crate::queue) fn is_for_index(&self) -> bool {
-        self.offsets.end - self.offsets.start == u64::from(INDEX_READ)
-    }
-}
+use crate::queue::{Found, Queue, Step};
 
 impl Queue {
     /// Whether the index of a partition is incomplete, and its log can be read.
-    #[doc(hidden)]
     pub fn is_rebuilding(&self) -> bool {
         let mut shares = self.shares_with_parked();
         shares.any(|(_, it)| it.parked.lacks_index() && it.live.alone_until <= self.agenda.now)
@@ -41,8 +23,8 @@ impl Queue {
             let start = parked.first_from(parked.index.complete_to)?;
             Some(Look {
                 slot,
-                offsets: start..start.checked_add(INDEX_READ.into())?,
-                known: false,
+                offsets: start..u64::MAX,
+                kind: LookKind::Index,
             })
         });
         let looks = Vec::from_iter(looks.take(PARTITIONS));
@@ -62,40 +44,28 @@ impl Bench<'_> {
     }
 
     /// Takes in a read that began at `from`. Parked messages that the log no longer has expire.
-    pub(in crate::queue) fn extend_index(
-        &mut self,
-        from: u64,
-        found: &Found,
-    ) -> BTreeMap<Step, Ranges> {
-        let (parked, mut missing) = (&self.share.parked, Ranges::default());
+    pub(in crate::queue) fn extend_index(&mut self, from: u64, found: &Found, choice: &mut Choice) {
+        let parked = &self.share.parked;
         // The index has started over since this read was sent.
         if parked.first_from(parked.index.complete_to) < Some(from) {
-            return BTreeMap::new();
+            return;
         }
         let uses_keys = self.settings.key_ordered || self.latest_per_key;
         let offsets = parked.offsets.within(from..found.to.0);
         for offset in Vec::from_iter(offsets.filter(|it| parked.index.get(*it).is_none())) {
-            let Ok(at) = found
-                .messages
-                .binary_search_by_key(&offset, |it| it.offset.0)
-            else {
-                missing.insert(offset..offset + 1);
-                continue;
-            };
-            let message = found.messages[at];
-            self.index_parked(Waiting {
-                offset,
-                key: message
-                    .key
-                    .filter(|_| uses_keys)
-                    .map_or(0, |key| key.max(1)),
-                due: message.deliver_at.unwrap_or_default(),
-            });
+            match (found.at(offset), self.share.entry(offset)) {
+                (None, _) => choice.step_one(Step::Expired, offset),
+                (Some(_), Some(entry)) => self.index_parked(self.waiting(offset, entry)),
+                (Some(message), None) => self.index_parked(Waiting {
+                    offset,
+                    key: message.key().filter(|_| uses_keys),
+                    due: message.due(),
+                }),
+            }
         }
         let index = &mut self.share.parked.index;
         index.complete_to = index.complete_to.max(found.to.0);
         // The records that were written meanwhile are still to be scanned.
         self.share.live.is_scanning |= self.latest_per_key;
-        BTreeMap::from([(Step::Expired, missing)])
     }
 }

@@ -22,7 +22,7 @@ pub(super) fn remove_at<T>(items: &mut Vec<T>, index: usize) -> T {
     item
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub(super) struct SortedSet<T> {
     /// Sorted and not empty, each under a lower bound of its items that is above all items of the chunk before.
     chunks: BTreeMap<T, Vec<T>>,

@@ -1,10 +1,10 @@
 //! Tracks parked messages again when they can be delivered.
 
-use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::Timestamp;
 
 use crate::queue::acknowledge::Draft;
-use crate::queue::{Change, Queue, Step, bounds};
+use crate::queue::bounds::{self, threshold};
+use crate::queue::{Change, Queue, Step};
 
 /// The most messages that one call unparks.
 const BATCH: usize = 5_000;
@@ -15,7 +15,6 @@ const RETRY_MS: u64 = 100;
 
 impl Queue {
     /// Tracks some of the parked messages that are due. Call it before [`reserve`](Self::reserve).
-    #[doc(hidden)]
     pub fn unpark(&mut self, now: u64, wall: Timestamp) -> Vec<Change> {
         if self.agenda.parked.is_empty() && self.agenda.stalled.is_empty() {
             return Vec::new();
@@ -78,7 +77,6 @@ impl Queue {
     }
 
     /// Milliseconds until a consumer may find a message that is not there now. None if no timer brings one.
-    #[doc(hidden)]
     pub fn due_in(&self, now: u64, wall: Timestamp) -> Option<u64> {
         let shares = self.shares_with_parked();
         let parked = shares

@@ -52,7 +52,9 @@ fn a_reservation_that_nobody_answers_ends() {
     bed.now = bed.queue.next_tick().unwrap();
     bed.tick();
     assert_eq!(bed.taken(1), [(0, 1)]);
-    let late = bed.queue.acquire(&lost.0, &lost.1, None, bed.now, bed.wall);
+    let late = bed
+        .queue
+        .acquire(&lost.0, &lost.1, &[], None, bed.now, bed.wall);
     assert_eq!(late, Err(Refusal::ReservationOver));
 }
 
@@ -65,7 +67,9 @@ fn a_reservation_of_an_earlier_coordinator_does_not_pass_for_one_of_this() {
     let new = bed.reserve(2).unwrap();
     assert_eq!(old.0.id, new.0.id);
     old.1[0].as_mut().unwrap().to = Offset(4);
-    let late = bed.queue.acquire(&old.0, &old.1, None, bed.now, bed.wall);
+    let late = bed
+        .queue
+        .acquire(&old.0, &old.1, &[], None, bed.now, bed.wall);
     assert_eq!(late, Err(Refusal::ReservationOver));
     assert_eq!(bed.acquire(&new).len(), 2);
 }
@@ -126,7 +130,9 @@ fn more_scheduled_messages_than_a_queue_can_remember_do_not_hold_up_the_others()
         while let Some(reservation) = queue.reserve(1, 0, wall) {
             let reads = reservation.reads.iter();
             let found: Vec<_> = reads.map(|read| Some(log.read(read))).collect();
-            let taken = queue.acquire(&reservation, &found, None, 0, wall).unwrap();
+            let taken = queue
+                .acquire(&reservation, &found, &[], None, 0, wall)
+                .unwrap();
             if let Some(lease) = taken.0.first() {
                 return Some(lease.offset.0);
             }
@@ -315,7 +321,7 @@ fn a_partition_that_is_never_empty_does_not_keep_consumers_from_others_that_have
 fn where_a_read_has_failed_nobody_is_sent_for_a_second() {
     let mut bed = Bed::with(settings(), 1);
     let (reservation, _) = bed.reserve(1).unwrap();
-    let failed = bed.queue.acquire(&reservation, &[None], None, 0, NOON);
+    let failed = bed.queue.acquire(&reservation, &[None], &[], None, 0, NOON);
     assert_eq!(failed, Ok((vec![], vec![])));
     assert_eq!(bed.reserve(1), None);
     assert_eq!(bed.queue.next_tick(), Some(1_000));

@@ -1,6 +1,5 @@
 //! Cancelling single messages, and finding the delayed ones.
 
-use super::sim::Rng;
 use super::*;
 use Cancellation::{Cancelled, Finished, InFlight, TooScattered};
 
@@ -28,7 +27,7 @@ impl Bed {
             let outlook = self.queue.outlook(position(from), 1, self.now, self.wall);
             let outlook = outlook.unwrap();
             for (offset, message) in self.logs[0].messages.range(from..outlook.until.0) {
-                let delay = outlook.delay(message.offset, message.deliver_at, self.wall);
+                let delay = outlook.delay(message.offset, deliver_at(message), self.wall);
                 assert!(delay.is_none() || outlook.first().unwrap() <= message.offset);
                 found.extend(delay.map(|(due, attempt)| (*offset, due, attempt)));
             }
@@ -103,98 +102,6 @@ fn the_gaps_among_unseen_messages_are_bounded() {
     let mut cancel = |offset| queue.cancel(position(offset), 0).unwrap().0;
     assert!((1..100).all(|gap| cancel(10 * gap) == Cancelled));
     assert_eq!([5, 11].map(cancel), [TooScattered, Cancelled]);
-}
-
-/// What may become of the messages of one partition.
-#[derive(Default)]
-struct Model {
-    unfinished: BTreeMap<u64, Option<u64>>,
-    in_flight: Vec<Lease>,
-}
-
-impl Model {
-    fn delivered(&mut self, leases: Vec<Lease>, key_ordered: bool, seed: u64) {
-        for lease in leases {
-            let key = self.unfinished.get(&lease.offset.0);
-            assert!(key.is_some(), "seed {seed}: {lease:?} is finished");
-            let mut earlier = self.unfinished.range(..lease.offset.0);
-            let is_first = earlier.all(|(_, other)| Some(other) != key);
-            assert!(is_first || !key_ordered, "seed {seed}: {lease:?} overtakes");
-            self.in_flight.push(lease);
-        }
-    }
-}
-
-#[test]
-fn exactly_the_messages_that_were_not_cancelled_are_delivered_whatever_happens() {
-    for seed in 0..300 {
-        let (mut rng, key_ordered) = (Rng(seed), seed % 2 == 0);
-        let settings = Settings {
-            key_ordered,
-            max_deliveries: 1_000,
-            ..settings()
-        };
-        let (mut bed, mut model) = (Bed::new(settings, 1), Model::default());
-        for _ in 0..40 {
-            let key = Some(1 + rng.below(8));
-            let offset = bed.logs[0].append(key, rng.percent(20).then_some(LATER));
-            if rng.percent(15) {
-                bed.logs[0].messages.remove(&offset);
-            } else {
-                model.unfinished.insert(offset, key);
-            }
-        }
-        let mut reserved = Vec::new();
-        for _ in 0..100 {
-            match rng.below(10) {
-                0..3 => {
-                    let offset = rng.below(40);
-                    let expected = match model.in_flight.iter().any(|it| it.offset.0 == offset) {
-                        true => InFlight,
-                        false if !bed.logs[0].messages.contains_key(&offset) => continue,
-                        false => model
-                            .unfinished
-                            .remove(&offset)
-                            .map_or(Finished, |_| Cancelled),
-                    };
-                    assert_eq!(bed.cancel(offset), expected, "seed {seed}");
-                }
-                3..5 => reserved.extend(bed.reserve(1 + rng.below(6) as usize)),
-                5..7 => match rng.draw(&mut reserved) {
-                    Some(one) if rng.percent(20) => bed.queue.abandon(&one.0),
-                    Some(one) => model.delivered(bed.acquire(&one), key_ordered, seed),
-                    None => {}
-                },
-                7..9 => {
-                    if let Some(lease) = rng.draw(&mut model.in_flight) {
-                        let mut action = release(Some(0));
-                        if rng.percent(70) {
-                            model.unfinished.remove(&lease.offset.0);
-                            action = Action::Accept;
-                        }
-                        bed.say(lease.token, action).unwrap();
-                    }
-                }
-                _ => {
-                    bed.queue = serde_json::from_value(durable(&bed.shadow)).unwrap();
-                    bed.queue.resume(bed.now, bed.wall);
-                    reserved.clear();
-                }
-            }
-        }
-        loop {
-            for lease in std::mem::take(&mut model.in_flight) {
-                model.unfinished.remove(&lease.offset.0);
-                bed.say(lease.token, Action::Accept).unwrap();
-            }
-            bed.pass(60_000);
-            model.delivered(bed.take(5), key_ordered, seed);
-            if model.in_flight.is_empty() {
-                break;
-            }
-        }
-        assert_eq!(model.unfinished, BTreeMap::new(), "seed {seed}");
-    }
 }
 
 #[test]

@@ -64,7 +64,7 @@ fn a_description_passes_only_the_excluded_offsets_that_come_next() {
     let bed = Bed::with(settings(), 100);
     let mut standing = bed.queue.describe(bed.now, bed.wall)[0];
     let done = [5..9, 0..5, 5..200].map(|excluded| {
-        standing.pass_excluded(&excluded, Offset(100));
+        pass_excluded(&mut standing, &excluded, Offset(100));
         standing.done.0
     });
     assert_eq!(done, [0, 5, 100]);

@@ -11,7 +11,7 @@ fn acquire(bed: &mut Bed, reservation: &Reservation) -> Vec<Lease> {
             .range(read.from.0..)
             .map(|(_, message)| *message);
         Some(Found {
-            messages: rest.by_ref().take(read.count as usize).collect(),
+            messages: rest.by_ref().take(read.max_messages() as usize).collect(),
             to: rest.next().map_or(Offset(log.end), |next| next.offset),
             end: Offset(log.end),
         })
@@ -19,8 +19,7 @@ fn acquire(bed: &mut Bed, reservation: &Reservation) -> Vec<Lease> {
     let found: Vec<_> = found.collect();
     let retained_from = vec![Offset(log.start); found.len()];
     let queue = &mut bed.queue;
-    let acquired =
-        queue.acquire_over_gaps(reservation, &found, &retained_from, None, bed.now, bed.wall);
+    let acquired = queue.acquire(reservation, &found, &retained_from, None, bed.now, bed.wall);
     let (leases, changes) = acquired.unwrap();
     bed.write(changes);
     leases

@@ -112,7 +112,7 @@ fn each_kind_of_candidate_is_sent_as_its_due_time() {
     let mut log = Log::default();
     log.append(Some(5), Some(NOON));
     let (plain, mut in_doubt) = (log.messages[&0], log.messages[&0]);
-    in_doubt.mark_in_doubt();
+    in_doubt.kind = CandidateKind::InDoubt;
     for (candidate, time) in [
         (plain, NOON.0),
         (plain.scanned(true, false), -1),
@@ -124,4 +124,37 @@ fn each_kind_of_candidate_is_sent_as_its_due_time() {
         assert_eq!(text(&candidate), sent);
         assert_eq!(serde_json::from_str(&sent).ok(), Some(candidate));
     }
+}
+
+#[test]
+fn no_due_time_is_sent_as_another_kind_of_candidate() {
+    for time in [i64::MIN, -3, -2, -1] {
+        let mut log = Log::default();
+        log.append(Some(5), Some(Timestamp(time)));
+        let sent = text(&log.messages[&0]);
+        assert_eq!(sent, r#"{"offset":0,"key":5,"deliver_at":0}"#);
+    }
+}
+
+#[test]
+fn the_special_times_that_earlier_versions_stored_mean_at_once() {
+    let earlier = WHOLE.replace(r#"{"d":{"t":0}}"#, r#"{"d":{"t":-2}}"#);
+    assert_eq!(
+        text(&serde_json::from_str::<Queue>(&earlier).unwrap()),
+        WHOLE
+    );
+}
+
+#[test]
+fn the_states_of_parked_messages_are_packed() {
+    let mut queue: Queue = serde_json::from_str(WHOLE).unwrap();
+    let change = r#"{"moved":[[[0,0],[[{"kept":[9223372036854775807,18446744073709551613]},[1,2,4,6,7,8]]]]]}"#;
+    queue.apply(&serde_json::from_str(change).unwrap(), 0);
+    let whole = durable(&queue);
+    assert_eq!(
+        whole["topics"]["0"]["shares"][0]["s"],
+        "AQEDsOoBAgIJBgABCgmJ0JX/vDEHAQAIAAg="
+    );
+    let read: Queue = serde_json::from_value(whole).unwrap();
+    assert_eq!(read, queue.stored());
 }

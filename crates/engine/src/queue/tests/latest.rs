@@ -1,14 +1,12 @@
 //! Replacing and cancelling by key.
 
 use pilgrimage_core::types::limits::QUEUE_MESSAGES;
-use proptest::prelude::*;
 
 use super::*;
 
-fn bed(key_ordered: bool) -> Bed {
+fn bed() -> Bed {
     let mut bed = Bed::new(
         Settings {
-            key_ordered,
             max_deliveries: 1_000,
             backoff_ms: 0,
             ..settings()
@@ -30,7 +28,7 @@ fn append(bed: &mut Bed, key: u64, delay: i64, is_tombstone: bool, is_redriven: 
 
 #[test]
 fn a_tombstone_behind_a_long_backlog_cancels_a_due_message() {
-    let mut bed = bed(false);
+    let mut bed = bed();
     append(&mut bed, 1, 10, false, false);
     assert_eq!(bed.taken(1), []);
     for _ in 0..12_000 {
@@ -43,7 +41,7 @@ fn a_tombstone_behind_a_long_backlog_cancels_a_due_message() {
 
 #[test]
 fn a_failed_scan_delivers_nothing() {
-    let mut bed = bed(false);
+    let mut bed = bed();
     append(&mut bed, 1, 10, false, false);
     assert_eq!(bed.taken(1), []);
     bed.pass(10);
@@ -56,7 +54,7 @@ fn a_failed_scan_delivers_nothing() {
 
 #[test]
 fn a_redriven_letter_does_not_replace_a_newer_message() {
-    let mut bed = bed(false);
+    let mut bed = bed();
     for (key, is_redriven) in [(1, false), (1, true), (2, true)] {
         append(&mut bed, key, 0, false, is_redriven);
     }
@@ -65,7 +63,7 @@ fn a_redriven_letter_does_not_replace_a_newer_message() {
 
 #[test]
 fn a_full_queue_delivers_no_replaced_message() {
-    let mut bed = bed(false);
+    let mut bed = bed();
     for (key, delay) in [(1, 0), (2, 10), (3, 10), (4, 10)] {
         append(&mut bed, key, delay, false, false);
     }
@@ -89,7 +87,7 @@ fn a_full_queue_delivers_no_replaced_message() {
 
 #[test]
 fn a_queue_that_fills_up_again_scans_ahead_for_its_new_messages() {
-    let mut bed = bed(false);
+    let mut bed = bed();
     for _ in 0..6_000 {
         append(&mut bed, 1, 0, false, false);
     }
@@ -103,7 +101,7 @@ fn a_queue_that_fills_up_again_scans_ahead_for_its_new_messages() {
 
 #[test]
 fn the_last_redriven_letter_of_a_key_is_delivered() {
-    let mut bed = bed(false);
+    let mut bed = bed();
     append(&mut bed, 1, 0, false, true);
     append(&mut bed, 1, 0, false, true);
     assert_eq!(bed.taken(9), [(1, 1)]);
@@ -111,80 +109,4 @@ fn the_last_redriven_letter_of_a_key_is_delivered() {
     append(&mut bed, 1, 0, false, true);
     bed.queue.grown(TOPIC, P0, Offset(3));
     assert_eq!(bed.taken(9), [(2, 1)]);
-}
-
-proptest! {
-    #[test]
-    fn exactly_the_latest_record_of_each_key_is_delivered(
-        key_ordered: bool,
-        steps in prop::collection::vec((0..10_u8, 1..4_u64), 0..80),
-    ) {
-        check_history(key_ordered, &steps);
-    }
-}
-
-fn check_history(key_ordered: bool, steps: &[(u8, u64)]) {
-    let (mut bed, mut pending, mut held) = (bed(key_ordered), BTreeMap::new(), Vec::<Lease>::new());
-    for &(step, n) in steps {
-        match step {
-            0 | 1 => drop(pending.insert(
-                n,
-                append(&mut bed, n, i64::from(step) * 20_000, false, false),
-            )),
-            2 => {
-                append(&mut bed, n, 0, true, false);
-                pending.remove(&n);
-            }
-            3 | 4 => {
-                bed.queue.grown(TOPIC, P0, Offset(bed.logs[0].end));
-                // A slow scan overlaps with this consumer's.
-                let slow = (step == 4).then(|| bed.queue.reserve_scans(false, bed.now).unwrap());
-                for lease in bed.take(n as usize) {
-                    assert!(pending.values().any(|offset| *offset == lease.offset.0));
-                    held.push(lease);
-                }
-                if let Some(slow) = slow {
-                    let found = vec![Some(bed.logs[0].read(&slow.reads[0]))];
-                    assert_eq!(bed.acquire(&(slow, found)), []);
-                }
-            }
-            5 | 6 => {
-                if let Some(lease) = held.pop() {
-                    let action = if step == 5 {
-                        Action::Accept
-                    } else {
-                        release(Some(n))
-                    };
-                    if bed.say(lease.token, action).is_ok() && step == 5 {
-                        pending.retain(|_, offset| *offset != lease.offset.0);
-                    }
-                }
-            }
-            7 => {
-                bed.pass(n * 11_000);
-                bed.tick();
-            }
-            8 => bed.shadow = serde_json::from_value(durable(&bed.queue)).unwrap(),
-            _ => {
-                bed.queue = bed.shadow.clone();
-                bed.queue.resume(bed.now, bed.wall);
-            }
-        }
-    }
-    bed.queue.grown(TOPIC, P0, Offset(bed.logs[0].end));
-    let mut rest = BTreeSet::new();
-    for _ in 0..3 {
-        bed.pass(60_000);
-        bed.tick();
-        for lease in bed.take(9) {
-            rest.insert(lease.offset.0);
-            bed.say(lease.token, Action::Accept).unwrap();
-        }
-    }
-    assert_eq!(rest, pending.into_values().collect());
-    let standing = bed.queue.describe(bed.now, bed.wall)[0];
-    assert_eq!(
-        (standing.done.0, standing.counts),
-        (bed.logs[0].end, Counts::default())
-    );
 }

@@ -14,8 +14,11 @@ mod keeping;
 mod latest;
 mod parking;
 mod preparing;
+mod router;
 mod runs;
 mod sim;
+mod takeover;
+mod thresholds;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +27,9 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::*;
+use router::Router;
+use thresholds::shrink;
+pub(super) use thresholds::threshold;
 
 const TOPIC: TopicId = TopicId(Uuid::from_u128(1));
 const P0: Partition = Partition(0);
@@ -64,7 +70,7 @@ impl Log {
         let message = Candidate {
             offset,
             key,
-            deliver_at,
+            kind: CandidateKind::Message(deliver_at),
         };
         self.messages.insert(self.end, message);
         self.end += 1;
@@ -142,9 +148,10 @@ impl Bed {
     }
 
     fn reserve(&mut self, max: usize) -> Option<(Reservation, Vec<Option<Found>>)> {
-        let unparked = self.queue.unpark(self.now, self.wall);
-        if !unparked.is_empty() {
-            self.write(unparked);
+        let mut moved = self.queue.make_room(self.now, self.wall);
+        moved.extend(self.queue.unpark(self.now, self.wall));
+        if !moved.is_empty() {
+            self.write(moved);
         }
         let reservation = self.queue.reserve(max, self.now, self.wall)?;
         let reads = reservation.reads.iter();
@@ -157,7 +164,7 @@ impl Bed {
         let (reservation, found) = reserved;
         let (leases, changes) = self
             .queue
-            .acquire(reservation, found, None, self.now, self.wall)
+            .acquire(reservation, found, &[], None, self.now, self.wall)
             .unwrap();
         self.write(changes);
         leases
@@ -204,6 +211,22 @@ impl Bed {
         self.write(changes);
     }
 
+    /// Lets time pass, and ticks whenever the queue asks for it.
+    fn run_for(&mut self, ms: u64) {
+        let end = self.now + ms;
+        while let Some(due) = self.queue.next_tick().filter(|due| *due <= end) {
+            self.pass(due.saturating_sub(self.now));
+            self.tick();
+        }
+        self.pass(end - self.now);
+    }
+
+    /// Another coordinator takes over, with what was stored.
+    fn fail_over(&mut self) {
+        self.queue = serde_json::from_value(durable(&self.shadow)).unwrap();
+        self.queue.resume(self.now, self.wall);
+    }
+
     /// The counts of the first partition that are not zero.
     fn counts(&self) -> Value {
         let standing = self.queue.describe(self.now, self.wall)[0];
@@ -227,6 +250,14 @@ impl Bed {
             .unwrap()
             .retain(|_, count| *count != 0);
         counts
+    }
+}
+
+/// What the headers of a message say.
+fn deliver_at(candidate: &Candidate) -> Option<Timestamp> {
+    match candidate.kind {
+        CandidateKind::Message(at) => at,
+        _ => None,
     }
 }
 

@@ -1,6 +1,5 @@
 //! Parked messages: a queue that parks behaves as one that tracks every message.
 
-use super::sim::Rng;
 use super::*;
 
 /// Room for `messages`, from `threshold` tracked ones on.
@@ -48,105 +47,6 @@ fn drain(bed: &mut Bed) -> Vec<u64> {
     offsets
 }
 
-/// The unfinished messages by offset, each with its key and due time.
-type Pending = BTreeMap<u64, (Option<u64>, Timestamp)>;
-
-/// Takes out the messages that a correct queue delivers now.
-fn take_deliverable(pending: &mut Pending, key_ordered: bool, wall: Timestamp) -> Vec<u64> {
-    let (mut held, mut delivered) = (BTreeSet::new(), Vec::new());
-    pending.retain(|offset, (key, due)| {
-        let waits = wall < *due || key.is_some_and(|key| held.contains(&key));
-        match waits {
-            true => held.extend(key.filter(|_| key_ordered)),
-            false => delivered.push(*offset),
-        }
-        waits
-    });
-    delivered
-}
-
-/// Returns the most messages that were parked at once.
-fn play(seed: u64) -> usize {
-    let (mut rng, key_ordered, is_latest) = (Rng(seed), seed & 1 != 0, seed & 2 != 0);
-    let budget = budget(10_000, rng.below(4) as usize);
-    let (mut bed, mut pending, mut most) =
-        (bed(key_ordered, is_latest, &budget), Pending::new(), 0);
-    for _ in 0..60 {
-        match rng.below(10) {
-            0..4 => {
-                for _ in 0..rng.below(9) {
-                    let key = rng.percent(90).then(|| 1 + rng.below(12));
-                    let due = Timestamp(bed.wall.0 + rng.below(50_000) as i64);
-                    let due = rng.percent(60).then_some(due);
-                    let offset = bed.logs[0].append(key, due);
-                    if is_latest && key.is_some() {
-                        pending.retain(|_, (other, _)| *other != key);
-                    }
-                    match is_latest && key.is_some() && rng.percent(20) {
-                        true => {
-                            let message = bed.logs[0].messages.get_mut(&offset).unwrap();
-                            *message = message.scanned(true, false);
-                        }
-                        false => _ = pending.insert(offset, (key, due.unwrap_or_default())),
-                    }
-                }
-            }
-            4 | 5 => bed.pass(rng.below(15_000)),
-            6 => {
-                bed.queue = serde_json::from_value(durable(&bed.shadow)).unwrap();
-                bed.queue.resume(bed.now, bed.wall);
-                bed.queue.allow_parking(&budget);
-            }
-            _ => {
-                let mut delivered = drain(&mut bed);
-                let key = |offset: &u64| bed.logs[0].messages[offset].key;
-                for (at, offset) in delivered.iter().enumerate().filter(|_| key_ordered) {
-                    let mut earlier = delivered[..at]
-                        .iter()
-                        .filter(|it| key(it).is_some() && key(it) == key(offset));
-                    assert!(earlier.all(|it| it < offset), "seed {seed}: {delivered:?}");
-                }
-                delivered.sort_unstable();
-                assert_eq!(
-                    delivered,
-                    take_deliverable(&mut pending, key_ordered, bed.wall),
-                    "seed {seed}"
-                );
-
-                let standing = bed.queue.describe(bed.now, bed.wall)[0];
-                let delayed = pending.values().filter(|(_, due)| bed.wall < *due).count();
-                let done = pending.keys().next().copied().unwrap_or(bed.logs[0].end);
-                assert_eq!(
-                    (
-                        standing.done.0,
-                        standing.counts.delayed,
-                        standing.counts.waiting
-                    ),
-                    (done, delayed as u64, (pending.len() - delayed) as u64),
-                    "seed {seed}"
-                );
-                most = most.max(parked(&bed));
-                if let Some(offset) = rng.draw(&mut Vec::from_iter(pending.keys().copied())) {
-                    let (outcome, changes) = bed
-                        .queue
-                        .cancel_permanently(position(offset), bed.now)
-                        .unwrap();
-                    assert_eq!(outcome, Cancellation::Cancelled, "seed {seed}");
-                    bed.write(changes);
-                    pending.remove(&offset);
-                }
-            }
-        }
-    }
-    most
-}
-
-#[test]
-fn parking_changes_neither_deliveries_nor_counts() {
-    let with_parked = (0..200).filter(|seed| 3 < play(*seed)).count();
-    assert!(150 < with_parked, "{with_parked}");
-}
-
 #[test]
 fn a_key_whose_backlog_exceeds_the_budget_stalls_its_partition_until_there_is_room() {
     let mut bed = bed(true, false, &budget(20, 2));
@@ -187,7 +87,7 @@ fn parked_messages_that_the_log_has_lost_expire_and_free_their_key() {
         assert_eq!((bed.taken(9), bed.queue.behind_delays(NOON)), (vec![], 1));
         bed.logs[0].trim(1);
         if has_failed_over {
-            bed.queue = bed.queue.clone();
+            bed.fail_over();
         } else {
             let changes = bed.queue.expire_deleted(&[position(1)], 0);
             bed.write(changes);
@@ -208,5 +108,62 @@ fn a_reminder_that_is_renewed_during_its_delivery_is_parked_again() {
         bed.say(token, release(Some(0))).unwrap();
         bed.pass(10);
         assert_eq!(drain(&mut bed), [1]);
+    }
+}
+
+/// Every combination of `key_ordered` and `latest_per_key`.
+const MODES: [(bool, bool); 4] = [(false, false), (true, false), (false, true), (true, true)];
+
+#[test]
+fn a_full_queue_delivers_again_as_soon_as_it_can_park() {
+    shrink([("queue_messages", 10), ("scan_messages", 2)]);
+    // Without keys, a queue passes delayed messages and is not full.
+    for (key_ordered, latest_per_key) in MODES.into_iter().skip(1) {
+        let mut bed = bed(key_ordered, latest_per_key, &budget(0, 2));
+        for key in 1..=20 {
+            bed.logs[0].append(Some(key), Some(Timestamp(NOON.0 + 60_000)));
+        }
+        bed.logs[0].append(Some(99), None);
+        assert_eq!((drain(&mut bed), bed.queue.is_full()), (vec![], true));
+        bed.fail_over();
+        bed.queue.allow_parking(&budget(1_000, 2));
+        assert_eq!((drain(&mut bed), bed.queue.is_full()), (vec![20], false));
+        bed.fail_over();
+        bed.pass(59_999);
+        assert_eq!(drain(&mut bed), Vec::<u64>::new());
+        bed.pass(1);
+        let delivered = BTreeSet::from_iter(drain(&mut bed));
+        assert_eq!(delivered, BTreeSet::from_iter(0..20));
+    }
+}
+
+#[test]
+fn retries_block_nothing_and_keep_their_attempts_and_times() {
+    shrink([("queue_messages", 10), ("scan_messages", 2)]);
+    for (key_ordered, latest_per_key) in MODES {
+        let mut bed = bed(key_ordered, latest_per_key, &budget(1_000, 2));
+        for key in 1..=50 {
+            let offset = bed.logs[0].append(Some(key), None);
+            bed.queue.grown(TOPIC, P0, Offset(offset + 1));
+            let leases = bed.take(9);
+            assert_eq!(
+                Vec::from_iter(leases.iter().map(|it| it.offset.0)),
+                [offset]
+            );
+            bed.say(leases[0].token, release(Some(600_000))).unwrap();
+            bed.pass(1_000);
+        }
+        bed.fail_over();
+        assert_eq!(bed.counts(), json!({"delayed": 50}));
+        let outlook = bed.queue.outlook(position(0), 99, bed.now, bed.wall);
+        assert_eq!(outlook.unwrap().delayed.len(), 50);
+        bed.pass(549_000);
+        for offset in 0..50 {
+            assert_eq!(bed.taken(9), []);
+            bed.pass(1_000);
+            let lease = bed.take(9)[0];
+            assert_eq!((lease.offset.0, lease.attempt), (offset, 2));
+            bed.say(lease.token, Action::Accept).unwrap();
+        }
     }
 }

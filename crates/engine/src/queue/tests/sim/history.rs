@@ -17,7 +17,7 @@ enum Fate {
     Held,
     Accepted(Token),
     Dead(Token),
-    /// The log lost it, or a reset has left it behind.
+    /// The log lost it, a reset has left it behind, or it was cancelled, replaced or excluded.
     Gone,
 }
 
@@ -41,13 +41,36 @@ impl Pause {
 
 #[derive(Debug, Clone, Copy)]
 struct Message {
+    /// None in a queue that uses no keys.
     key: Option<u64>,
     fate: Fate,
     /// Its deliveries since the last reset.
     attempt: u32,
     latest: Option<Token>,
-    /// How long the consumer that has it has asked for.
-    lock_ms: u64,
+    /// Until when its last lock was promised.
+    locked_until: u64,
+    due: Timestamp,
+    is_tombstone: bool,
+    is_cancelled: bool,
+    is_excluded: bool,
+    is_trimmed: bool,
+    /// With `latest_per_key`, the next record of its key.
+    replaced_by: Option<u64>,
+}
+
+impl Message {
+    fn is_open(&self) -> bool {
+        !matches!(self.fate, Fate::Accepted(_) | Fate::Dead(_) | Fate::Gone)
+    }
+
+    /// Whether the queue may finish it without being asked.
+    fn may_vanish(&self) -> bool {
+        self.is_tombstone
+            || self.is_cancelled
+            || self.is_excluded
+            || self.is_trimmed
+            || self.replaced_by.is_some()
+    }
 }
 
 /// What happened, in the order of the log.
@@ -55,6 +78,8 @@ struct Message {
 pub(super) enum Event {
     Leased {
         leases: Vec<Lease>,
+        /// Where the logs ended when they were read.
+        ends: Vec<u64>,
         /// When, by the time that is everybody's, and by the wall clock.
         at: u64,
         wall: Timestamp,
@@ -79,13 +104,21 @@ pub(super) enum Event {
     },
     Letters(Vec<DeadLetter>),
     Reset(Position),
-    /// Time has passed, or a copy was buried.
+    Cancelled(Position, Cancellation, u64),
+    /// A consumer has got all that it can of these partitions, which had these ends.
+    CaughtUp {
+        ends: BTreeMap<u32, u64>,
+        wall: Timestamp,
+    },
+    Ticked,
+    /// No consumer hears of it.
     Nothing,
 }
 
 #[derive(Debug)]
 pub(super) struct History {
     settings: Settings,
+    latest_per_key: bool,
     messages: BTreeMap<(u32, u64), Message>,
     tokens: BTreeSet<Token>,
     /// What becomes of held messages if their transaction happens.
@@ -98,9 +131,10 @@ pub(super) struct History {
 type Checked = Result<(), String>;
 
 impl History {
-    pub(super) fn new(settings: Settings) -> Self {
+    pub(super) fn new(settings: Settings, latest_per_key: bool) -> Self {
         Self {
             settings,
+            latest_per_key,
             messages: BTreeMap::new(),
             tokens: BTreeSet::new(),
             held: BTreeMap::new(),
@@ -114,24 +148,54 @@ impl History {
     }
 
     pub(super) fn appended(&mut self, partition: u32, message: &Candidate) {
+        let uses_keys = self.settings.key_ordered || self.latest_per_key;
+        let (key, offset) = (message.key.filter(|_| uses_keys), message.offset.0);
+        let earlier = self.messages.range_mut((partition, 0)..(partition, offset));
+        for (_, older) in
+            earlier.filter(|(_, it)| self.latest_per_key && key.is_some() && it.key == key)
+        {
+            older.replaced_by.get_or_insert(offset);
+        }
         let known = Message {
-            key: message.key.filter(|_| self.settings.key_ordered),
-            fate: Fate::Free(message.deliver_at.unwrap_or_default()),
+            key,
+            fate: Fate::Free(message.due()),
             attempt: 0,
             latest: None,
-            lock_ms: 0,
+            locked_until: 0,
+            due: message.due(),
+            is_tombstone: message.kind == CandidateKind::Tombstone,
+            is_cancelled: false,
+            is_excluded: false,
+            is_trimmed: false,
+            replaced_by: None,
         };
-        self.messages.insert((partition, message.offset.0), known);
+        self.messages.insert((partition, offset), known);
+    }
+
+    pub(super) fn excluded(&mut self, partition: u32, offset: u64) {
+        self.messages
+            .get_mut(&(partition, offset))
+            .unwrap()
+            .is_excluded = true;
+    }
+
+    pub(super) fn trimmed(&mut self, partition: u32, start: u64) {
+        let trimmed = self.messages.range_mut((partition, 0)..(partition, start));
+        trimmed.for_each(|(_, message)| message.is_trimmed = true);
     }
 
     /// Takes in what is committed.
     pub(super) fn committed(&mut self, changes: &[Change], event: &Event) -> Checked {
+        // Before its steps, which it justifies.
+        if let Event::Cancelled(position, outcome, at) = event {
+            self.cancelled(position, *outcome, *at)?;
+        }
         for change in changes {
             if let Change::Moved(moves) = change {
                 for (slot, steps) in moves {
                     for (step, offsets) in steps {
                         let offsets = offsets.iter().flat_map(Clone::clone);
-                        self.step(slot.1, step, offsets)?;
+                        self.step(slot.1, step, offsets, event)?;
                     }
                 }
             }
@@ -139,11 +203,13 @@ impl History {
         match event {
             Event::Leased {
                 leases,
+                ends,
                 at,
                 wall,
                 lock_ms,
             } => {
                 for lease in leases {
+                    self.check_key(lease, ends[lease.partition.0 as usize], *at)?;
                     self.leased(lease, *at, *wall, *lock_ms)?;
                 }
                 Ok(())
@@ -156,11 +222,12 @@ impl History {
                 wall,
             } => self.said(*token, action, *answer, *at, *wall),
             Event::Prepared { id, requests, wall } => self.prepared(*id, requests, *wall),
+            Event::CaughtUp { ends, wall } => self.caught_up(ends, *wall),
             Event::Settled { id, happened, at } => {
                 self.settled(*id, *happened, *at);
                 Ok(())
             }
-            Event::Letters(_) | Event::Nothing => Ok(()),
+            Event::Letters(_) | Event::Cancelled(..) | Event::Ticked | Event::Nothing => Ok(()),
             Event::Reset(position) => {
                 let partition = position.partition.0;
                 let from = position.offset.0;
@@ -171,7 +238,8 @@ impl History {
                     message.attempt = 0;
                     message.latest = None;
                     message.fate = match message.fate {
-                        _ if from <= at.1 => Fate::Free(Timestamp::default()),
+                        _ if from <= at.1 && !message.is_cancelled => Fate::Free(message.due),
+                        _ if from <= at.1 => Fate::Gone,
                         // The letter is still written, or was.
                         Fate::Dead(by) => Fate::Dead(by),
                         _ => Fate::Gone,
@@ -184,7 +252,13 @@ impl History {
     }
 
     /// What consumers do not ask for: deaths by time, and messages that the log has lost.
-    fn step(&mut self, partition: u32, step: &Step, offsets: impl Iterator<Item = u64>) -> Checked {
+    fn step(
+        &mut self,
+        partition: u32,
+        step: &Step,
+        offsets: impl Iterator<Item = u64>,
+        event: &Event,
+    ) -> Checked {
         for offset in offsets.take_while(|offset| *offset < 1_000_000) {
             let Some(message) = self.messages.get_mut(&(partition, offset)) else {
                 continue;
@@ -203,7 +277,22 @@ impl History {
                         "rejected"
                     });
                 }
+                (Step::Accepted, _) if !matches!(event, Event::Said { .. }) => {
+                    if !message.may_vanish() {
+                        return Err(format!("{offset} was finished unasked: {message:?}"));
+                    }
+                    message.fate = Fate::Gone;
+                    self.saw("finished unasked");
+                }
+                (Step::Parked, _) => self.saw("parked"),
+                (Step::ParkedWithState, _) => self.saw("parked with its state"),
+                (Step::Renewed(_), _) if matches!(event, Event::Ticked) => {
+                    self.saw("stored a lock")
+                }
                 (Step::Expired, _) => {
+                    if !message.is_trimmed {
+                        return Err(format!("{offset} expired, though the log has it"));
+                    }
                     message.fate = Fate::Gone;
                     self.saw("expired");
                 }
@@ -229,33 +318,83 @@ impl History {
         if lease.attempt != message.attempt + 1 || self.settings.max_deliveries < lease.attempt {
             return Err(format!("{lease:?} after {} deliveries", message.attempt));
         }
-        let before = self.messages.range((place.0, 0)..place);
-        let open = |fate| !matches!(fate, Fate::Accepted(_) | Fate::Dead(_) | Fate::Gone);
-        let mut before = before.filter(|(_, earlier)| open(earlier.fate));
-        if message.key.is_some()
-            && let Some(earlier) = before.find(|(_, earlier)| earlier.key == message.key)
-        {
-            return Err(format!("{lease:?} before {earlier:?}"));
-        }
-        let others = self.messages.iter().filter(|(at, _)| **at != place);
-        let mut begun = others.filter(|(_, other)| 0 < other.attempt && open(other.fate));
-        if message.key.is_some()
-            && let Some(other) = begun.find(|(_, other)| other.key == message.key)
-        {
-            return Err(format!("{lease:?} beside {other:?}"));
-        }
         let known = self.messages.entry(place);
         known.and_modify(|message| {
             message.fate = Fate::Promised(at + lock_ms);
             message.attempt = lease.attempt;
             message.latest = Some(lease.token);
-            message.lock_ms = lock_ms;
+            message.locked_until = at + lock_ms;
         });
         self.saw(if lease.attempt == 1 {
             "delivered"
         } else {
             "delivered again"
         });
+        Ok(())
+    }
+
+    /// Checks a lease against the other messages of its key. Its log ended at `end` when it was read.
+    fn check_key(&self, lease: &Lease, end: u64, at: u64) -> Checked {
+        let place = (lease.partition.0, lease.offset.0);
+        let Some(message) = self.messages.get(&place).filter(|it| it.key.is_some()) else {
+            return Ok(());
+        };
+        if message.is_tombstone || message.replaced_by.is_some_and(|by| by < end) {
+            return Err(format!("{lease:?} of {message:?}"));
+        }
+        let others = self
+            .messages
+            .iter()
+            .filter(|(of, it)| **of != place && it.key == message.key);
+        let mut others = others.filter(|(_, it)| self.settings.key_ordered && it.is_open());
+        let blocker = others.find(|(of, other)| match other.replaced_by {
+            // Nothing tells when a replaced message is finished, but not while it is locked.
+            Some(_) => {
+                other.fate == Fate::Held
+                    || matches!(other.fate, Fate::Promised(until) if at < until)
+            }
+            None => 0 < other.attempt || (of.0 == place.0 && of.1 < place.1),
+        });
+        blocker.map_or(Ok(()), |other| Err(format!("{lease:?} beside {other:?}")))
+    }
+
+    /// No message may be left that is new, due, and the only unfinished one of its key.
+    fn caught_up(&self, ends: &BTreeMap<u32, u64>, wall: Timestamp) -> Checked {
+        let open = Vec::from_iter(self.messages.iter().filter(|(_, it)| it.is_open()));
+        for (place, message) in &open {
+            let shares_key = |(of, other): &(&(u32, u64), &Message)| {
+                of != place && other.key.is_some() && other.key == message.key
+            };
+            if ends.get(&place.0).is_some_and(|end| place.1 < *end)
+                && (message.attempt == 0 && message.due <= wall && !message.may_vanish())
+                && !(self.settings.key_ordered && open.iter().any(shares_key))
+            {
+                return Err(format!("{place:?} is withheld: {message:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn cancelled(&mut self, position: &Position, outcome: Cancellation, at: u64) -> Checked {
+        let place = (position.partition.0, position.offset.0);
+        let message = self.messages.get_mut(&place).unwrap();
+        let is_locked = message.fate == Fate::Held
+            || matches!(message.fate, Fate::Promised(until) if at < until);
+        let is_right = match outcome {
+            Cancellation::Cancelled => !is_locked && (message.is_open() || message.may_vanish()),
+            Cancellation::InFlight => matches!(message.fate, Fate::Held | Fate::Promised(_)),
+            Cancellation::Finished => !message.is_open() || message.may_vanish(),
+            Cancellation::TooScattered => false,
+        };
+        if !is_right {
+            return Err(format!(
+                "{place:?} is {outcome:?}, though it is {message:?}"
+            ));
+        }
+        if outcome == Cancellation::Cancelled {
+            (message.is_cancelled, message.fate) = (true, Fate::Gone);
+            self.saw("cancelled");
+        }
         Ok(())
     }
 
@@ -298,7 +437,7 @@ impl History {
                         }),
                         then => then,
                     },
-                    false => Fate::Promised(at + message.lock_ms),
+                    false => Fate::Promised(message.locked_until),
                 };
             }
         }
@@ -328,7 +467,10 @@ impl History {
             (Fate::Dead(_), Action::Reject { .. } | Action::Release { .. }) => latest,
             _ => false,
         };
-        if valid != answer.is_ok() {
+        // The queue may have finished it meanwhile, and need not remember how.
+        let is_unknown = message.replaced_by.is_some() || message.is_cancelled;
+        let valid = valid && (answer.is_ok() || !is_unknown);
+        if valid != answer.is_ok() && !is_unknown {
             let now = (message.fate, message.latest);
             return Err(format!(
                 "{action:?} by {token:?} got {answer:?}, though it is {now:?}"
@@ -348,8 +490,8 @@ impl History {
                 "released"
             }
             (Fate::Promised(_), Action::Renew { lock_ms }) => {
-                message.lock_ms = (*lock_ms).into();
-                message.fate = Fate::Promised(at + message.lock_ms);
+                message.locked_until = at + u64::from(*lock_ms);
+                message.fate = Fate::Promised(message.locked_until);
                 "renewed"
             }
             _ => "said again",
@@ -387,7 +529,8 @@ impl History {
     pub(super) fn ended(&self) -> Checked {
         for (place, message) in &self.messages {
             let ended = match message.fate {
-                Fate::Free(_) | Fate::Paused(_) | Fate::Promised(_) | Fate::Held => false,
+                Fate::Free(_) | Fate::Paused(_) | Fate::Promised(_) => message.may_vanish(),
+                Fate::Held => false,
                 Fate::Accepted(_) => !self.copies.contains_key(place),
                 Fate::Dead(_) => {
                     self.settings.dead_letter.is_none() || self.copies.contains_key(place)

@@ -1,6 +1,7 @@
 //! Consumers that take, die, are late and say everything twice; a coordinator that is replaced at
 //! any moment by a fold of what was committed; clocks that have nothing to do with each other. All
-//! of it from one number.
+//! of it from one number, which also chooses the queue's modes, its filter and tiny thresholds. The queue's
+//! invariants are checked after every step.
 //!
 //! [`History`] follows what is committed and knows of each message what may happen to it. A failing
 //! seed is replayed with `PILGRIMAGE_SIM_SEED=n`; `PILGRIMAGE_SIM_RUNS=n` runs more.
@@ -63,23 +64,31 @@ const MUTANTS: [Mutant; 13] = [
 ];
 
 /// What must come up in the runs, or they prove nothing.
-const PATHS: [&str; 19] = [
+const PATHS: [&str; 27] = [
     "accepted",
     "asked too late",
+    "cancelled",
     "copied",
     "delivered",
     "delivered again",
     "died after the last delivery",
     "expired",
+    "finished unasked",
+    "full",
     "held for a transaction",
     "kept without an answer",
     "lock lost",
     "lost with the coordinator",
+    "parked",
+    "parked with its state",
+    "rebuilt the index",
     "rejected",
     "released",
     "renewed",
     "reset",
     "said again",
+    "scanned briefly",
+    "stored a lock",
     "the transaction did not happen",
     "the transaction happened",
     "waited for their time or key",
@@ -87,7 +96,7 @@ const PATHS: [&str; 19] = [
 
 /// Random numbers from a seed (SplitMix64).
 #[derive(Debug, Clone)]
-pub(super) struct Rng(pub(super) u64);
+struct Rng(u64);
 
 impl Rng {
     fn next(&mut self) -> u64 {
@@ -98,23 +107,24 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    pub(super) fn below(&mut self, n: u64) -> u64 {
+    fn below(&mut self, n: u64) -> u64 {
         self.next() % n
     }
 
-    pub(super) fn percent(&mut self, chance: u64) -> bool {
+    fn percent(&mut self, chance: u64) -> bool {
         self.below(100) < chance
     }
 
     /// One of them, taken out.
-    pub(super) fn draw<T>(&mut self, from: &mut Vec<T>) -> Option<T> {
+    fn draw<T>(&mut self, from: &mut Vec<T>) -> Option<T> {
         let count = from.len() as u64;
         (0 < count).then(|| from.swap_remove(self.below(count) as usize))
     }
 }
 
 fn run(seed: u64, mutant: Option<Mutant>) -> Result<BTreeMap<&'static str, u64>, String> {
-    World::new(seed, mutant).run()
+    let run = std::panic::catch_unwind(|| World::new(seed, mutant).run());
+    run.unwrap_or_else(|_| Err("an assertion has failed".into()))
 }
 
 fn number(name: &str) -> Option<u64> {
@@ -129,14 +139,16 @@ fn every_message_is_accepted_or_dead_whatever_happens() {
         return;
     }
     let mut seen: BTreeMap<&str, u64> = BTreeMap::new();
-    for seed in 0..number("PILGRIMAGE_SIM_RUNS").unwrap_or(300) {
+    let mut failures = Vec::new();
+    for seed in 0..number("PILGRIMAGE_SIM_RUNS").unwrap_or(200) {
         match run(seed, None) {
             Ok(one) => one
                 .iter()
                 .for_each(|(path, times)| *seen.entry(path).or_default() += times),
-            Err(broken) => panic!("PILGRIMAGE_SIM_SEED={seed}: {broken}"),
+            Err(broken) => failures.push(format!("PILGRIMAGE_SIM_SEED={seed}: {broken}")),
         }
     }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert_eq!(
         seen.keys().copied().collect::<Vec<&str>>(),
         PATHS,

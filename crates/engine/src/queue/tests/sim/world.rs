@@ -7,6 +7,26 @@ use super::*;
 /// Steps with trouble, before all is left to come to an end.
 const STEPS: usize = 400;
 const YEAR_MS: i64 = 365 * 24 * 3_600_000;
+/// The thresholds that a run may shrink, each with its smallest value.
+const THRESHOLDS: [(&str, u64); 14] = [
+    ("queue_messages", 8),
+    ("scan_messages", 2),
+    ("reserved_partitions", 1),
+    ("read_ahead", 1),
+    ("read_ahead_parking", 1),
+    ("park_batch", 1),
+    ("unpark_batch", 1),
+    ("unpark_run", 1),
+    ("listed_keys", 1),
+    ("restart_matches", 1),
+    ("short_scans", 1),
+    ("short_scan_gap", 1),
+    ("waiting_ranges", 1),
+    ("crossed_records", 1),
+];
+
+/// A reservation, what its reads have found, and where the logs ended then.
+type Reading = (Reservation, Vec<Option<Found>>, Vec<u64>);
 
 pub(super) struct World {
     rng: Rng,
@@ -23,7 +43,7 @@ pub(super) struct World {
     written: Queue,
     committed: Queue,
     uncommitted: VecDeque<(Vec<Change>, Event)>,
-    reads: Vec<(Reservation, Vec<Option<Found>>)>,
+    reads: Vec<Reading>,
     /// Deliveries that consumers know of.
     held: Vec<Token>,
     requests: Vec<(Token, Action)>,
@@ -33,6 +53,11 @@ pub(super) struct World {
     transactions: u128,
     history: History,
     parking: Option<ParkingBudget>,
+    /// The number of different keys.
+    keys: u64,
+    /// With a filter, its router and the records that it excludes.
+    router: Option<Router>,
+    excluded: BTreeSet<(Partition, u64)>,
 }
 
 impl World {
@@ -42,19 +67,36 @@ impl World {
             topics: [name("work")].into(),
             lock_ms: 10_000,
             max_deliveries: 2 + rng.below(3) as u32,
-            backoff_ms: rng.below(3) as u32 * 500,
+            backoff_ms: [0, 500, 5_000][rng.below(3) as usize],
             key_ordered: rng.percent(50),
             dead_letter: rng.percent(80).then(|| name("dead")),
             max_in_flight: 2 + rng.below(20) as u32,
             ..Settings::default()
         };
         let partitions = 1 + rng.below(3) as u32;
-        let history = History::new(settings.clone());
+        let is_plain = mutant.is_some();
+        let latest_per_key = !is_plain && rng.percent(40);
+        let router = (!is_plain && rng.percent(25)).then(Router::default);
+        let parking = (!is_plain && rng.percent(70)).then(|| {
+            let messages = [10, 40, 1_000][rng.below(3) as usize];
+            crate::queue::tests::parking::budget(messages, 1 + rng.below(2) as usize)
+        });
+        let keys = if is_plain { 3 } else { 3 + rng.below(20) };
+        let mut thresholds = Vec::new();
+        for (name, least) in THRESHOLDS {
+            if !is_plain && rng.percent(75) {
+                thresholds.push((name, least + rng.below(5)));
+            }
+        }
+        shrink(thresholds);
+        let history = History::new(settings.clone(), latest_per_key);
         let mut told = settings.clone();
         if mutant == Some(Mutant::OneMoreDelivery) {
             told.max_deliveries += 1;
         }
         let queue = Queue::new(1, told, &shapes(TOPIC, partitions), &[]).unwrap();
+        let mut queue = queue.with_latest_per_key(latest_per_key);
+        queue.set_filtered(router.is_some());
         Self {
             rng,
             mutant,
@@ -74,8 +116,10 @@ impl World {
             decided: BTreeMap::new(),
             transactions: 0,
             history,
-            parking: (mutant.is_none() && seed.is_multiple_of(2))
-                .then(|| crate::queue::tests::parking::budget(40, 2)),
+            parking,
+            keys,
+            router,
+            excluded: BTreeSet::new(),
         }
     }
 
@@ -94,6 +138,9 @@ impl World {
     pub(super) fn run(mut self) -> Result<BTreeMap<&'static str, u64>, String> {
         for _ in 0..STEPS {
             self.trouble()?;
+            if self.mutant.is_none() {
+                self.queue.assert_invariants();
+            }
         }
         self.come_to_an_end()?;
         Ok(self.history.seen)
@@ -106,7 +153,9 @@ impl World {
         };
         match self.rng.below(100) {
             0..15 => self.produce(),
-            15..35 => self.reserve(),
+            15..33 => self.reserve()?,
+            33 => self.cancel()?,
+            34 => self.catch_up()?,
             35..55 => self.acquire()?,
             55..67 => self.consume(),
             67..70 => self.transact()?,
@@ -139,10 +188,19 @@ impl World {
                 log.end += 1;
                 continue;
             }
-            let key = self.rng.percent(80).then(|| self.rng.below(3));
+            let key = self.rng.percent(80).then(|| self.rng.below(self.keys));
+            // Each two keys have the same hint.
+            let key = key.map(|key| (key << 39) + 1);
             let later = Timestamp(self.time as i64 + NOON.0 + self.rng.below(20_000) as i64);
-            let offset = log.append(key, self.rng.percent(10).then_some(later));
-            self.history.appended(partition, &log.messages[&offset]);
+            let offset = log.append(key, self.rng.percent(25).then_some(later));
+            let message = log.messages.get_mut(&offset).unwrap();
+            let is_tombstone = self.queue.is_latest_per_key() && self.rng.percent(10);
+            *message = message.scanned(is_tombstone, false);
+            self.history.appended(partition, message);
+            if self.router.is_some() && self.rng.percent(40) {
+                self.excluded.insert((Partition(partition), offset));
+                self.history.excluded(partition, offset);
+            }
         }
         if self.rng.percent(70) {
             self.grown(partition);
@@ -151,28 +209,64 @@ impl World {
 
     fn grown(&mut self, partition: u32) {
         let end = Offset(self.logs[partition as usize].end);
-        self.queue.grown(TOPIC, Partition(partition), end);
+        // With a filter, the router tells the queue how far to read.
+        if self.router.is_none() {
+            self.queue.grown(TOPIC, Partition(partition), end);
+        }
     }
 
     fn trim(&mut self) {
-        let log = self.rng.below(self.logs.len() as u64) as usize;
-        let log = &mut self.logs[log];
+        let partition = self.rng.below(self.logs.len() as u64) as u32;
+        let log = &mut self.logs[partition as usize];
         log.trim(log.start + self.rng.below(1 + log.end - log.start) / 2);
+        self.history.trimmed(partition, log.start);
+    }
+
+    /// The router reports what it has compared, and sometimes starts over.
+    fn filter(&mut self, is_reliable: bool) -> Result<(), String> {
+        let now = self.now();
+        let Some(router) = &mut self.router else {
+            return Ok(());
+        };
+        if !is_reliable && self.rng.percent(5) {
+            router.lanes.clear();
+        }
+        let is_match = |partition, offset| !self.excluded.contains(&(partition, offset));
+        let takes = is_reliable || self.rng.percent(70);
+        let stretches = router.compare(&self.logs, takes, is_match);
+        let (demand, changes) = self.queue.skip_filtered(&stretches, now);
+        router.restart(&demand);
+        self.write(changes, Event::Nothing)
+    }
+
+    /// What a coordinator does before each reservation. Returns whether it has parked or unparked a message.
+    fn prepare_reservation(&mut self, is_reliable: bool) -> Result<bool, String> {
+        self.filter(is_reliable)?;
+        if let Some(budget) = &self.parking {
+            self.queue.allow_parking(budget);
+        }
+        let mut changes = self.queue.make_room(self.now(), self.wall());
+        changes.extend(self.queue.unpark(self.now(), self.wall()));
+        if self.queue.is_full() {
+            self.history.saw("full");
+        }
+        let has_moved = !changes.is_empty();
+        self.write(changes, Event::Nothing).map(|()| has_moved)
     }
 
     /// A consumer asks for messages, and the logs are read for it.
-    fn reserve(&mut self) {
+    fn reserve(&mut self) -> Result<(), String> {
         let partition = self.rng.below(self.logs.len() as u64) as u32;
         self.grown(partition);
         let (max, hasty) = (1 + self.rng.below(5) as usize, self.is(Mutant::HastyClock));
         let now = self.now() + if hasty { 5_000 } else { 0 };
-        if let Some(budget) = &self.parking {
-            self.queue.allow_parking(budget);
-            let unparked = self.queue.unpark(self.now(), self.wall());
-            self.write(unparked, Event::Nothing).unwrap();
-        }
-        let Some(reservation) = self.queue.reserve(max, now, self.wall()) else {
-            return;
+        self.prepare_reservation(false)?;
+        let reservation = match self.mutant.is_none() && self.rng.percent(10) {
+            true => self.queue.reserve_scans(false, now),
+            false => self.queue.reserve(max, now, self.wall()),
+        };
+        let Some(reservation) = reservation else {
+            return Ok(());
         };
         if self.is(Mutant::SharedReservations) {
             for look in self.queue.agenda.reservations[&reservation.id]
@@ -187,19 +281,100 @@ impl World {
         let mut found = Vec::new();
         for read in &reservation.reads {
             // Batches are read whole, and only so many bytes at once.
-            let count = 1 + self.rng.below(2 * u64::from(read.count).min(50)) as u32;
-            let mut result = self.logs[read.partition.0 as usize].read(&Read { count, ..*read });
+            let count = 1 + self.rng.below(2 * u64::from(read.max_messages()).min(50)) as u32;
+            let kind = ReadKind::Messages(count);
+            let mut result = self.logs[read.partition.0 as usize].read(&Read { kind, ..*read });
             for message in &mut result.messages {
                 message.key = message.key.filter(|_| !self.is(Mutant::NoKeys));
-                message.deliver_at = message.deliver_at.filter(|_| !self.is(Mutant::NoSchedule));
+                if self.is(Mutant::NoSchedule) {
+                    message.kind = CandidateKind::Message(None);
+                }
+            }
+            match read.kind {
+                ReadKind::Index => self.history.saw("rebuilt the index"),
+                ReadKind::ShortScan(_) => self.history.saw("scanned briefly"),
+                ReadKind::Messages(_) | ReadKind::Scan => {}
             }
             found.push((!self.rng.percent(3)).then_some(result));
         }
-        self.reads.push((reservation, found));
+        self.reads.push((reservation, found, self.ends()));
+        Ok(())
+    }
+
+    fn ends(&self) -> Vec<u64> {
+        self.logs.iter().map(|log| log.end).collect()
+    }
+
+    /// One consumer takes all that it can. Unless the queue is full, no new message that is due may be left.
+    fn catch_up(&mut self) -> Result<(), String> {
+        if self.mutant.is_some() {
+            return Ok(());
+        }
+        for (reservation, ..) in std::mem::take(&mut self.reads) {
+            self.queue.abandon(&reservation);
+        }
+        // Reservations that were dropped end, and so do the pauses after failed reads.
+        self.time += 15_000;
+        self.follow_all()?;
+        self.tick()?;
+        let mut idle = 0;
+        for _ in 0..10_000 {
+            (0..self.logs.len() as u32).for_each(|partition| self.grown(partition));
+            if self.prepare_reservation(true)? {
+                idle = 0;
+            }
+            if let Some(reservation) = self.queue.reserve(5, self.now(), self.wall()) {
+                let reads = reservation.reads.iter();
+                let found = reads.map(|it| Some(self.logs[it.partition.0 as usize].read(it)));
+                let found = found.collect();
+                self.take((reservation, found, self.ends()))?;
+                idle = 0;
+            } else if idle < 3 {
+                // A router needs a round to start over.
+                idle += 1;
+            } else if self.queue.is_full() || self.queue.room() == 0 {
+                return Ok(());
+            } else {
+                let (ends, wall) = (self.ends(), self.wall());
+                let has_window = |slot: &Slot| {
+                    self.queue.share(*slot).unwrap().live.leased
+                        < self.settings.max_in_flight as usize
+                };
+                let partitions = self.queue.slots().filter(has_window);
+                let ends = partitions
+                    .map(|slot| (slot.1, ends[slot.1 as usize]))
+                    .collect();
+                return self.write(Vec::new(), Event::CaughtUp { ends, wall });
+            }
+        }
+        Err("a consumer never rests".into())
+    }
+
+    fn cancel(&mut self) -> Result<(), String> {
+        let partition = self.rng.below(self.logs.len() as u64) as u32;
+        let log = &self.logs[partition as usize];
+        let Some(offset) = self
+            .rng
+            .draw(&mut Vec::from_iter(log.messages.keys().copied()))
+        else {
+            return Ok(());
+        };
+        let position = Position {
+            topic: TOPIC,
+            partition: Partition(partition),
+            offset: Offset(offset),
+        };
+        match self.queue.cancel_permanently(position, self.now()) {
+            Ok((outcome, changes)) => {
+                self.write(changes, Event::Cancelled(position, outcome, self.time))
+            }
+            // The queue has not heard of the partition, or not scanned the record.
+            Err(_) => Ok(()),
+        }
     }
 
     fn acquire(&mut self) -> Result<(), String> {
-        let Some((reservation, found)) = self.rng.draw(&mut self.reads) else {
+        let Some((reservation, found, ends)) = self.rng.draw(&mut self.reads) else {
             return Ok(());
         };
         if self.rng.percent(10) {
@@ -212,6 +387,10 @@ impl World {
             }
             return Ok(());
         }
+        self.take((reservation, found, ends))
+    }
+
+    fn take(&mut self, (reservation, found, ends): Reading) -> Result<(), String> {
         let lock_ms = self.rng.percent(30).then(|| self.rng.below(20_000) as u32);
         let (now, wall) = (self.now(), self.wall());
         let now = now
@@ -220,7 +399,9 @@ impl World {
             } else {
                 0
             };
-        let Ok((leases, changes)) = self.queue.acquire(&reservation, &found, lock_ms, now, wall)
+        let Ok((leases, changes)) =
+            self.queue
+                .acquire(&reservation, &found, &[], lock_ms, now, wall)
         else {
             self.history.saw("asked too late");
             return Ok(());
@@ -238,6 +419,7 @@ impl World {
         };
         let event = Event::Leased {
             leases,
+            ends,
             at: self.time,
             wall,
             lock_ms: lock_ms.unwrap_or(self.settings.lock_ms).into(),
@@ -361,7 +543,7 @@ impl World {
 
     fn tick(&mut self) -> Result<(), String> {
         let changes = self.queue.tick(self.now(), self.wall());
-        self.write(changes, Event::Nothing)
+        self.write(changes, Event::Ticked)
     }
 
     /// The coordinator looks for dead messages. It copies them once their death is committed.
@@ -400,9 +582,11 @@ impl World {
     /// Has changes written down. What they tell counts once they are committed.
     fn write(&mut self, changes: Vec<Change>, event: Event) -> Result<(), String> {
         for change in &changes {
-            self.written.apply(change, self.time);
+            let stored = serde_json::to_string(change).unwrap();
+            self.written
+                .apply(&serde_json::from_str(&stored).unwrap(), self.time);
         }
-        if self.queue != self.written {
+        if self.queue.stored() != self.written.stored() {
             return Err(format!("{event:?} left more than {changes:?}"));
         }
         if self.is(Mutant::AnswersBeforeCommit) {
@@ -505,7 +689,7 @@ impl World {
                 self.settle(id, false)?;
             }
             self.reads.clear();
-            self.reserve();
+            self.reserve()?;
             self.acquire()?;
             self.bury()?;
             while !self.uncommitted.is_empty() {
@@ -518,6 +702,9 @@ impl World {
             }
             let standings = self.queue.describe(self.now(), self.wall());
             let ends = self.logs.iter().map(|log| Offset(log.end));
+            if self.mutant.is_none() {
+                self.queue.assert_invariants();
+            }
             if self.uncommitted.is_empty() && standings.iter().map(|at| at.done).eq(ends) {
                 return self.history.ended();
             }

@@ -1,0 +1,144 @@
+//! Converts between the engine's types and what nodes store and send.
+//!
+//! The bytes are the JSON of the [`released`] types. Those cannot gain a field or a variant, so what came later is
+//! written as a time, a hash or a count that nothing else has. `tests/golden.rs` pins all of them.
+
+pub(super) mod packed;
+pub(super) mod runs;
+
+use std::num::NonZeroU64;
+
+use pilgrimage_core::types::Timestamp;
+
+use super::bounds::SCAN_MESSAGES;
+use super::read::due_time;
+use super::{Candidate, CandidateKind, Key, Read, ReadKind, Step, released};
+
+/// The time of a `Kept` that is another step, and the hashes that tell which.
+const OTHER_STEP: Timestamp = Timestamp(i64::MAX);
+const PARKED: u64 = u64::MAX;
+const CANCELLED: u64 = u64::MAX - 1;
+const PARKED_WITH_STATE: u64 = u64::MAX - 2;
+
+/// The due times of candidates that are no plain messages. `REDRIVEN` is also the time of a `Kept`.
+const TOMBSTONE: Timestamp = Timestamp(-1);
+const REDRIVEN: Timestamp = Timestamp(-2);
+const REPLACING: Timestamp = Timestamp(-3);
+const IN_DOUBT: Timestamp = Timestamp(i64::MIN);
+
+/// The counts of scans. That of a short one is `SHORT_SCAN` plus its number of offsets.
+const SCAN: u32 = u32::MAX;
+const INDEX: u32 = u32::MAX - 1;
+const SHORT_SCAN: u32 = INDEX - 1 - SCAN_MESSAGES;
+
+/// A missing key is written as 0.
+fn hash_of(key: Key) -> u64 {
+    key.map_or(0, NonZeroU64::get)
+}
+
+impl From<Step> for released::Step {
+    fn from(step: Step) -> Self {
+        match step {
+            Step::Redriven(key) => Self::Kept(REDRIVEN, hash_of(key)),
+            Step::Kept(at, key) => Self::Kept(at, hash_of(key)),
+            Step::Cancelled => Self::Kept(OTHER_STEP, CANCELLED),
+            Step::Parked => Self::Kept(OTHER_STEP, PARKED),
+            Step::ParkedWithState => Self::Kept(OTHER_STEP, PARKED_WITH_STATE),
+            Step::Leased(lock_ms) => Self::Leased(lock_ms),
+            Step::Renewed(lock_ms) => Self::Renewed(lock_ms),
+            Step::Held => Self::Held,
+            Step::Released => Self::Released,
+            Step::Paused(delay_ms, at) => Self::Paused(delay_ms, at),
+            Step::Accepted => Self::Accepted,
+            Step::Died(cause) => Self::Died(cause),
+            Step::Buried => Self::Buried,
+            Step::Expired => Self::Expired,
+        }
+    }
+}
+
+impl From<released::Step> for Step {
+    fn from(step: released::Step) -> Self {
+        use released::Step as Stored;
+        match step {
+            Stored::Kept(OTHER_STEP, CANCELLED) => Self::Cancelled,
+            Stored::Kept(OTHER_STEP, PARKED) => Self::Parked,
+            Stored::Kept(OTHER_STEP, PARKED_WITH_STATE) => Self::ParkedWithState,
+            Stored::Kept(REDRIVEN, hash) => Self::Redriven(NonZeroU64::new(hash)),
+            Stored::Kept(at, hash) => Self::Kept(due_time(at), NonZeroU64::new(hash)),
+            Stored::Leased(lock_ms) => Self::Leased(lock_ms),
+            Stored::Renewed(lock_ms) => Self::Renewed(lock_ms),
+            Stored::Held => Self::Held,
+            Stored::Released => Self::Released,
+            Stored::Paused(delay_ms, at) => Self::Paused(delay_ms, at),
+            Stored::Accepted => Self::Accepted,
+            Stored::Died(cause) => Self::Died(cause),
+            Stored::Buried => Self::Buried,
+            Stored::Expired => Self::Expired,
+        }
+    }
+}
+
+impl From<Read> for released::Read {
+    fn from(read: Read) -> Self {
+        Self {
+            topic: read.topic,
+            partition: read.partition,
+            from: read.from,
+            count: match read.kind {
+                ReadKind::Messages(count) => count,
+                ReadKind::Scan => SCAN,
+                ReadKind::ShortScan(count) => SHORT_SCAN + count,
+                ReadKind::Index => INDEX,
+            },
+        }
+    }
+}
+
+impl From<released::Read> for Read {
+    fn from(read: released::Read) -> Self {
+        Self {
+            topic: read.topic,
+            partition: read.partition,
+            from: read.from,
+            kind: match read.count {
+                SCAN => ReadKind::Scan,
+                INDEX => ReadKind::Index,
+                count @ ..=SHORT_SCAN => ReadKind::Messages(count),
+                count => ReadKind::ShortScan(count - SHORT_SCAN),
+            },
+        }
+    }
+}
+
+impl From<Candidate> for released::Candidate {
+    fn from(candidate: Candidate) -> Self {
+        Self {
+            offset: candidate.offset,
+            key: candidate.key,
+            deliver_at: match candidate.kind {
+                CandidateKind::Message(at) => at.map(due_time),
+                CandidateKind::Tombstone => Some(TOMBSTONE),
+                CandidateKind::Redriven => Some(REDRIVEN),
+                CandidateKind::Replacing => Some(REPLACING),
+                CandidateKind::InDoubt => Some(IN_DOUBT),
+            },
+        }
+    }
+}
+
+impl From<released::Candidate> for Candidate {
+    fn from(candidate: released::Candidate) -> Self {
+        Self {
+            offset: candidate.offset,
+            key: candidate.key,
+            kind: match candidate.deliver_at {
+                Some(TOMBSTONE) => CandidateKind::Tombstone,
+                Some(REDRIVEN) => CandidateKind::Redriven,
+                Some(REPLACING) => CandidateKind::Replacing,
+                Some(IN_DOUBT) => CandidateKind::InDoubt,
+                at => CandidateKind::Message(at),
+            },
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Tracked messages as JSON. Neighbours in the same state are one *run*.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU64;
+
+use serde::{Deserialize, Deserializer, Serializer};
+
+use super::hash_of;
+use crate::queue::read::due_time;
+use crate::queue::share::{Entry, Stage};
+
+/// The offsets since the previous run, the number of messages, and their attempt, stage and key.
+type Run = (u64, u64, u32, Stage, u64);
+
+pub(in crate::queue) fn serialize<S: Serializer>(
+    open: &BTreeMap<u64, Entry>,
+    to: S,
+) -> Result<S::Ok, S::Error> {
+    let mut end = 0;
+    let mut runs: Vec<Run> = Vec::new();
+    for (offset, entry) in open {
+        let (attempt, stage, key) = (entry.attempt, entry.stored().stage, hash_of(entry.key));
+        match runs.last_mut() {
+            Some(run) if end == *offset && (run.2, run.3, run.4) == (attempt, stage, key) => {
+                run.1 += 1;
+            }
+            _ => runs.push((offset - end, 1, attempt, stage, key)),
+        }
+        end = offset + 1;
+    }
+    to.collect_seq(runs)
+}
+
+pub(in crate::queue) fn deserialize<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<BTreeMap<u64, Entry>, D::Error> {
+    let mut open = BTreeMap::new();
+    let mut end: u64 = 0;
+    for (gap, count, attempt, mut stage, hash) in Vec::<Run>::deserialize(from)? {
+        // Earlier versions stored the times of special candidates here.
+        if let Stage::Kept { at } = &mut stage {
+            *at = due_time(*at);
+        }
+        let start = end.saturating_add(gap);
+        end = start.saturating_add(count);
+        let entry = Entry {
+            attempt,
+            key: NonZeroU64::new(hash),
+            stage,
+        };
+        open.extend((start..end).map(|offset| (offset, entry)));
+    }
+    Ok(open)
+}

@@ -1,0 +1,191 @@
+//! Parks tracked messages, so that those that wait never fill a queue. From cluster level 6.
+//!
+//! Where the log does not tell all that the queue knows of such a message, such as its attempts, it is parked *with
+//! its state*. That is stored in a few bytes, and any later step tracks the message again as it was.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use pilgrimage_core::types::Timestamp;
+
+use super::Waiting;
+use super::budget::STATE_WEIGHT;
+use super::index::LATEST;
+use crate::queue::acknowledge::Draft;
+use crate::queue::bench::Bench;
+use crate::queue::bounds::{self, threshold};
+use crate::queue::bytes::packed;
+use crate::queue::read::AT_ONCE;
+use crate::queue::share::{Entry, Stage};
+use crate::queue::{Change, Queue, Step};
+
+/// The most messages that one call parks.
+const BATCH: usize = 5_000;
+/// A message that is due within this many milliseconds is not worth parking. It is also the pause after a search that
+/// has found less than a batch.
+const SOON_MS: u64 = 1_000;
+
+/// The states of parked messages, by offset.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub(in crate::queue) struct States {
+    entries: BTreeMap<u64, Entry>,
+    /// The sum of their packed lengths.
+    bytes: usize,
+}
+
+impl States {
+    pub(in crate::queue) fn entries(&self) -> &BTreeMap<u64, Entry> {
+        &self.entries
+    }
+
+    pub(in crate::queue) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// For changes of what is not stored.
+    pub(in crate::queue) fn values_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
+        self.entries.values_mut()
+    }
+
+    /// Their size as JSON.
+    pub(super) fn stored_bytes(&self) -> usize {
+        self.bytes.div_ceil(3) * 4
+    }
+
+    pub(in crate::queue) fn insert(&mut self, offset: u64, entry: Entry) {
+        self.bytes += packed::length(&entry);
+        let before = self.entries.insert(offset, entry);
+        debug_assert!(before.is_none(), "a message is parked only once");
+    }
+
+    pub(in crate::queue) fn remove(&mut self, offsets: Range<u64>) -> Vec<(u64, Entry)> {
+        let removed = Vec::from_iter(self.entries.extract_if(offsets, |_, _| true));
+        let lengths = removed.iter().map(|(_, entry)| packed::length(entry));
+        self.bytes -= lengths.sum::<usize>();
+        removed
+    }
+}
+
+impl Queue {
+    /// Parks some of the tracked messages that wait, if the queue is nearly full. Call it before
+    /// [`reserve`](Self::reserve). From cluster level 6.
+    pub fn make_room(&mut self, now: u64, wall: Timestamp) -> Vec<Change> {
+        let is_crowded = self.room() <= bounds::messages() / 5;
+        if !is_crowded || now < self.agenda.parks_from {
+            return Vec::new();
+        }
+        self.pass(now, wall);
+        let batch = threshold("park_batch", 1, BATCH);
+        let mut left = batch.min(self.parking_room() / (1 + STATE_WEIGHT));
+        let mut draft = Draft::default();
+        for slot in Vec::from_iter(self.slots()) {
+            let Some(bench) = self.bench(slot) else {
+                continue;
+            };
+            for (message, step) in bench.parkable(left) {
+                // First, so that the fold does not let a later message of its key fall due.
+                let is_blocked = !bench.share.is_first_of_key(message.offset, message.key);
+                bench.share.parked.index.insert(message, is_blocked);
+                draft.extend([(slot, step, message.offset)]);
+                left -= 1;
+            }
+        }
+        let change = self.take(&mut draft, now);
+        self.update_claim();
+        if 0 < left || change.is_none() {
+            self.agenda.parks_from = now.saturating_add(SOON_MS);
+        }
+        Vec::from_iter(change)
+    }
+}
+
+impl Bench<'_> {
+    /// Up to `most` tracked messages that can be parked together, each with its step.
+    fn parkable(&self, most: usize) -> Vec<(Waiting, Step)> {
+        let (mut parkable, mut lowest_of_key) = (Vec::new(), BTreeMap::new());
+        if self.share.parked.lacks_index() {
+            return parkable;
+        }
+        for (&offset, entry) in self.share.open.iter().rev() {
+            if parkable.len() == most {
+                break;
+            }
+            // The parked messages of a key come after its tracked ones.
+            let next = self.share.followers(entry.key, offset).next();
+            if next == lowest_of_key.get(&entry.key).copied()
+                && let Some(step) = self.parking_step(offset, entry)
+            {
+                if entry.key.is_some() && self.settings.key_ordered {
+                    lowest_of_key.insert(entry.key, offset);
+                }
+                parkable.push((self.waiting(offset, entry), step));
+            }
+        }
+        parkable
+    }
+
+    /// How a tracked message is parked. None if it does not wait for long, or must stay tracked.
+    fn parking_step(&self, offset: u64, entry: &Entry) -> Option<Step> {
+        let (share, agenda) = (&*self.share, &*self.agenda);
+        let is_first = share.is_first_of_key(offset, entry.key);
+        let waits = match entry.stage {
+            Stage::Kept { .. } if 0 < entry.attempt => false,
+            Stage::Kept { at } => !is_first || agenda.wall.0.saturating_add(SOON_MS as i64) < at.0,
+            Stage::Leased { lock_ms: 1.., .. } | Stage::Held => false,
+            _ => agenda.now.saturating_add(SOON_MS) < self.due(entry),
+        };
+        let marks = [&share.replaced, &share.redriven, &share.live.replaced_ahead];
+        if !waits || marks.iter().any(|it| it.contains(&offset)) {
+            return None;
+        }
+        match entry.stage {
+            // With `latest_per_key`, it may have the due time of an original, or a hash from before the salt.
+            Stage::Kept { .. } if !self.latest_per_key => Some(Step::Parked),
+            _ => is_first.then_some(Step::ParkedWithState),
+        }
+    }
+
+    /// What the index holds of a message. One that waits by the monotonic clock is woken by its timer.
+    pub(super) fn waiting(&self, offset: u64, entry: &Entry) -> Waiting {
+        let due = match entry.stage {
+            Stage::Kept { at } => at,
+            _ if self.due(entry) <= self.agenda.now => AT_ONCE,
+            _ => LATEST,
+        };
+        let key = entry.key;
+        Waiting { offset, key, due }
+    }
+
+    /// The fold of [`Step::ParkedWithState`]. The message keeps its key's turn.
+    pub(in crate::queue) fn park_with_state(&mut self, offset: u64) {
+        if let Some(entry) = self.untrack(offset) {
+            self.share.parked.offsets.insert(offset);
+            self.share.states.insert(offset, entry);
+            self.attach_parked(offset, &entry);
+        }
+    }
+
+    pub(in crate::queue) fn attach_parked(&mut self, offset: u64, entry: &Entry) {
+        if !matches!(entry.stage, Stage::Kept { .. }) {
+            self.attach(offset, entry);
+        }
+    }
+
+    /// Tracks the messages again that are parked with their state, and returns their offsets.
+    pub(in crate::queue) fn restore(&mut self, offsets: Range<u64>) -> Vec<u64> {
+        if self.share.states.is_empty() {
+            return Vec::new();
+        }
+        let states = self.share.states.remove(offsets);
+        for &(offset, entry) in &states {
+            self.share.parked.remove(offset..offset + 1);
+            if self.latest_per_key && entry.key.is_some() {
+                // The same change may have stored its replacement.
+                let latest = self.share.latest().entry(entry.key).or_insert(offset);
+                *latest = offset.max(*latest);
+            }
+            self.track(offset, entry);
+        }
+        states.into_iter().map(|(offset, _)| offset).collect()
+    }
+}
