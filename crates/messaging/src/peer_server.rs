@@ -186,6 +186,7 @@ carried!(
     queues::backlog::FindUnseen,
     queues::latest::ReadState,
     consumers::queue_health::FindObstacles,
+    consumers::queue_health::IsPolled,
     consumers::queue_health::ReadKeptFor,
     consumers::queue_health::ReadOldestLock,
     queues::latest::ReserveScans,

@@ -195,7 +195,9 @@ impl ConsumerProblem {
                         "its consumer commits nothing; a record that it cannot process blocks the partition"
                     }
                     Subscription => &describe,
-                    _ => "messages were delivered, but are not acknowledged; check the consumers",
+                    _ => {
+                        "its messages are not acknowledged, or cannot be read; check the consumers and the node's log"
+                    }
                 },
             ),
             (HealthState::DeadLetters, _) => (

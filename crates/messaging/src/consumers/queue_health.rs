@@ -54,6 +54,15 @@ question!(
     }
 );
 
+/// Returns whether a consumer has asked for messages lately. From cluster level 6.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct IsPolled(GroupName);
+
+question!(IsPolled, "/queue/is-polled", bool, |asked, desk| {
+    let now = desk.now;
+    Ok(find(desk, &asked.0)?.is_polled(now))
+});
+
 impl Consumers {
     /// The age in milliseconds of the oldest lock in a queue with these partitions.
     pub async fn oldest_lock(
@@ -139,7 +148,19 @@ impl Consumers {
                 Some(settings) => settings,
                 None => self.queues.queue_settings(queue).await?,
             };
-            sample.processing_ms = settings.lock_ms.into();
+            // A consumer that polls and gets none of the backlog is stuck, and has no message to take its time with.
+            let may_starve =
+                !lane.has_consumer && lane.backlog != 0 && queue.subscription().is_none();
+            let is_starved = may_starve
+                && self.node.allows(Capability::PolledQueues)
+                && self
+                    .coordinators
+                    .consult(queue, IsPolled(queue.clone()))
+                    .await?;
+            match is_starved {
+                true => lane.has_consumer = true,
+                false => sample.processing_ms = settings.lock_ms.into(),
+            }
             match &settings.dead_letter {
                 Some(topic) => {
                     sample.dead_letters += self

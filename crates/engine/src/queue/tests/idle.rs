@@ -13,3 +13,12 @@ fn the_reported_time_ends_with_the_protection_and_a_consumer_restarts_both() {
     queue.note_consumer(week + 1);
     assert_eq!(at(&queue, week + 1), (Some(week), 1));
 }
+
+#[test]
+fn a_consumer_that_gets_nothing_still_polls_the_queue() {
+    let mut bed = Bed::with(settings(), 0);
+    bed.pass(60_000);
+    assert!(!bed.queue.is_polled(bed.now));
+    assert_eq!(bed.taken(1), []);
+    assert!(bed.queue.is_polled(bed.now));
+}
