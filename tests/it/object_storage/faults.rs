@@ -22,12 +22,13 @@ async fn before_the_outage(site: &Site) {
     let settings = json!({"local_retention_bytes": 0, "segment_bytes": 16384});
     node.create("orders", settings).await;
     node.append("orders", 0..50).await;
-    node.put("/v1/queues/jobs", json!({"topics": ["orders"]}))
-        .await;
     node.evict("orders", 50).await;
 }
 
 async fn during_the_outage(node: &Api) {
+    // An earlier queue could have read its backlog into the cache before the store failed.
+    node.put("/v1/queues/jobs", json!({"topics": ["orders"]}))
+        .await;
     // Each batch seals a segment, which starts an upload.
     for first in (50..100).step_by(10) {
         let began = Instant::now();
