@@ -4,6 +4,14 @@
 # shellcheck source=path.sh
 source .ci/path.sh
 
+# Nextest runs the union of its filtersets, and run_tests passes one that selects nearly everything.
+for argument in "$@"; do
+  if [[ $argument == -E* || $argument == --filterset* ]]; then
+    echo "error: a filterset would not narrow this run; name the tests instead, as in cluster::kill" >&2
+    exit 2
+  fi
+done
+
 cache=$(realpath -m "${XDG_CACHE_HOME:-$HOME/.cache}/pilgrimage")
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-$cache/target}")
 export CARGO_TARGET_DIR
