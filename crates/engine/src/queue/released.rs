@@ -1,6 +1,6 @@
 //! The types that `pilgrimage::queue` has released and the engine has outgrown, as adapters around the engine's own.
 //!
-//! They can gain no field and no variant. [`bytes`](super::bytes) converts those that are also stored or sent.
+//! They can gain no field and no variant. The module `bytes` converts those that are also stored or sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
