@@ -33,7 +33,7 @@ impl Default for Checkpoint {
 }
 
 impl Queue {
-    /// Takes the queue over from another coordinator, after the fold: locks and backoffs begin anew, with their stored
+    /// Takes the queue over from another coordinator, after the fold: locks and backoffs restart with their stored
     /// length. Of pauses that consumers chose, the wall clock tells how much is left.
     pub fn resume(&mut self, now: u64, wall: Timestamp) {
         self.agenda.now = now;

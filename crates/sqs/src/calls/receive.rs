@@ -226,7 +226,7 @@ impl Call<'_> {
     }
 
     /// The deliveries that are still current, with renewed locks. A group ends at a message that is no longer this
-    /// receive's, because the later ones wait for whoever has it now. So the locks are renewed one by one.
+    /// receive's, because the later ones wait for its new consumer. So the locks are renewed one by one.
     async fn repeat(
         &self,
         queue: &Queue,
