@@ -70,6 +70,7 @@ pub(super) const PURE: &[&str] = &[
     "crates/tier/src/manifest.rs",
     "crates/tier/src/names.rs",
     "crates/schedules/src/timetable.rs",
+    "crates/messaging/src/budget/ledger.rs",
     "crates/messaging/src/queues/routing/table.rs",
     "crates/push/src/webhook/address.rs",
     "crates/push/src/payload.rs",
@@ -167,6 +168,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/node/src/partition/group_commit/lone.rs", 1),
     // The claims of restored nodes: peers add theirs while this node decides.
     ("crates/node/src/membership/restore/meeting.rs", 2),
+    // Who holds what of a budget: every request takes its share, and returns it.
+    ("crates/messaging/src/budget/share.rs", 1),
     // Who waits for messages of a queue: each request looks up the line that it stands in.
     ("crates/messaging/src/queues/waiters.rs", 1),
     // The queues that are full: acquires note them, and the node's report lists them.

@@ -1,0 +1,92 @@
+//! The list of a node's budgets, by name.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+
+use super::{Budget, Exhausted};
+use pilgrimage_core::types::memory::MemoryPlan;
+
+/// What a part counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unit {
+    /// Bytes of memory.
+    Bytes,
+    /// Things, such as connections.
+    Count,
+}
+
+/// What a budget is for. Each feature defines its parts beside the code that charges them.
+#[derive(Debug, Clone, Copy)]
+pub struct Part {
+    /// Its name in status reports and metrics.
+    pub name: &'static str,
+    /// What it counts.
+    pub unit: Unit,
+    /// The error when it is spent.
+    pub exhausted: Exhausted,
+}
+
+impl Part {
+    /// A part that counts bytes of memory.
+    pub const fn memory(name: &'static str, exhausted: Exhausted) -> Self {
+        let unit = Unit::Bytes;
+        Self {
+            name,
+            unit,
+            exhausted,
+        }
+    }
+}
+
+/// How much of a part is in use.
+#[derive(Debug, Clone)]
+pub struct PartUsage {
+    /// Which part it is.
+    pub part: Part,
+    /// Its size.
+    pub size: usize,
+    /// How much all holders have taken.
+    pub used: usize,
+    /// How much of that each named user has taken.
+    pub users: Vec<(Arc<str>, usize)>,
+}
+
+/// All budgets of a node. Clones share them.
+#[derive(Debug, Clone)]
+pub struct Account {
+    plan: MemoryPlan,
+    parts: Arc<ArcSwap<Vec<(Part, Budget)>>>,
+}
+
+impl Account {
+    pub(super) fn new(plan: MemoryPlan) -> Self {
+        let parts = Arc::default();
+        Self { plan, parts }
+    }
+
+    /// Adds a part of this size, for as long as the node runs.
+    pub fn open(&self, part: Part, size: usize) -> Budget {
+        let budget = match part.unit {
+            Unit::Bytes => Budget::within(self.plan, size, part.exhausted),
+            Unit::Count => Budget::counted(size, part.exhausted),
+        };
+        self.parts.rcu(|parts| {
+            let mut parts = Vec::clone(parts);
+            parts.push((part, budget.clone()));
+            parts
+        });
+        budget
+    }
+
+    /// The use of each part, in the order in which they were opened.
+    pub fn usage(&self) -> Vec<PartUsage> {
+        let usage = |(part, budget): &(Part, Budget)| PartUsage {
+            part: *part,
+            size: budget.size(),
+            used: budget.used(),
+            users: budget.users(),
+        };
+        self.parts.load().iter().map(usage).collect()
+    }
+}

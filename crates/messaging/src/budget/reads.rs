@@ -1,0 +1,112 @@
+//! The budget for reads, which learns how large batches are.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::{Account, Budget, Exhausted, Part, Share};
+use pilgrimage_core::record::Header;
+use pilgrimage_core::types::limits;
+use pilgrimage_core::types::memory::MemoryPlan;
+
+/// The size of batches until reads have shown it.
+const FIRST_GUESS_BYTES: usize = 2 * 1024 * 1024;
+/// The least that a read is expected to return, which bounds the reads that a much larger batch can surprise.
+const LEAST_READ_BYTES: usize = 512 * 1024;
+/// A record is in memory as it is stored, decoded and rendered.
+pub(crate) const READ_COPIES: usize = 3;
+
+/// The budget for reads. A log is read in whole batches, however little is asked for, so a read reserves memory by the
+/// largest recent batch. Without a memory limit it counts nothing.
+#[derive(Debug, Clone, Default)]
+pub struct ReadBudget {
+    budget: Option<Budget>,
+    largest_batch: Arc<AtomicUsize>,
+    conversions: Option<Arc<Semaphore>>,
+}
+
+impl ReadBudget {
+    pub(super) fn new(account: &Account, plan: MemoryPlan) -> Self {
+        let part = Part::memory("reads", Exhausted::Responses);
+        let conversions = plan.concurrency(2 * limits::BATCH_BYTES, 4);
+        Self {
+            budget: plan.reads().map(|bytes| account.open(part, bytes)),
+            largest_batch: Arc::new(FIRST_GUESS_BYTES.into()),
+            conversions: plan.limit().map(|_| Arc::new(Semaphore::new(conversions))),
+        }
+    }
+
+    /// Learns from the first of these batches, which were just read.
+    pub(crate) fn observe_read(&self, batches: &[u8]) {
+        self.observe(batches, |known| known - known / 32);
+    }
+
+    /// Learns from a batch before it wakes its readers.
+    pub(crate) fn observe_write(&self, batch: &[u8]) {
+        self.observe(batch, |known| known);
+    }
+
+    fn observe(&self, batches: &[u8], decay: fn(usize) -> usize) {
+        if self.is_counted()
+            && let Ok(header) = Header::parse(batches)
+        {
+            let bytes = header.batch_len.max(header.unpacked_len) as usize;
+            let update = |known| Some(decay(known).max(bytes));
+            let _ = self
+                .largest_batch
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, update);
+        }
+    }
+
+    /// Waits for a turn to decompress what was read. A few bytes of it may need many times the read's share.
+    pub async fn conversion(&self) -> Option<OwnedSemaphorePermit> {
+        self.conversions.clone()?.acquire_owned().await.ok()
+    }
+
+    /// Whether so little is left that slow clients should give up their shares.
+    pub fn is_short(&self) -> bool {
+        self.budget.as_ref().is_some_and(Budget::is_short)
+    }
+
+    /// Whether the node has a memory limit.
+    pub fn is_counted(&self) -> bool {
+        self.budget.is_some()
+    }
+
+    /// The size to expect of a batch; 0 without a limit.
+    pub fn batch_bytes(&self) -> usize {
+        self.budget
+            .as_ref()
+            .map_or(0, |_| self.largest_batch.load(Ordering::Relaxed))
+    }
+
+    /// As much of `wanted` as one request may read.
+    pub fn bound(&self, wanted: usize) -> usize {
+        self.budget
+            .as_ref()
+            .map_or(wanted, |budget| wanted.min(budget.size() / 16))
+    }
+
+    /// How many of `most` partitions may be read at once for `bytes`.
+    pub(crate) fn concurrency(&self, bytes: usize, most: usize) -> usize {
+        bytes
+            .checked_div(self.batch_bytes())
+            .map_or(most, |fitting| fitting.clamp(1, most))
+    }
+
+    /// Waits until `bytes` may be read. The share is to be kept until the response has its own.
+    pub async fn take(&self, bytes: usize) -> Share {
+        let Some(budget) = &self.budget else {
+            return Share::default();
+        };
+        let needed = || READ_COPIES * bytes.max(self.batch_bytes()).max(LEAST_READ_BYTES);
+        loop {
+            let mut share = budget.take(needed()).await;
+            // Batches may have turned out much larger during the wait.
+            if budget.cover(&mut share, needed() / 2).is_ok() {
+                return share;
+            }
+        }
+    }
+}
