@@ -1,5 +1,7 @@
 """The end of every run: finishes all work, and accounts for every record and message."""
 
+import re
+
 from drivers.waiting import eventually, expect
 from model.consumer import Consumer
 from model.queue import Queue
@@ -48,7 +50,7 @@ def check_logs(world: World) -> None:
 def finish_work(world: World) -> None:
     """A redrive can give other consumers new work, so all of this repeats until health is green."""
     for queue in world.queues.values():
-        redrive(world, queue.name)
+        discard_obstacle(world, queue, redrive(world, queue.name))
         world.update_model()
         drain_queue(world, queue)
     for queue in world.queues.values():
@@ -60,6 +62,14 @@ def finish_work(world: World) -> None:
     for group in world.groups.values():
         drain_group(world, group)
     check_health(world)
+
+
+def discard_obstacle(world: World, queue: Queue, refusal: object) -> None:
+    """With `key_ordered`, a letter that cannot be redriven holds back its key. It is discarded only if no message is owed for it."""
+    if queue.settings.get("key_ordered") and (named := re.search(r"dead letter (\d+:\d+) stays pending", str(refusal))):
+        listed = world.letters[queue.name].listed(queue)
+        if letters := [it for it in listed if str(it.position) == named[1] and not any(map(queue.owes, it.records))]:
+            discard_letters(world, queue.name, letters)
 
 
 def discard_orphans(world: World, queue: Queue) -> None:

@@ -105,7 +105,7 @@ def a_slow_task_is_cancelled_and_another_moves_the_rest(node: Node, sqs: Any) ->
 
 def slow_tasks_hold_up_no_other(node: Node, sqs: Any) -> None:
     handles = []
-    # More than a node works on at once.
+    # More than a node reads for at once.
     for _ in range(17):
         queue, dead = pair(sqs)
         node.append(dead.name, [{"value": "tea"}] * 900)
@@ -155,6 +155,17 @@ def a_failed_task_uses_up_no_receive(node: Node, sqs: Any) -> None:
         start(dead)
         ends(dead, "FAILED")
         equal((identity(dead.one())[1], node.values(parked.name)), (1, []))
+
+
+def a_task_moves_the_letters_that_have_no_receive_left(node: Node, sqs: Any) -> None:
+    for make in (create, fifo):
+        (dead, parked), texts = pair(sqs, make), ["open", "pay", "close"]
+        queue = make(sqs, RedrivePolicy=dead.after(1))
+        for body in texts:
+            dead.send(body, MessageGroupId="g")
+        equal(len(dead.receive(VisibilityTimeout=0)), 3)
+        start(dead, DestinationArn=queue.arn)
+        equal((ends(dead, "COMPLETED")[MOVED], node.values(queue.name), node.values(parked.name)), (3, texts, []))
 
 
 def a_task_waits_for_the_letters_that_it_has_counted(node: Node, sqs: Any) -> None:
@@ -299,6 +310,7 @@ def one_node() -> None:
         slow_tasks_hold_up_no_other,
         wrong_tasks_are_refused_or_fail_and_keep_their_messages,
         a_failed_task_uses_up_no_receive,
+        a_task_moves_the_letters_that_have_no_receive_left,
         a_task_waits_for_the_letters_that_it_has_counted,
         our_redrive_and_the_dead_letter_queue_agree,
         a_redrive_is_refused_during_a_task,

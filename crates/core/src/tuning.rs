@@ -48,6 +48,8 @@ fn shrunk(setting: &str, name: &str, least: u64) -> Option<u64> {
 pub enum RarePath {
     /// A queue has parked a message.
     Parking,
+    /// A queue has parked a message with its state, such as a retry.
+    ParkingWithState,
     /// A queue has taken a parked message back.
     Unparking,
     /// A consumer has found a queue full.

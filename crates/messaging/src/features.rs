@@ -119,6 +119,7 @@ impl Messaging {
             dead_letters: dead_letters.clone(),
             transactions: transactions.clone(),
             access: access.clone(),
+            budgets: budgets.clone(),
         });
         let messaging = Arc::new(Self {
             schemas,

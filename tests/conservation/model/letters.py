@@ -1,6 +1,8 @@
 """The dead letters of one queue name. They outlive the queue."""
 
+from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import takewhile
 
 from model.log import Log
 from model.queue import Queue
@@ -98,5 +100,27 @@ class Letters:
         require(read[: len(self.moved)] == self.moved, "moved messages disappeared or changed", queue.name)
         new, self.moved = read[len(self.moved) :], read
         for seen in new:
-            self.take(topic, [self.logs[queue.name].identify(seen)], queue)
+            record = self.logs[queue.name].identify(seen)
+            if queue.settings["key_ordered"]:
+                self.check_move_order(topic, record, queue)
+            self.take(topic, [record], queue)
         return len(new)
+
+    def check_move_order(self, topic: str, record: Record, queue: Queue) -> None:
+        """No letter that is certainly still in the FIFO queue is before the moved one in its group."""
+        group = [it for it in self.of_key(topic, record) if it.has_contents and not it.has_left]
+        passed = [it for it in takewhile(lambda it: it.records != [record], group) if it.is_pending]
+        require(not passed, "a moved letter overtook another of its group", queue.name, record, passed)
+
+    def check_redrive_order(self, copies: list[Seen], queue: Queue) -> None:
+        """The copies that one redrive has made in one partition have the order of their key's letters."""
+        ahead: dict[str, Iterator[Letter]] = {}
+        for seen in (it for it in copies if it.key):
+            record = self.logs[seen.topic].identify(seen)
+            rest = ahead.setdefault(seen.key, iter(self.of_key(queue.settings["dead_letter"], record)))
+            require(any(record in it.records for it in rest), "a redriven letter overtook another of its key", queue.name, record)
+
+    def of_key(self, topic: str, record: Record) -> list[Letter]:
+        """The letters in a dead-letter topic that may have this record's key, in their order."""
+        letters = (it for it in self.stored.values() if it.topic == topic and any(other.key == record.key for other in it.records))
+        return sorted(letters, key=lambda it: it.position)

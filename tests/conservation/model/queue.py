@@ -38,6 +38,10 @@ class Queue(Consumer):
         self.accepted: set[Record] = set()
         # The records that may have been cancelled by their offset.
         self.cancelled: set[Record] = set()
+        # The records that may have died, so that the next of their key can follow.
+        self.may_be_dead: set[Record] = set()
+        # Until when each message that was released with a delay waits, and how many deliveries it has had.
+        self.paused: dict[tuple[Record, Position | None], tuple[float, int]] = {}
 
     @property
     def keeps_unfinished(self) -> bool:
@@ -51,6 +55,7 @@ class Queue(Consumer):
         super().forget_positions(topic)
         self.leases = [it for it in self.leases if it.record.topic != topic]
         self.cancelled = {it for it in self.cancelled if it.topic != topic}
+        self.paused = {message: it for message, it in self.paused.items() if message[0].topic != topic}
 
     def start_at(self, topic: str, start: Start, now: float) -> None:
         """After a reset, or when a topic returns, it delivers every record from `start` on again, except for the cancelled ones."""
@@ -66,9 +71,13 @@ class Queue(Consumer):
         written = (it for it in self.records() if self.name not in it.redriven)
         self.entered.update(it for it in written if it.is_committed and it not in self.excused and not it.is_removed)
         super().apply_rules()
+        self.may_be_dead.update(filter(self.has_no_delivery_left, self.attempts))
         if not self.settings["dead_letter"]:
             limit = self.settings["max_deliveries"] - self.lost_acquires
             self.excuse((it for it in self.records() if self.attempts.get(it, 0) >= limit), Rule.DROPPED)
+
+    def has_no_delivery_left(self, record: Record) -> bool:
+        return self.attempts.get(record, 0) >= self.settings["max_deliveries"]
 
     def exception_for(self, record: Record) -> Rule | None:
         log, is_latest = self.logs[record.topic], self.settings.get("latest_per_key")
@@ -86,7 +95,12 @@ class Queue(Consumer):
         position = seen.position or (None if record.redriven else record.position)
         self.check_delivery(record, position, asked_at)
         self.check_due(record, asked_at, now)
-        self.check_key_order(record)
+        # A receive from a FIFO queue gets a message together with the next ones of its group.
+        has_runs = protocol == "sqs" and self.name.endswith(".fifo")
+        self.check_key_order(record, [it.record for it in self.leases if has_runs and it.until == asked_at + lock])
+        if position and (pause := self.paused.pop((record, position), None)):
+            require(pause[0] - DELAY_TOLERANCE < now, "a released message came before its delay", self.name, record)
+            require(pause[1] < attempt, "a retry has lost its attempts", self.name, record, attempt)
         for earlier in [it for it in self.leases if it.record is record and (not record.redriven or (position and it.position == position))]:
             require(earlier.until - CLOCK_TOLERANCE < now, "a locked message was delivered again", self.name, record)
             self.leases.remove(earlier)
@@ -104,15 +118,19 @@ class Queue(Consumer):
         """The records that had certainly replaced or cancelled its message by then."""
         return [it for it in self.logs[record.topic].newer(record) if self.settings.get("latest_per_key") and it.committed_at < before]
 
-    def check_key_order(self, record: Record) -> None:
+    def check_key_order(self, record: Record, run: list[Record]) -> None:
+        """Every older message of its key must be finished, or come before it in the same `run`."""
         if self.settings.get("key_ordered") and record.key and not record.redriven and not self.lost_acquires:
             older = [it for it in self.logs[record.topic].by_key[record.key] if it.id < record.id and it.shares_partition(record)]
-            passed = [it for it in older if it not in self.attempts and not it.redriven and self.owes(it)]
+            alive = [it for it in older if it not in self.may_be_dead and not self.has_no_delivery_left(it)]
+            passed = [it for it in alive if it not in run and not it.redriven and self.owes(it)]
             require(not passed, "a message overtook another of its key", self.name, record, passed)
 
     def acknowledge(self, lease: Lease, action: str, is_certain: bool, now: float) -> bool:
         """Takes in an accept, release or reject that may have been applied. Returns whether it must leave a dead letter."""
         record = lease.record
+        if action == "reject":
+            self.may_be_dead.add(record)
         if action == "accept":
             self.accepted.add(record)
             self.finish(record, lease.position if is_certain else None, now)

@@ -1,5 +1,6 @@
 """Reading, redriving and discarding dead letters."""
 
+import math
 import time
 
 from drivers.http import Refused
@@ -13,6 +14,7 @@ from operations.workers import work
 from operations.writes import write_http
 
 OWNERS = [*QUEUES, *SUBSCRIPTIONS]
+LETTERS_IN_GROUP = 3
 
 
 @operation(1, queue=OWNERS)
@@ -28,11 +30,13 @@ def read_letters(world: World, queue: str) -> object:
 
 
 def make_letters(world: World, queue: str, count: int) -> object:
-    """Writes records, rejects as many messages, and waits for their letters."""
-    letters = world.letters[queue]
-    write_http(world, topic=max(world.queue(queue).topics), count=count, keys=30)
+    """Writes records, rejects as many messages, and waits for their letters. A FIFO queue gets several for each group."""
+    letters, in_group = world.letters[queue], LETTERS_IN_GROUP if queue.endswith(".fifo") else 1
+    write_http(world, topic=max(world.queue(queue).topics), count=count, keys=30 if in_group == 1 else math.ceil(count / in_group))
     world.update_model()
-    rejected = work(world, queue, count, "reject")
+    rejected = []
+    for _ in range(in_group):
+        rejected += work(world, queue, count - len(rejected), "reject") if len(rejected) < count else []
 
     def attempt() -> None:
         read_letters(world, queue)
@@ -82,6 +86,11 @@ def redrive(world: World, queue: str, which: int | None = None) -> object:
         # It may have taken letters that arrived meanwhile.
         read_letters(world, queue)
         letters.allow_copies(letters.listed(model), model, began)
+        if model.settings.get("key_ordered") and isinstance(result, dict) and result["redriven"] > 1:
+            for topic in sorted(model.topics):
+                for partition in range(world.log(topic).settings["partitions"]):
+                    copies = [it for it in world.http.read(topic, partition) if "redriven-for" in it.headers and it.timestamp > 1000 * began]
+                    letters.check_redrive_order(copies, model)
     if isinstance(result, dict) and (not result.get("more") if which is None else result["redriven"]):
         for letter in chosen:
             letter.has_left = True

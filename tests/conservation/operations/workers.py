@@ -9,6 +9,7 @@ from model.queue import Lease, Queue
 from model.records import Record
 from world import PERCENTS, QUEUES, SUBSCRIPTIONS, Skip, World, pick
 
+from operations.queues import alter_queue
 from operations.registry import operation
 from operations.writes import write_http
 
@@ -17,6 +18,8 @@ ACTIONS = ["accept", "release", "reject", "reject"]
 LOCK, SHORT_LOCK = 15, 1
 # More than any shrunk `queue_messages`.
 FULL = 70
+# In seconds. A retry is parked only while it has more than a second to wait.
+RETRY_DELAY = 3
 
 
 @operation(14, queue=QUEUES, protocol=["http", "http", "http", "sqs"], count=[1, 5, 40, 200], action=[*ACTIONS, "hold", "abandon"])
@@ -31,13 +34,17 @@ def work(world: World, queue: str, count: int, action: str, protocol: str = "htt
 
 @operation(2, queue=["orders", "audit"], action=ACTIONS)
 def fill_queue(world: World, queue: str, action: str) -> object:
-    """Holds more messages than a queue with a shrunk limit can track."""
-    topic = max(world.queue(queue).topics)
-    write_http(world, topic=topic, count=FULL, keys=1000)
+    """Holds more messages than a queue with a shrunk limit can track. A few become retries, which it parks to make room."""
+    model = world.queue(queue)
+    if model.settings["max_deliveries"] == 1:
+        alter_queue(world, queue, {"max_deliveries": 2})
+    write_http(world, topic=max(model.topics), count=FULL, keys=1000)
     world.update_model()
-    held = [len(work(world, queue, FULL, "hold")) for _ in range(3)]
+    first = acquire(world, model, "http", FULL, LOCK)
+    acknowledge(world, model, first[:3], "release", RETRY_DELAY)
+    held = [len(work(world, queue, FULL, "hold")) for _ in range(2)]
     finish_held(world, queue, action)
-    return held
+    return [len(first), *held]
 
 
 @operation(4, queue=QUEUES, action=ACTIONS)
@@ -65,13 +72,14 @@ def acquire(world: World, queue: Queue, protocol: str, count: int, lock: int) ->
     return leases
 
 
-def acknowledge(world: World, queue: Queue, leases: list[Lease], action: str) -> None:
-    """All leases are of one protocol."""
+def acknowledge(world: World, queue: Queue, leases: list[Lease], action: str, delay: int = 0) -> None:
+    """All leases are of one protocol. A release over HTTP can have a `delay`."""
     if not leases:
         return
-    tokens, unknown = [it.token for it in leases], world.http.unknown_outcomes
+    tokens, unknown, asked_at = [it.token for it in leases], world.http.unknown_outcomes, time.time()
     if leases[0].protocol == "http":
-        lost = world.http.call("POST", f"{world.path(queue.name)}/acknowledge", {action: tokens})["lost"]
+        items = [{"token": it, "delay": f"{delay}s"} for it in tokens] if delay else tokens
+        lost = world.http.call("POST", f"{world.path(queue.name)}/acknowledge", {action: items})["lost"]
     else:
         action = "accept" if action == "accept" else "release"
         lost = [token for at in range(0, len(tokens), sqs.BATCH) for token in acknowledge_sqs(world, queue, tokens[at : at + sqs.BATCH], action)]
@@ -79,6 +87,8 @@ def acknowledge(world: World, queue: Queue, leases: list[Lease], action: str) ->
     for lease in leases:
         queue.leases.remove(lease)
         is_applied = lease.token not in lost
+        if delay and is_applied:
+            queue.paused[lease.record, lease.position] = asked_at + delay, lease.attempt
         if is_applied or world.http.unknown_outcomes > unknown:
             # After its lock, a message may have died, and SQS reports success for an outdated receipt handle.
             if queue.acknowledge(lease, action, is_applied and now < lease.until, now):

@@ -12,6 +12,7 @@ mod kill;
 mod markers;
 mod minio;
 mod proxy;
+mod queues;
 mod readers;
 mod redrive;
 mod repair;

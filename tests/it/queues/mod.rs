@@ -8,6 +8,7 @@ pub mod faults;
 mod messages;
 mod parked;
 mod redrive;
+mod restarts;
 mod runs;
 mod settings;
 pub mod timers;

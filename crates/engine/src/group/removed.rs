@@ -39,10 +39,14 @@ impl Removed {
         }
     }
 
+    /// The number of separate runs.
+    pub fn runs(&self) -> usize {
+        self.0.values().map(|offsets| offsets.iter().count()).sum()
+    }
+
     /// Whether no more letters should be removed.
     pub fn is_full(&self) -> bool {
-        let runs = self.0.values().map(|offsets| offsets.iter().count());
-        REMOVED_RUNS <= runs.sum()
+        REMOVED_RUNS <= self.runs()
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -327,6 +327,6 @@ impl Bench<'_> {
             Stage::Kept { at } => at <= acquiring.wall,
             _ => self.due(entry) <= acquiring.now,
         };
-        is_due && entry.attempt < self.settings.max_deliveries
+        is_due && (entry.attempt < self.settings.max_deliveries || !acquiring.reserved.is_counted)
     }
 }

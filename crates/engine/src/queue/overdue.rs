@@ -6,7 +6,7 @@ use pilgrimage_core::types::Timestamp;
 use super::acknowledge::Draft;
 use super::share::Stage;
 use super::state::pop_if;
-use super::{Cause, Change, Queue, Slot, Step};
+use super::{Cause, Change, Queue, Reservation, Slot, Step};
 
 /// How long a message waits for that acquire, in milliseconds. Retention could otherwise delete it without a letter.
 const GRACE_MS: u64 = 3_600_000;
@@ -45,6 +45,44 @@ impl Queue {
                 Some(until) if now < until => self.agenda.overdue.insert((until, slot, offset)),
                 _ => self.agenda.exhausted.insert((slot, offset)),
             };
+        }
+    }
+
+    /// As [`reserve_runs`](Self::reserve_runs), but the leases count as no delivery. So it takes the place of
+    /// [`end_overdue`](Self::end_overdue), and hands out the messages that have no delivery left as well.
+    pub fn reserve_uncounted(
+        &mut self,
+        max: usize,
+        now: u64,
+        wall: Timestamp,
+    ) -> Option<Reservation> {
+        self.pass(now, wall);
+        self.sort_overdue(now);
+        let mut offered = Vec::new();
+        while offered.len() < max
+            && let Some((until, slot, offset)) = self.agenda.overdue.pop_first()
+        {
+            if self.overdue_until(slot, offset, now) == Some(until) {
+                offered.push((until, slot, offset));
+                self.set_ready(slot, offset, true);
+            }
+        }
+        let reservation = self.reserve_runs(max, now, wall);
+        // They stay overdue for everybody else.
+        for (until, slot, offset) in offered {
+            self.agenda.overdue.insert((until, slot, offset));
+            self.set_ready(slot, offset, false);
+        }
+        reservation.inspect(|it| self.count_no_delivery(it))
+    }
+
+    fn set_ready(&mut self, slot: Slot, offset: u64, is_ready: bool) {
+        if let Some(mut bench) = self.bench(slot) {
+            match is_ready {
+                true => bench.share.live.ready.insert(offset),
+                false => bench.share.live.ready.remove(&offset),
+            };
+            bench.settle();
         }
     }
 

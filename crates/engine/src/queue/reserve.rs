@@ -28,7 +28,7 @@ impl Queue {
     }
 
     /// Lets the leases of a reservation count as no delivery, so that their messages keep their attempts.
-    pub fn count_no_delivery(&mut self, reservation: &Reservation) {
+    pub(super) fn count_no_delivery(&mut self, reservation: &Reservation) {
         if let Some(reserved) = self.agenda.reservations.get_mut(&reservation.id) {
             reserved.is_counted = false;
         }

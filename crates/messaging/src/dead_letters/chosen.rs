@@ -126,6 +126,23 @@ impl DeadLetters {
         Ok(discarded)
     }
 
+    /// Stores that a redrive has handled these letters of a topic whose logs begin at `starts`.
+    pub(super) async fn remove_sent(
+        &self,
+        queue: &GroupName,
+        topic: TopicId,
+        starts: BTreeMap<Partition, Offset>,
+        letters: Vec<(Partition, Offset)>,
+    ) -> Result<usize, GroupError> {
+        let request = RemoveLetters {
+            group: redrive_group(queue)?,
+            topic,
+            starts,
+            letters,
+        };
+        self.remove(request).await
+    }
+
     async fn remove(&self, request: RemoveLetters) -> Result<usize, GroupError> {
         if request.letters.is_empty() {
             return Ok(0);

@@ -158,7 +158,7 @@ impl DeadLetters {
             )
         };
         let Some(topic) = source() else { return Ok(()) };
-        let (originals, read) = self.read_originals(&topic, dead).await;
+        let (originals, read) = self.read_originals(queue, &topic, dead).await;
         // The name may belong to a new topic by now.
         if originals.is_empty() || source().is_none() {
             return Ok(read?);
@@ -188,14 +188,16 @@ impl DeadLetters {
         Ok(read?)
     }
 
-    /// Reads as many as fit in one append. It passes over corrupt ones, which may yet be repaired.
+    /// Reads as many as fit in one append. It passes over corrupt ones, which may yet be repaired. With `key_ordered`
+    /// it stops there, because any later message may have their key.
     async fn read_originals<'a>(
         &self,
+        queue: &GroupName,
         topic: &TopicName,
         mut rest: &'a [DeadLetter],
     ) -> (Vec<Original<'a>>, Result<(), FetchError>) {
         let (mut found, mut bytes, mut result) = (Vec::new(), 0, Ok(()));
-        let max_bytes = self.reader.budget.bound(append_bytes());
+        let (max_bytes, mut may_pass) = (self.reader.budget.bound(append_bytes()), false);
         while bytes < max_bytes
             && let Some((dead, later)) = rest.split_first()
         {
@@ -223,6 +225,13 @@ impl DeadLetters {
                 Err(error) if error.goes_on().is_some() => found.push((dead, None)),
                 Err(error @ FetchError::Corrupt { .. }) => result = Err(error),
                 Err(error) => return (found, Err(error)),
+            }
+            if result.is_err() && !may_pass {
+                let settings = Box::pin(self.queues.queue_settings(queue)).await;
+                may_pass = settings.is_ok_and(|it| !it.key_ordered);
+                if !may_pass {
+                    break;
+                }
             }
             rest = later;
         }

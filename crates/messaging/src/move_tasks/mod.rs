@@ -5,6 +5,7 @@
 
 mod mover;
 mod task;
+mod turns;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,14 +13,15 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use self::mover::Mover;
 pub use self::task::MoveTask;
+use self::turns::MoveBudget;
 use crate::auth::Access;
+use crate::budget::Budgets;
 use crate::coordinators::runner_of;
 use crate::dead_letters::DeadLetters;
 use crate::queues::{Deliveries, QueuePartition, Queues};
@@ -32,8 +34,6 @@ use pilgrimage_node::node::{CatalogError, Node};
 
 /// The tasks that are remembered for one queue.
 const HISTORY: usize = 10;
-/// The tasks of one node that work on a batch at once. The others wait for their turn.
-const AT_ONCE: usize = 16;
 /// The least time between two searches for tasks.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -52,6 +52,7 @@ pub struct MoveTasks {
     pub(crate) dead_letters: Arc<DeadLetters>,
     pub(crate) transactions: Arc<Transactions>,
     pub(crate) access: Arc<Access>,
+    pub(crate) budgets: Budgets,
 }
 
 impl MoveTasks {
@@ -141,7 +142,7 @@ impl MoveTasks {
     /// Runs this node's tasks until `stop`. Authentication must be set up before.
     #[boxed]
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let turns = Semaphore::new(AT_ONCE);
+        let mut budget = MoveBudget::new(&self.budgets);
         let mut views = self.node.store().view();
         let (mut ids, mut movers) = (BTreeSet::<Uuid>::new(), FuturesUnordered::new());
         let (mut is_stale, mut search_at) = (true, Instant::now());
@@ -160,7 +161,8 @@ impl MoveTasks {
                     views.mark_unchanged();
                     for task in self.assigned() {
                         if ids.insert(task.id) {
-                            movers.push(Mover::new(&self, task).run(&turns));
+                            let turns = budget.turns_of(&task);
+                            movers.push(Mover::new(&self, task, turns).run());
                         }
                     }
                     (is_stale, search_at) = (false, Instant::now() + SEARCH_INTERVAL);

@@ -5,11 +5,11 @@ use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
 use super::task::REFUSED;
+use super::turns::Turns;
 use super::{MoveTask, MoveTasks, movable};
 use crate::budget::Share;
 use crate::dead_letters::handled::HandledLetters;
@@ -34,7 +34,7 @@ const LOCK: Duration = Duration::from_secs(5);
 /// How long a task waits for messages in flight. That outlasts an undecided transaction and the lock after it.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// How often a batch is retried before other tasks get a turn.
+/// How often a batch is retried, unless other tasks wait for its memory.
 const BATCH_RETRIES: u32 = 10;
 
 /// Reasons for a failure that programs know from SQS.
@@ -91,39 +91,40 @@ pub(super) struct Mover<'a> {
     tasks: &'a MoveTasks,
     /// Its counts are ahead of the stored ones.
     task: MoveTask,
+    turns: Turns,
     /// Acquired, and not moved yet. A retry keeps them, so that it learns whether their transaction has happened.
     held: Vec<Message>,
+    /// Their shares of the budget for reads, and of that for move tasks.
     memory: Share,
+    turn: Share,
     /// Since when the queue has had only messages in flight.
     empty_since: Option<Instant>,
 }
 
 impl<'a> Mover<'a> {
-    pub(super) fn new(tasks: &'a MoveTasks, task: MoveTask) -> Self {
+    pub(super) fn new(tasks: &'a MoveTasks, task: MoveTask, turns: Turns) -> Self {
         Self {
             tasks,
             task,
+            turns,
             held: Vec::new(),
             memory: Share::default(),
+            turn: Share::default(),
             empty_since: None,
         }
     }
 
-    /// Returns the task's id once it has ended, or has gone to another node. It holds messages only with one of the
-    /// `turns`, which it gives up between batches.
-    pub(super) async fn run(mut self, turns: &Semaphore) -> Uuid {
+    /// Returns the task's id once it has ended, or has gone to another node. It holds no memory between batches.
+    pub(super) async fn run(mut self) -> Uuid {
         let (tasks, id, topic) = (self.tasks, self.task.id, self.task.topic);
         let is_own = |it: &MoveTask| it.id == id && tasks.is_assigned(it);
-        let (mut turn, mut setbacks) = (None, 0);
+        let mut setbacks = 0;
         while let Some(stored) = tasks.list(topic).into_iter().find(is_own) {
             let (began, moved) = (Instant::now(), self.task.moved);
             let mut pause = RETRY_INTERVAL;
             if stored.status == MoveStatus::Cancelling {
                 self.task.status = MoveStatus::Cancelled;
             } else if self.task.status.is_active() {
-                if turn.is_none() {
-                    turn = turns.acquire().await.ok();
-                }
                 let stepped = Box::pin(self.step()).await;
                 setbacks = if stepped.is_ok() { 0 } else { setbacks + 1 };
                 match stepped {
@@ -132,11 +133,12 @@ impl<'a> Mover<'a> {
                     Err(setback) => self.note(setback),
                 }
             }
-            if !self.task.status.is_active() || BATCH_RETRIES < setbacks {
+            let gives_way = BATCH_RETRIES < setbacks || (setbacks != 0 && self.turns.are_awaited());
+            if !self.task.status.is_active() || gives_way {
                 self.release().await;
             }
             if self.held.is_empty() {
-                (self.memory, turn, setbacks) = (Share::default(), None, 0);
+                (self.memory, self.turn, setbacks) = Default::default();
             }
             self.store().await;
             sleep_until(began + pause).await;
@@ -216,11 +218,14 @@ impl<'a> Mover<'a> {
                 wait: Duration::ZERO,
                 make: None,
             };
+            let mut turn = self.turns.take().await;
             let acquiring =
                 self.tasks
                     .deliveries
                     .acquire_with(source, &acquire, Receiver::MoveTask);
             (self.held, self.memory) = acquiring.await?;
+            self.turns.fit(&mut turn, &self.held);
+            self.turn = turn;
             tuning::report(RarePath::FullMoveBatch, || {
                 batch < left && self.held.len() as u64 == batch
             });

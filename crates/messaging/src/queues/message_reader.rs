@@ -22,7 +22,7 @@ use pilgrimage_node::node::Node;
 /// Partitions that are read at once.
 pub(super) const AT_ONCE: usize = 16;
 /// Bytes of messages for one consumer at a time, about.
-pub(super) const TAKE_BYTES: usize = 16 * 1024 * 1024;
+pub(crate) const TAKE_BYTES: usize = 16 * 1024 * 1024;
 
 /// Reads the logs for the coordinators of queues, which know only offsets.
 pub struct MessageReader {

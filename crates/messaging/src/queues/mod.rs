@@ -27,6 +27,7 @@ pub(super) mod waiters;
 pub use acquire::{Acquire, Deliveries, Message, Receiver};
 pub use full::FullQueues;
 pub use message_reader::MessageReader;
+pub(crate) use message_reader::TAKE_BYTES;
 pub use reminder_topics::ReminderTopics;
 pub use unreadable_delays::UnreadableDelays;
 
@@ -47,7 +48,7 @@ use pilgrimage_core::types::{
     Capability, GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName, limits,
 };
 use pilgrimage_engine::queue::{
-    Action, Change, Found, Lease, LockLost, Position, Queue, Reservation, Settings, Standing,
+    Action, Change, Found, Lease, LockLost, Position, Queue, Reservation, Settings, Standing, Step,
     Token, released,
 };
 use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
@@ -243,11 +244,22 @@ fn set_filtered(desk: &mut Desk<'_>, name: &GroupName, is_filtered: bool) -> Res
     Ok(())
 }
 
+fn parks_state(change: &Change) -> bool {
+    let Change::Moved(moves) = change else {
+        return false;
+    };
+    let mut steps = moves.iter().flat_map(|(_, steps)| steps);
+    steps.any(|(step, _)| *step == Step::ParkedWithState)
+}
+
 impl Reserve {
     fn choose(self, desk: &mut Desk<'_>) -> Result<Result<Reservation, Nothing>, Denial> {
         let (now, wall) = (desk.now, desk.wall);
         let has_runs = self.runs && Capability::MessageRuns.level() <= desk.level;
-        let deaths = find(desk, &self.queue)?.end_overdue(now, wall);
+        let deaths = match self.uncounted {
+            true => Vec::new(),
+            false => find(desk, &self.queue)?.end_overdue(now, wall),
+        };
         if !deaths.is_empty() {
             keep(desk, self.queue.clone(), deaths, true);
         }
@@ -267,15 +279,16 @@ impl Reserve {
             queue.grown(topic, partition, end);
         }
         tuning::report(RarePath::Parking, || queue.has_parked());
+        tuning::report(RarePath::ParkingWithState, || {
+            changes.iter().any(parks_state)
+        });
         let unparked = queue.unpark(now, wall);
         tuning::report(RarePath::Unparking, || !unparked.is_empty());
-        let reserved = match has_runs {
-            true => queue.reserve_runs(self.max, now, wall),
-            false => queue.reserve(self.max, now, wall),
+        let reserved = match (self.uncounted, has_runs) {
+            (true, _) => queue.reserve_uncounted(self.max, now, wall),
+            (false, true) => queue.reserve_runs(self.max, now, wall),
+            (false, false) => queue.reserve(self.max, now, wall),
         };
-        if let Some(reservation) = reserved.as_ref().filter(|_| self.uncounted) {
-            queue.count_no_delivery(reservation);
-        }
         let reserved = reserved.ok_or_else(|| Nothing {
             followed: queue.followed().collect(),
             is_looked_at: queue.is_looked_at(),

@@ -2,6 +2,7 @@
 
 mod compaction;
 mod keys;
+mod order;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -75,3 +75,32 @@ fn the_messages_of_a_run_die_in_their_order() {
     bed.write(deaths);
     assert_eq!(bed.counts(), json!({"dying": 3}));
 }
+
+#[test]
+fn leases_that_count_no_delivery_take_a_run_that_has_none_left() {
+    let settings = Settings {
+        key_ordered: true,
+        max_deliveries: 1,
+        ..settings()
+    };
+    let mut bed = Bed::new(settings, 1);
+    bed.queue.spare_overdue();
+    bed.shadow.spare_overdue();
+    for _ in 0..3 {
+        bed.logs[0].append(Some(1), None);
+    }
+    assert_eq!(offsets(&take_runs(&mut bed, 3)), [0, 1, 2]);
+    for _ in 0..2 {
+        bed.pass(30_000);
+        let reservation = bed.queue.reserve_uncounted(3, bed.now, bed.wall).unwrap();
+        let reads = reservation.reads.iter();
+        let found = Vec::from_iter(reads.map(|it| Some(bed.logs[0].read(it))));
+        let leases = bed.acquire(&(reservation, found));
+        let leases = Vec::from_iter(leases.iter().map(|it| (it.offset.0, it.attempt)));
+        assert_eq!(leases, [(0, 1), (1, 1), (2, 1)]);
+    }
+    bed.pass(30_000);
+    let deaths = bed.queue.end_overdue(bed.now, bed.wall);
+    bed.write(deaths);
+    assert_eq!(bed.counts(), json!({"dying": 3}));
+}

@@ -2,6 +2,7 @@
 
 mod fence;
 mod letter;
+mod ordered;
 mod replaced;
 
 use super::DeadLetters;
@@ -19,8 +20,21 @@ use pilgrimage_node::node::TopicError;
 
 /// Offsets after which progress is stored, because the caller may disconnect at any time.
 const COMMIT_INTERVAL: u64 = 100;
-/// The most letters in a row that are passed over because they cannot be redriven now.
+/// The most letters in a row, or with `key_ordered` keys, that are passed over because they cannot be redriven now.
 const PENDING_MAX: usize = 10_000;
+
+fn commit_interval() -> u64 {
+    threshold("redrive_checkpoint", 1, COMMIT_INTERVAL)
+}
+
+/// Whether the error concerns only its letter, so that the redrive can continue with others.
+fn stays_pending(error: &GroupError) -> bool {
+    matches!(
+        error,
+        GroupError::Topic(TopicError::NotFound(_))
+            | GroupError::Produce(ProduceError::Record { .. })
+    )
+}
 
 /// Whether the caller may write so many bytes to a topic.
 pub(crate) type MayWrite<'a> = &'a (dyn Fn(&TopicName, usize) -> bool + Sync);
@@ -99,9 +113,16 @@ impl<'a> Redrive<'a> {
     async fn send_all(&self, max: usize) -> Result<usize, GroupError> {
         // Nothing is sent if the progress could not be stored.
         redrive_group(self.queue)?;
+        let settings = self.letters.queues.queue_settings(self.queue).await?;
+        // With `latest_per_key`, only one letter of a key can be sent.
+        let is_ordered = settings.key_ordered && !self.latest_per_key;
         let (mut progress, mut failure) = (Progress::default(), None);
         for partition in (0..self.letters.reader.partition_count(self.from)?).map(Partition) {
-            let sent = self.send_partition(partition, max, &mut progress).await;
+            let progress = &mut progress;
+            let sent = match is_ordered {
+                true => Box::pin(self.send_partition_in_order(partition, max, progress)).await,
+                false => self.send_partition(partition, max, progress).await,
+            };
             failure = failure.or(sent.err());
         }
         metrics::counter!(QUEUE_REDRIVEN).increment(progress.sent as u64);
@@ -132,10 +153,7 @@ impl<'a> Redrive<'a> {
             };
             match sent {
                 Ok(is_new) => progress.sent += usize::from(is_new),
-                Err(
-                    refusal @ (GroupError::Topic(TopicError::NotFound(_))
-                    | GroupError::Produce(ProduceError::Record { .. })),
-                ) => {
+                Err(refusal) if stays_pending(&refusal) => {
                     progress.refusal = Some(refusal);
                     pending.push(at);
                 }
@@ -145,8 +163,7 @@ impl<'a> Redrive<'a> {
                 }
             }
             at = next.min(end);
-            let interval = threshold("redrive_checkpoint", 1, COMMIT_INTERVAL);
-            if interval.max(pending.len() as u64 + 1) <= at.0 - committed.0 {
+            if commit_interval().max(pending.len() as u64 + 1) <= at.0 - committed.0 {
                 tuning::report(RarePath::RedriveCheckpoint, || at < end);
                 self.commit(partition, at, std::mem::take(&mut pending))
                     .await?;
