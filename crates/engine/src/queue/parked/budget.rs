@@ -29,6 +29,16 @@ impl ParkingBudget {
             threshold: threshold("parking_threshold", 1, THRESHOLD),
         }
     }
+
+    /// Its size in bytes.
+    pub fn size(&self) -> usize {
+        self.capacity * MESSAGE_BYTES
+    }
+
+    /// The bytes that are in use, which may exceed its size after a takeover.
+    pub fn used(&self) -> usize {
+        self.used.load(Ordering::Relaxed) * MESSAGE_BYTES
+    }
 }
 
 /// The part of the budget that one queue or one index of keys has, given back when dropped.
