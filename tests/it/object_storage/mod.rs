@@ -15,6 +15,7 @@ mod proxy;
 mod queues;
 mod readers;
 mod redrive;
+mod reminders;
 mod repair;
 mod restore;
 mod schedules;

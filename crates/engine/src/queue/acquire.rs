@@ -1,5 +1,6 @@
 //! Handing messages out: what a reservation's reads have found becomes leases and steps.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -52,6 +53,11 @@ impl Acquiring {
     /// How many more messages the consumer takes.
     pub(super) fn room(&self) -> usize {
         self.reserved.max - self.leases.len()
+    }
+
+    /// The steps that were taken since the last call.
+    fn take_moves(&mut self) -> Option<Change> {
+        (!self.moves.is_empty()).then(|| Change::Moved(std::mem::take(&mut self.moves)))
     }
 
     /// Whether the next message of its key may follow this one, which was just leased.
@@ -155,10 +161,18 @@ impl Queue {
             moves: Moves::new(),
             scanned_to: BTreeMap::new(),
         };
+        let (mut changes, mut has_new) = (Vec::new(), false);
         for (index, mut look) in looks.into_iter().enumerate() {
             let found = found.get(index).and_then(Option::as_ref);
             match found.filter(|found| look.is_answered_by(found)) {
                 Some(found) => {
+                    if matches!(look.kind, LookKind::Scan | LookKind::ShortScan)
+                        && let Some(noted) = self.note_newer(look.slot, found)
+                    {
+                        changes.extend(acquiring.take_moves());
+                        changes.push(noted);
+                    }
+                    has_new |= !look.is_tracked();
                     let mut choice = self.choose(&mut look, found, &mut acquiring);
                     if let Some(from) = retained_from.get(index) {
                         self.skip_compacted(&mut choice, from.0);
@@ -172,9 +186,11 @@ impl Queue {
             }
             self.reserved_bench(&look).give_back(&look);
         }
-        let Acquiring { leases, moves, .. } = acquiring;
-        let change = (!moves.is_empty()).then_some(Change::Moved(moves));
-        Ok((leases, Vec::from_iter(change)))
+        changes.extend(acquiring.take_moves());
+        if has_new {
+            changes.extend(self.note_indexes());
+        }
+        Ok((acquiring.leases, changes))
     }
 
     /// Decides about the records of one look. What it does not come to is left of `look`.
@@ -192,7 +208,12 @@ impl Queue {
             _ if bench.awaits_index() => {}
             LookKind::New => bench.choose_new(look, found, acquiring, pieces, &mut choice),
             LookKind::Scan => {
-                bench.scan(from, found, has_room && !is_filtered, &mut choice);
+                let may_keep = has_room && !is_filtered;
+                let found = match may_keep {
+                    true => bench.affordable(found, &choice),
+                    false => Cow::Borrowed(found),
+                };
+                bench.scan(from, &found, may_keep, &mut choice);
                 if !bench.share.live.is_scanning {
                     acquiring.scanned_to.insert(look.slot, found.to.0);
                 }
@@ -201,7 +222,7 @@ impl Queue {
                 let is_next = from <= bench.share.first_unseen();
                 if let Some(reported) = bench.share.reported(found).filter(|_| has_room && is_next)
                 {
-                    bench.keep_latest(&reported, &mut choice);
+                    bench.keep_latest(&bench.affordable(&reported, &choice), &mut choice);
                 }
             }
         }

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use pilgrimage_core::types::Timestamp;
+use pilgrimage_core::types::{Capability, Timestamp};
 
 use super::parked::Claim;
 use super::share::Entry;
 use super::takeover::Checkpoint;
-use super::{Exits, Key, ReadKind, Reservation, Slot};
+use super::{Exits, Key, ReadKind, Reservation, Slot, bounds};
 
 /// The volatile part of a queue that spans its partitions. Follows from the durable part, but for
 /// the reservations.
@@ -51,6 +51,8 @@ pub(super) struct Agenda {
     pub(super) stalled: BTreeSet<Slot>,
     /// None until the queue may park messages.
     pub(super) claim: Option<Claim>,
+    /// The cluster level, from then on.
+    pub(super) level: u32,
     /// When to search again for tracked messages that can be parked.
     pub(super) parks_from: u64,
     /// Where the next search for new messages begins.
@@ -134,6 +136,27 @@ impl Look {
 }
 
 impl Agenda {
+    /// Whether the queue may store a [`Parking`](super::Parking).
+    pub(super) fn stores_parking(&self) -> bool {
+        Capability::ParkedStates.level() <= self.level
+    }
+
+    /// The most messages that the node's budget lets the queue track. None if they are not charged.
+    pub(super) fn budgeted(&self) -> Option<usize> {
+        self.claim.as_ref()?.limit()
+    }
+
+    /// The most messages that the queue tracks.
+    pub(super) fn limit(&self) -> usize {
+        bounds::messages().min(self.budgeted().unwrap_or(usize::MAX))
+    }
+
+    /// Up to how many it tracks messages that it could park: well below the number from which it makes room.
+    pub(super) fn easy_limit(&self) -> usize {
+        let share = self.claim.as_ref().and_then(Claim::share);
+        bounds::messages().min(share.unwrap_or(usize::MAX)) * 2 / 3
+    }
+
     /// Between a snapshot and the end of the fold nobody counts.
     pub(super) fn forget_one(&mut self) {
         self.messages = self.messages.saturating_sub(1);

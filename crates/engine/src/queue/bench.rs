@@ -26,7 +26,6 @@ impl Bench<'_> {
             Step::Accepted => _ = self.finish(offsets, End::Accepted),
             Step::Expired => self.share.expired += self.finish(offsets, |_| End::Expired),
             Step::Parked => self.park(offsets),
-            Step::ParkedWithState => offsets.for_each(|offset| self.park_with_state(offset)),
             Step::Kept(at, key) => {
                 self.take_in(offsets.clone());
                 for offset in offsets.filter(|it| restored.binary_search(it).is_err()) {
@@ -196,13 +195,14 @@ impl Bench<'_> {
     pub(super) fn remove(&mut self, offset: u64) -> Option<Entry> {
         let entry = self.untrack(offset)?;
         if entry.key.is_some() {
-            if self.share.is_first_of_key(offset, entry.key) {
+            let next = self.share.live.keys.range((entry.key, 0)..).next();
+            let next = next.filter(|(key, _)| *key == entry.key);
+            let next = next.and_then(|(_, next)| Some((*next, *self.share.open.get(next)?)));
+            // The rest of a run keeps the key's turn.
+            if next.is_none_or(|(next, waiting)| offset < next && !waiting.was_leased()) {
                 self.agenda.pass_key_on(entry.key, self.slot);
             }
-            let next = self.share.live.keys.range((entry.key, 0)..).next().copied();
-            if let Some((_, next)) = next.filter(|(key, _)| *key == entry.key)
-                && let Some(waiting) = self.share.open.get(&next).copied()
-            {
+            if let Some((next, waiting)) = next {
                 self.attach(next, &waiting);
             }
             self.unblock_parked(entry.key);
@@ -212,8 +212,7 @@ impl Bench<'_> {
 
     /// Notes when the message is due. Does nothing if that is known.
     pub(super) fn attach(&mut self, offset: u64, entry: &Entry) {
-        let was_leased = 0 < entry.attempt || !matches!(entry.stage, Stage::Kept { .. });
-        if was_leased && entry.key.is_some() && self.settings.key_ordered {
+        if entry.was_leased() && entry.key.is_some() && self.settings.key_ordered {
             self.agenda.begun.insert((entry.key, self.slot));
         }
         if let Stage::Kept { at } = entry.stage {

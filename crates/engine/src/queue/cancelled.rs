@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::acknowledge::Draft;
 use super::share::Share;
-use super::{Cancellation, Change, Position, Queue, Ranges, Refusal, Step, bounds};
+use super::{Cancellation, Change, Position, Queue, Ranges, Refusal, Step, Transient, bounds};
 
 /// The cancellations of one partition.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -67,11 +67,6 @@ impl Share {
     }
 }
 
-fn refuse(setting: &'static str, why: String) -> Refusal {
-    let setting = setting.into();
-    InvalidSettings { setting, why }.into()
-}
-
 impl Queue {
     /// As [`cancel`](Self::cancel), and remembers the cancellation. From cluster level 5.
     pub fn cancel_permanently(
@@ -92,7 +87,7 @@ impl Queue {
             Some(_) => {
                 let why = "must wait until the queue has read the record, which is behind a backlog or an open \
                            transaction; retry, or write a tombstone";
-                return Err(refuse("cancellation", why.into()));
+                return Err(Transient::Unread.error(why.into()).into());
             }
             None => self.cancel(at, now)?,
         };
@@ -116,7 +111,8 @@ impl Queue {
                      which earlier messages were cancelled; to deliver them all, use a new queue",
                     at.partition
                 );
-                return Err(refuse("to", why));
+                let setting = "to".into();
+                return Err(InvalidSettings { setting, why }.into());
             }
         }
         Ok(())

@@ -1,5 +1,8 @@
 //! What is written down of a queue.
 
+use std::collections::BTreeMap;
+use std::num::NonZeroU64;
+
 use pilgrimage_core::types::{Offset, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +10,7 @@ use super::{Key, Position, Prepared, Ranges, Settings, Slot, released};
 
 /// One durable transition. A queue is the fold of its changes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(from = "released::Change", into = "released::Change")]
+#[serde(rename_all = "snake_case")]
 pub enum Change {
     /// The settings are these.
     Configured(Settings),
@@ -25,6 +28,22 @@ pub enum Change {
     Prepared(u128, Prepared),
     /// Whether a transaction that messages were held for has happened.
     Settled(u128, bool),
+    /// What became of the parked messages of a partition. From cluster level 6.
+    Parking(Slot, Parking),
+}
+
+/// A change of parked messages that is no [`Step`] of the released format.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Parking {
+    /// These tracked messages go on waiting among the parked ones, and keep their state.
+    WithState(Ranges),
+    /// Nothing in these blocks of offsets falls due before these times.
+    Earliest(BTreeMap<u64, Timestamp>),
+    /// The records at these offsets replace the parked messages with these keys, which the index may lack.
+    Newer(BTreeMap<NonZeroU64, u64>),
+    /// The index is complete, and all those messages are finished.
+    Indexed,
 }
 
 /// What becomes of messages, by partition.
@@ -42,8 +61,6 @@ pub enum Step {
     Cancelled,
     /// It waits, and only its offset is stored. From cluster level 5.
     Parked,
-    /// It was tracked, and goes on waiting among the parked messages. From cluster level 6.
-    ParkedWithState,
     /// A consumer has it, for so many milliseconds.
     Leased(u32),
     /// The consumer that has it keeps it for so many milliseconds more.

@@ -85,11 +85,12 @@ impl Share {
         self.open.len() + self.parked.offsets.len()
     }
 
-    /// The hints of their keys, unless they are more than `most`.
+    /// The hints of their keys, unless they are more than `most` or not all known.
     pub(super) fn key_hints(&self, most: usize) -> Option<Vec<u32>> {
         let tracked = self.open.values().map(|entry| entry.key);
         let keys = tracked.chain(self.parked.index.keys());
-        (self.messages() <= most).then(|| keys.flatten().map(|key| hint_of(key.get())).collect())
+        let are_listed = self.messages() <= most && !self.parked.lacks_index();
+        are_listed.then(|| keys.flatten().map(|key| hint_of(key.get())).collect())
     }
 
     /// Where the stretches end, and what they have said.

@@ -5,6 +5,7 @@
 //!
 //! A full queue *scans ahead*: it finishes the messages that newer records replace, and leaves those records unseen.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use pilgrimage_core::types::{Offset, Partition, Timestamp, limits};
@@ -12,7 +13,7 @@ use pilgrimage_core::types::{Offset, Partition, Timestamp, limits};
 use super::acquire::Choice;
 use super::agenda::{Look, LookKind};
 use super::bench::Bench;
-use super::parked::Waiting;
+use super::parked::{Waiting, overdraft};
 use super::read::AT_ONCE;
 use super::reserve::{PARTITIONS, turns};
 use super::share::{End, Share, Stage};
@@ -47,12 +48,13 @@ impl Queue {
         self.latest_per_key
     }
 
-    /// Whether a scan has stopped short of the end of its log, or an index is being rebuilt.
+    /// Whether a scan has stopped short of the end of its log, or waits for an index that can be read.
     pub fn is_scanning(&self) -> bool {
-        self.slots()
-            .filter_map(|slot| self.share(slot))
-            .any(|share| share.live.is_scanning)
-            || self.is_rebuilding()
+        let mut shares = self.slots().filter_map(|slot| self.share(slot));
+        shares.any(|it| {
+            let awaits_index = self.latest_per_key && it.scans_await_index(&self.agenda);
+            it.live.is_scanning || (awaits_index && it.live.alone_until <= self.agenda.now)
+        })
     }
 
     /// With `latest_per_key`, where the next scan of each partition begins. A filtered queue is never behind.
@@ -228,6 +230,24 @@ impl Bench<'_> {
         } else {
             share.live.scanned_ahead = share.live.scanned_ahead.max(found.to.0);
             self.finish_replaced(found, choice);
+        }
+    }
+
+    /// The part of a scan whose new messages fit into the node's budget.
+    pub(super) fn affordable<'a>(&self, found: &'a Found, choice: &Choice) -> Cow<'a, Found> {
+        let Some(limit) = self.agenda.budgeted() else {
+            return Cow::Borrowed(found);
+        };
+        let room = limit.saturating_sub(self.agenda.messages) + choice.parker.room;
+        let messages = found.messages.iter().enumerate();
+        let mut new = messages.filter(|(_, it)| self.share.unseen.contains(it.offset.0));
+        match new.nth(room.max(overdraft())) {
+            None => Cow::Borrowed(found),
+            Some((count, next)) => Cow::Owned(Found {
+                to: next.offset,
+                end: found.end,
+                messages: found.messages[..count].to_vec(),
+            }),
         }
     }
 

@@ -8,7 +8,7 @@ use pilgrimage_core::types::Timestamp;
 use super::acquire::{Acquiring, Choice};
 use super::agenda::Look;
 use super::bench::Bench;
-use super::bounds::{self, threshold};
+use super::bounds::threshold;
 use super::parked::Waiting;
 use super::{Candidate, Found, Key, Step};
 
@@ -29,9 +29,9 @@ struct Sorter<'a> {
     kept: usize,
     /// The keys whose further messages must wait.
     keys: BTreeSet<Key>,
-    /// Where none can be parked, and delayed messages take most of the memory, further ones are *passed*: they stay
-    /// unseen until the first of them is due, so that they keep no consumer from those behind them.
-    may_pass: bool,
+    /// Delayed messages that cannot be parked are *passed* once it has kept this many. They stay unseen until the first
+    /// of them is due, which takes no memory and keeps no consumer from those behind them.
+    passes_from: Option<usize>,
     passed: Option<(Timestamp, Range<u64>)>,
 }
 
@@ -54,8 +54,7 @@ impl Sorter<'_> {
         if waits && parker.offer(waiting, false) {
             return true;
         }
-        let memory_for_later = self.memory.saturating_sub(bounds::messages() / 5);
-        if is_later && self.may_pass && memory_for_later <= self.kept {
+        if is_later && self.passes_from.is_some_and(|kept| kept <= self.kept) {
             let (first, range) = self.passed.get_or_insert((due, offset..offset));
             (*first, range.end) = (due.min(*first), offset + 1);
             return true;
@@ -108,14 +107,21 @@ impl Bench<'_> {
         // A log that begins later, or has grown, may take the read further than it was sent.
         let beyond = self.share.live.free.beginning_at(look.offsets.end);
         let mut end = beyond.map_or(look.offsets.end, |it| it.end).min(found.to.0);
+        let memory = self.agenda.limit().saturating_sub(self.agenda.messages);
+        let may_pass = !self.settings.key_ordered && self.share.unseen.iter().count() < pieces;
+        // What parking has left of a budget is for deliveries.
+        let passes_from = match self.agenda.budgeted() {
+            Some(_) => choice.parker.to_track,
+            None => memory.saturating_sub(self.agenda.limit() / 5),
+        };
         let mut sorter = Sorter {
             acquiring,
             choice,
             room: acquiring.room().min(self.window()),
-            memory: bounds::messages().saturating_sub(self.agenda.messages),
+            memory,
             kept: 0,
             keys: BTreeSet::new(),
-            may_pass: !self.settings.key_ordered && self.share.unseen.iter().count() < pieces,
+            passes_from: may_pass.then_some(passes_from),
             passed: None,
         };
         let mut next = look.offsets.start;

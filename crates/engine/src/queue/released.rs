@@ -3,7 +3,6 @@
 //! They can gain no field and no variant. The module `bytes` converts those that are also stored or sent.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Deref, DerefMut};
 
 use pilgrimage_core::types::{Offset, Partition, Shape, Timestamp, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
@@ -109,38 +108,43 @@ pub struct Candidate {
 }
 
 /// Converts each item between the released type and the engine's.
-pub fn convert<T: Into<U>, U>(items: Vec<T>) -> Vec<U> {
+fn convert<T: Into<U>, U>(items: Vec<T>) -> Vec<U> {
     items.into_iter().map(Into::into).collect()
 }
 
-/// The two `Change`s differ only in their steps.
+/// Converts a change. The two types differ in their steps, and in the `other` variants.
 macro_rules! convert_change {
-    ($from:ty => $to:ty) => {
-        impl From<$from> for $to {
-            fn from(change: $from) -> Self {
-                type Other = $from;
-                match change {
-                    Other::Configured(settings) => Self::Configured(settings),
-                    Other::Followed(topic, starts) => Self::Followed(topic, starts),
-                    Other::Unfollowed(topic) => Self::Unfollowed(topic),
-                    Other::Reset(positions) => Self::Reset(positions),
-                    Other::Cut(positions) => Self::Cut(positions),
-                    Other::Moved(moves) => {
-                        let moves = moves.into_iter().map(|(slot, steps)| {
-                            let steps = steps.into_iter().map(|(step, at)| (step.into(), at));
-                            (slot, steps.collect())
-                        });
-                        Self::Moved(moves.collect())
-                    }
-                    Other::Prepared(id, prepared) => Self::Prepared(id, prepared),
-                    Other::Settled(id, happened) => Self::Settled(id, happened),
-                }
+    ($change:expr, $from:ty => $to:ty $(, $other:pat => $then:expr)?) => {{
+        type Old = $from;
+        type New = $to;
+        match $change {
+            Old::Configured(settings) => New::Configured(settings),
+            Old::Followed(topic, starts) => New::Followed(topic, starts),
+            Old::Unfollowed(topic) => New::Unfollowed(topic),
+            Old::Reset(positions) => New::Reset(positions),
+            Old::Cut(positions) => New::Cut(positions),
+            Old::Moved(moves) => {
+                let moves = moves.into_iter().map(|(slot, steps)| {
+                    let steps = steps.into_iter().map(|(step, at)| (step.into(), at));
+                    (slot, steps.collect())
+                });
+                New::Moved(moves.collect())
             }
+            Old::Prepared(id, prepared) => New::Prepared(id, prepared),
+            Old::Settled(id, happened) => New::Settled(id, happened),
+            $($other => $then,)?
         }
-    };
+    }};
 }
-convert_change!(Change => engine::Change);
-convert_change!(engine::Change => Change);
+
+fn release(changes: Vec<engine::Change>) -> Vec<Change> {
+    let changes = changes.into_iter().map(|change| {
+        convert_change!(change, engine::Change => Change, engine::Change::Parking(..) => {
+            unreachable!("the adapter cannot allow parking")
+        })
+    });
+    changes.collect()
+}
 
 impl Reservation {
     fn to_engine(&self) -> engine::Reservation {
@@ -164,21 +168,14 @@ impl PartialEq for Queue {
     }
 }
 
-// A coordinator's released state holds this type, so our other crates reach the engine through it.
-#[doc(hidden)]
-impl Deref for Queue {
-    type Target = engine::Queue;
-
-    fn deref(&self) -> &engine::Queue {
-        &self.0
-    }
+/// The engine's queue, for our other crates. A coordinator's released state holds the adapter.
+pub fn inner(queue: &Queue) -> &engine::Queue {
+    &queue.0
 }
 
-#[doc(hidden)]
-impl DerefMut for Queue {
-    fn deref_mut(&mut self) -> &mut engine::Queue {
-        &mut self.0
-    }
+/// As [`inner`], to change it.
+pub fn inner_mut(queue: &mut Queue) -> &mut engine::Queue {
+    &mut queue.0
 }
 
 /// Wraps the engine's queue in the released type.
@@ -217,7 +214,7 @@ impl Queue {
         starts: &[Position],
         now: u64,
     ) -> Result<Vec<Change>, Refusal> {
-        self.0.configure(settings, topics, starts, now).map(convert)
+        self.0.configure(settings, topics, starts, now).map(release)
     }
 
     /// Takes in which topics there are. New partitions are consumed from `starts` or else from their first offset.
@@ -227,7 +224,7 @@ impl Queue {
         starts: &[Position],
         now: u64,
     ) -> Vec<Change> {
-        convert(self.0.follow(topics, starts, now))
+        release(self.0.follow(topics, starts, now))
     }
 
     /// The topics that are consumed, each with the number of its partitions.
@@ -245,17 +242,18 @@ impl Queue {
     /// # Errors
     /// [`Refusal::UnknownPartition`].
     pub fn reset(&mut self, positions: Vec<Position>, now: u64) -> Result<Vec<Change>, Refusal> {
-        self.0.reset(positions, now).map(convert)
+        self.0.reset(positions, now).map(release)
     }
 
     /// Takes in that the logs of partitions have lost what they had from these positions on.
     pub fn cut(&mut self, positions: Vec<Position>, now: u64) -> Vec<Change> {
-        convert(self.0.cut(positions, now))
+        release(self.0.cut(positions, now))
     }
 
     /// Takes in a change: the fold. One that does not fit the state is passed over.
     pub fn apply(&mut self, change: &Change, now: u64) {
-        self.0.apply(&change.clone().into(), now);
+        let change = convert_change!(change.clone(), Change => engine::Change);
+        self.0.apply(&change, now);
     }
 
     /// Takes the queue over from another coordinator, after the fold.
@@ -265,7 +263,7 @@ impl Queue {
 
     /// What time has brought about: locks expire, and messages whose last delivery is over die.
     pub fn tick(&mut self, now: u64, wall: Timestamp) -> Vec<Change> {
-        convert(self.0.tick(now, wall))
+        release(self.0.tick(now, wall))
     }
 
     /// When to call [`tick`](Self::tick) again. None if nothing will happen by itself.
@@ -317,7 +315,7 @@ impl Queue {
         let acquired = self
             .0
             .acquire(&reservation, &found, &[], lock_ms, now, wall);
-        acquired.map(|(leases, changes)| (leases, convert(changes)))
+        acquired.map(|(leases, changes)| (leases, release(changes)))
     }
 
     /// Takes in what consumers do with messages, and answers for each in turn.
@@ -328,7 +326,7 @@ impl Queue {
         wall: Timestamp,
     ) -> (Vec<Result<(), LockLost>>, Vec<Change>) {
         let (answers, changes) = self.0.acknowledge(requests, now, wall);
-        (answers, convert(changes))
+        (answers, release(changes))
     }
 
     /// How many of these requests would change nothing now.
@@ -343,7 +341,7 @@ impl Queue {
 
     /// Takes in that the copies of these dead messages are in the dead-letter topic.
     pub fn buried(&mut self, letters: &[Token], now: u64) -> Vec<Change> {
-        convert(self.0.buried(letters, now))
+        release(self.0.buried(letters, now))
     }
 
     /// Holds messages for a transaction. Call it if [`refused`](Self::refused) returns 0.
@@ -355,7 +353,7 @@ impl Queue {
         now: u64,
         wall: Timestamp,
     ) -> Vec<Change> {
-        convert(self.0.prepare(id, transaction, requests, now, wall))
+        release(self.0.prepare(id, transaction, requests, now, wall))
     }
 
     /// The transaction sent under this key that messages are held for.
@@ -365,7 +363,7 @@ impl Queue {
 
     /// Takes in whether a transaction has happened. If not, the messages are with their consumer again.
     pub fn settle_transaction(&mut self, id: u128, happened: bool, now: u64) -> Vec<Change> {
-        convert(self.0.settle_transaction(id, happened, now))
+        release(self.0.settle_transaction(id, happened, now))
     }
 
     /// The transactions, by their ids, whose outcome nobody has told for too long.

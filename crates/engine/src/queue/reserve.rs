@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use pilgrimage_core::types::{Offset, Partition, Timestamp, limits};
 
 use super::agenda::{Look, LookKind, Reserved};
-use super::bounds::{self, threshold};
+use super::bounds::threshold;
 use super::{Queue, Read, Reservation, Slot};
 
 /// How long a reservation lasts, in milliseconds: longer than a read takes.
@@ -178,7 +178,7 @@ impl Queue {
 
     /// How many more messages it can track.
     pub(super) fn room(&self) -> usize {
-        bounds::messages().saturating_sub(self.agenda.messages)
+        self.agenda.limit().saturating_sub(self.agenda.messages)
     }
 
     /// Reserves messages that nobody has looked at.

@@ -10,7 +10,7 @@ use super::acquire::Choice;
 use super::bytes::runs;
 use super::cancelled::Cancelled;
 use super::filtered::Filtered;
-use super::parked::{Parked, States};
+use super::parked::{Notes, Parked, States};
 use super::{Cause, Key, Ranges, Step};
 
 /// One partition as one queue consumes it (KIP-932 calls it a share-partition).
@@ -61,6 +61,9 @@ pub(super) struct Share {
     /// Of those parked messages whose state the log does not tell. From cluster level 6.
     #[serde(rename = "s", default, skip_serializing_if = "States::is_empty")]
     pub(super) states: States,
+    /// From cluster level 6.
+    #[serde(rename = "n", default, skip_serializing_if = "Notes::is_empty")]
+    pub(super) notes: Notes,
     #[serde(skip)]
     pub(super) live: Live,
 }
@@ -98,6 +101,8 @@ pub(super) struct Live {
     pub(super) looking: usize,
     /// Number of reads for the index of parked messages.
     pub(super) indexing: usize,
+    /// Whether a scan has found something that must wait for that index.
+    pub(super) needs_index: bool,
     /// Its log could not be read: nobody is sent there before that time.
     pub(super) alone_until: u64,
     /// How many messages to look at beyond those wanted: the last look found that many that have to
@@ -159,6 +164,10 @@ pub(super) enum Stage {
 }
 
 impl Entry {
+    pub(super) fn was_leased(&self) -> bool {
+        0 < self.attempt || !matches!(self.stage, Stage::Kept { .. })
+    }
+
     /// The entry without the times of this coordinator's clock.
     pub(super) fn stored(mut self) -> Self {
         match &mut self.stage {
@@ -219,6 +228,7 @@ impl Share {
             cancelled: Cancelled::default(),
             parked: Parked::default(),
             states: States::default(),
+            notes: Notes::default(),
             live: Live::default(),
         }
     }
@@ -243,6 +253,7 @@ impl Share {
                 ..Parked::default()
             },
             states,
+            notes: self.notes.clone(),
             live: Live::default(),
         }
     }
@@ -280,6 +291,7 @@ impl Share {
         self.cancelled.cut(end);
         self.parked.remove(end..u64::MAX);
         self.states.remove(end..u64::MAX);
+        self.notes.cut(end);
         self.live.end = None;
     }
 

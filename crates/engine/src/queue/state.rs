@@ -11,6 +11,7 @@ use super::bench::Bench;
 use super::bounds::{self, threshold};
 use super::change::Moves;
 use super::detached::Detached;
+use super::parked::Notes;
 use super::share::Share;
 use super::{Cause, Change, Exits, Position, Prepared, Refusal, Settings, Slot, Step};
 
@@ -243,6 +244,12 @@ impl Queue {
             Change::Moved(moves) => return self.move_all(moves, now),
             Change::Prepared(id, prepared) => return self.hold(*id, prepared, now),
             Change::Settled(id, happened) => return self.let_go(*id, *happened, now),
+            Change::Parking(slot, change) => {
+                if let Some(mut bench) = self.bench(*slot) {
+                    bench.apply_parking(change);
+                }
+                return;
+            }
             Change::Configured(settings) => {
                 self.settings = settings.clone();
                 if settings.dead_letter.is_none() {
@@ -314,7 +321,13 @@ impl Queue {
                 false => u64::MAX,
             };
             bench.share.cancelled.limit(cancellations, needed);
+            if bench.share.parked.is_empty() {
+                bench.share.notes = Notes::default();
+            }
             bench.settle();
+        }
+        if let Some(claim) = &mut self.agenda.claim {
+            claim.track(self.agenda.messages);
         }
     }
 
@@ -527,6 +540,7 @@ impl Queue {
             next_reservation,
             undecided: std::mem::take(&mut self.agenda.undecided),
             claim: self.agenda.claim.take(),
+            level: self.agenda.level,
             lapsed: std::mem::take(&mut self.agenda.lapsed),
             checkpoint: self.agenda.checkpoint,
             resumed_at: self.agenda.resumed_at,

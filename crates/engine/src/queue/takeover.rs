@@ -49,6 +49,12 @@ impl Queue {
             }
         }
         self.arrange();
+        for slot in self.agenda.parked.clone() {
+            if let Some(mut bench) = self.bench(slot) {
+                bench.index_states();
+                bench.settle();
+            }
+        }
         self.agenda.checkpoint = Checkpoint {
             last: now,
             interval: match self.agenda.leases.is_empty() {

@@ -5,12 +5,10 @@ use std::ops::Range;
 use pilgrimage_core::types::{GroupName, InvalidSettings, Offset, Partition, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Queue, Slot};
+use super::{Change, Queue, Slot, Transient};
 
 /// How long deaths are deferred after each attempt at a change, in milliseconds.
 const DEFERRAL_MS: u64 = 1_000;
-/// The released errors cannot gain a variant, so the refusal is an [`InvalidSettings`] with this setting.
-const SUBJECT: &str = "dead letters";
 
 /// The records that a change would take from a queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,15 +47,13 @@ impl Uncopied {
             Some(error) => format!("cannot be copied ({} left): {error}", self.count),
             None => format!("are still being copied ({} left)", self.count),
         };
-        Err(InvalidSettings {
-            setting: SUBJECT.into(),
-            why: format!("of {owner} {state}; this change would destroy them, so retry it later"),
-        })
+        let why = format!("of {owner} {state}; this change would destroy them, so retry it later");
+        Err(Transient::Uncopied.error(why))
     }
 
     /// Whether [`check`](Self::check) made this error.
     pub fn is_cause_of(error: &InvalidSettings) -> bool {
-        error.setting == SUBJECT
+        Transient::of(error) == Some(Transient::Uncopied)
     }
 }
 

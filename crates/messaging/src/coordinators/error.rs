@@ -139,9 +139,7 @@ impl GroupError {
                     {
                         Code::Conflict
                     }
-                    queue::Refusal::Settings(it)
-                        if queue::Uncopied::is_cause_of(it) || it.setting == "cancellation" =>
-                    {
+                    queue::Refusal::Settings(it) if queue::Transient::of(it).is_some() => {
                         Code::Overloaded
                     }
                     queue::Refusal::Settings(_) => Code::InvalidSettings,

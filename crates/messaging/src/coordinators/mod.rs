@@ -24,7 +24,7 @@ use self::error::Denial;
 use pilgrimage_cluster::Lane;
 use pilgrimage_core::record::partition_for_key;
 use pilgrimage_core::types::{
-    COPIES, Capability, GroupName, Partition, TopicId, TopicName, TopicPatch, TopicSettings, limits,
+    COPIES, GroupName, Partition, TopicId, TopicName, TopicPatch, TopicSettings, limits,
 };
 use pilgrimage_engine::queue::ParkingBudget;
 use pilgrimage_metadata::{ApplyError, Command, NodeEntry, NodeStatus, Rejected};
@@ -51,7 +51,7 @@ impl Coordinators {
             node: node.clone(),
             hosted: ArcSwap::default(),
             table: coordinator::Table::start_with(storage, masters, node.tasks()),
-            parking: ParkingBudget::new(node.memory().parked_messages()),
+            parking: ParkingBudget::of(node.memory()),
         }
     }
 
@@ -181,7 +181,7 @@ impl Coordinators {
     ) -> Result<(Result<Q::Answer, Denial>, Standing), Lost> {
         let parking = self.parking.clone();
         let work = move |desk: &mut Desk<'_>| {
-            desk.parking = (Capability::ParkedMessages.level() <= desk.level).then_some(parking);
+            desk.parking = Some(parking);
             question.answer(desk)
         };
         self.begin_work(handle, coordinator, Q::CONFIRMED, work)

@@ -12,7 +12,7 @@ use crate::queues::{find, keep};
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{Partition, TopicId};
 use pilgrimage_engine::queue::DeadLetter;
-use pilgrimage_node::coordinator::{Coordinator, Held};
+use pilgrimage_node::coordinator::Coordinator;
 
 /// How often it is looked for dead messages that nobody has told of.
 const LOOK: Duration = Duration::from_secs(1);
@@ -57,19 +57,13 @@ impl DeadLetters {
         loop {
             let (held_up, except) = (stuck.clone(), unreadable.clone());
             let dying = coordinator.ask(move |desk| {
-                let queues = desk.groups().filter_map(|(name, held)| match held {
-                    Held::Queue(queue) if queue.has_chores() => {
-                        let to = queue.settings().dead_letter.clone()?;
-                        let goes_on = !held_up.contains(name);
-                        goes_on.then(|| {
-                            (
-                                name.clone(),
-                                to,
-                                queue.dying(threshold("letter_batch", 1, BATCH), &except),
-                            )
-                        })
-                    }
-                    _ => None,
+                let queues = desk
+                    .queues()
+                    .filter(|(name, queue)| queue.has_chores() && !held_up.contains(*name));
+                let queues = queues.filter_map(|(name, queue)| {
+                    let to = queue.settings().dead_letter.clone()?;
+                    let letters = queue.dying(threshold("letter_batch", 1, BATCH), &except);
+                    Some((name.clone(), to, letters))
                 });
                 queues.collect::<Vec<_>>()
             });

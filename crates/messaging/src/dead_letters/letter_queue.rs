@@ -12,7 +12,6 @@ use crate::coordinators::{Coordinators, question};
 use crate::queues::{find, keep};
 use pilgrimage_core::types::{Capability, Code, GroupName, Offset, Partition, TopicId, TopicName};
 use pilgrimage_engine::queue::{Position, Ranges};
-use pilgrimage_node::coordinator::Held;
 
 /// How long an empty receive waits for the letters that it has caused.
 const COPY_TIMEOUT: Duration = Duration::from_millis(250);
@@ -26,10 +25,13 @@ question!(
     "/queue/letter-sources",
     Vec<(GroupName, ())>,
     |asked, desk| {
-        let sources = desk.groups().filter(|(name, held)| {
-            matches!(held, Held::Queue(queue)
-                if queue.settings().dead_letter.as_ref() == Some(&asked.0)
-                    && queue.settings().topics.iter().any(|it| it.as_str() == name.as_str()))
+        let sources = desk.queues().filter(|(name, queue)| {
+            let settings = queue.settings();
+            settings.dead_letter.as_ref() == Some(&asked.0)
+                && settings
+                    .topics
+                    .iter()
+                    .any(|it| it.as_str() == name.as_str())
         });
         Ok(sources.map(|(name, _)| (name.clone(), ())).collect())
     }

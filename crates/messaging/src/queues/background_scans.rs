@@ -10,7 +10,6 @@ use super::Queues;
 use crate::coordinators::question;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId};
 use pilgrimage_engine::queue::Position;
-use pilgrimage_node::coordinator::Held;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
@@ -24,12 +23,13 @@ question!(
     "/queue/scan-positions",
     Vec<(GroupName, (Vec<Position>, bool))>,
     |_asked, desk| {
-        let queues = desk.groups().filter_map(|(name, held)| match held {
-            Held::Queue(queue) if queue.is_latest_per_key() || queue.is_rebuilding() => Some((
-                name.clone(),
-                (queue.scan_positions(), queue.is_rebuilding()),
-            )),
-            _ => None,
+        // It visits each, so that those without a consumer are charged to the node's budget too.
+        let names = Vec::from_iter(desk.queues().map(|(name, _)| name.clone()));
+        let queues = names.into_iter().filter_map(|name| {
+            let queue = desk.queue(&name)?;
+            let is_rebuilding = queue.is_rebuilding();
+            let scans = queue.is_latest_per_key() || is_rebuilding;
+            scans.then(|| (name, (queue.scan_positions(), is_rebuilding)))
         });
         Ok(queues.collect())
     }
@@ -73,7 +73,7 @@ async fn scan_each(queues: &Queues) -> bool {
                 .message_reader
                 .apply_replacements(&queue, false)
                 .await;
-            has_more |= state.is_ok_and(|state| state.is_scanning);
+            has_more |= state.is_ok_and(|state| state.is_scanning || state.is_rebuilding);
         }
     }
     // A topic may be older than the marks, or was recreated.

@@ -36,6 +36,9 @@ pub struct State {
     latest_per_key: bool,
     is_full: bool,
     pub is_scanning: bool,
+    /// Older versions count it as scanning.
+    #[serde(default)]
+    pub(super) is_rebuilding: bool,
     pub replaced: BTreeSet<Token>,
 }
 
@@ -48,6 +51,7 @@ question!(ReadState, "/queue/state", State, |asked, desk| {
         latest_per_key: queue.is_latest_per_key(),
         is_full: queue.is_full(),
         is_scanning: queue.is_scanning(),
+        is_rebuilding: queue.is_rebuilding(),
         replaced: queue.replaced(),
     })
 });
@@ -96,7 +100,9 @@ impl MessageReader {
                 .coordinators
                 .consult(queue, ReadState(queue.clone()))
                 .await?;
-            if !state.is_scanning || deadline <= Instant::now() {
+            // Deliveries need not wait for the index, but counts are right only with it.
+            let has_more = state.is_scanning || (state.is_rebuilding && !only_in_flight);
+            if !has_more || deadline <= Instant::now() {
                 return Ok(state);
             }
         }

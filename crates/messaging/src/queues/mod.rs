@@ -48,18 +48,18 @@ use pilgrimage_core::types::{
     Capability, GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName, limits,
 };
 use pilgrimage_engine::queue::{
-    Action, Change, Found, Lease, LockLost, Position, Queue, Reservation, Settings, Standing, Step,
-    Token, released,
+    Action, Change, Found, Lease, LockLost, Parking, Position, Queue, Reservation, Settings,
+    Standing, Token, released,
 };
 use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
 use pilgrimage_node::node::Node;
 
 pub(super) fn find<'a>(desk: &'a mut Desk<'_>, name: &GroupName) -> Result<&'a mut Queue, Denial> {
-    match desk.held(&Subject::Group(name.clone())) {
-        Some(Held::Queue(queue)) => Ok(queue),
-        Some(Held::Group(_)) => Err(Denial::IsGroup(name.clone())),
-        Some(Held::Transaction(_) | Held::Aborted(_)) | None => Err(Denial::NoQueue(name.clone())),
+    if let Some(Held::Group(_)) = desk.held(&Subject::Group(name.clone())) {
+        return Err(Denial::IsGroup(name.clone()));
     }
+    let queue = desk.queue(name);
+    queue.ok_or_else(|| Denial::NoQueue(name.clone()))
 }
 
 /// Has changes written down. Who waits for messages asks again if there may be some.
@@ -67,10 +67,7 @@ pub(super) fn keep(desk: &mut Desk<'_>, name: GroupName, changes: Vec<Change>, s
     if stirs {
         desk.stir();
     }
-    desk.write(
-        Subject::Group(name),
-        Entry::Queue(released::convert(changes)),
-    );
+    desk.write_queue(name, changes);
 }
 
 /// Has the whole queue written down, after a change that no [`Change`] describes.
@@ -244,14 +241,6 @@ fn set_filtered(desk: &mut Desk<'_>, name: &GroupName, is_filtered: bool) -> Res
     Ok(())
 }
 
-fn parks_state(change: &Change) -> bool {
-    let Change::Moved(moves) = change else {
-        return false;
-    };
-    let mut steps = moves.iter().flat_map(|(_, steps)| steps);
-    steps.any(|(step, _)| *step == Step::ParkedWithState)
-}
-
 impl Reserve {
     fn choose(self, desk: &mut Desk<'_>) -> Result<Result<Reservation, Nothing>, Denial> {
         let (now, wall) = (desk.now, desk.wall);
@@ -263,24 +252,16 @@ impl Reserve {
         if !deaths.is_empty() {
             keep(desk, self.queue.clone(), deaths, true);
         }
-        let (parking, may_make_room) = (
-            desk.parking.take(),
-            Capability::ParkedStates.level() <= desk.level,
-        );
         let queue = find(desk, &self.queue)?;
-        if let Some(budget) = &parking {
-            queue.allow_parking(budget);
-        }
-        let mut changes = match may_make_room {
-            true => queue.make_room(now, wall),
-            false => Vec::new(),
-        };
+        let mut changes = queue.make_room(now, wall);
         for (topic, partition, end) in self.ends {
             queue.grown(topic, partition, end);
         }
         tuning::report(RarePath::Parking, || queue.has_parked());
         tuning::report(RarePath::ParkingWithState, || {
-            changes.iter().any(parks_state)
+            let is_with_state =
+                |it: &Change| matches!(it, Change::Parking(_, Parking::WithState(_)));
+            changes.iter().any(is_with_state)
         });
         let unparked = queue.unpark(now, wall);
         tuning::report(RarePath::Unparking, || !unparked.is_empty());
@@ -326,11 +307,7 @@ question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
     if queue.raise_generation(restored_at) || is_salted {
         store_whole(desk, &asked.queue)?;
     }
-    let parking = desk.parking.take();
     let queue = find(desk, &asked.queue)?;
-    if let Some(budget) = &parking {
-        queue.allow_parking(budget);
-    }
     let had = queue.has_messages(now, wall);
     queue.salt_keys(&asked.reservation, &mut found, &asked.key_tails);
     let (mut leases, changes) = queue.acquire(
@@ -430,11 +407,10 @@ question!(
     Vec<(GroupName, Vec<Position>)>,
     |_asked, desk| {
         let now = desk.now;
-        let queues = desk.groups().filter_map(|(name, held)| match held {
-            Held::Queue(queue) => Some((name.clone(), queue.needed(now))),
-            Held::Group(_) | Held::Transaction(_) | Held::Aborted(_) => None,
-        });
-        Ok(queues.collect())
+        let needs = desk
+            .queues()
+            .map(|(name, it)| (name.clone(), it.needed(now)));
+        Ok(needs.collect())
     }
 );
 

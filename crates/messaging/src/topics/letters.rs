@@ -13,8 +13,8 @@ use crate::coordinators::question;
 use pilgrimage_core::types::{
     Capability, GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName,
 };
-use pilgrimage_engine::queue::{Extent, Queue, Uncopied, released};
-use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
+use pilgrimage_engine::queue::{Extent, Uncopied};
+use pilgrimage_node::coordinator::Desk;
 use pilgrimage_node::node::TopicError;
 use pilgrimage_node::replica::FirstUncopied;
 
@@ -54,17 +54,10 @@ impl CopyWait {
     }
 }
 
-fn find<'a>(desk: &'a mut Desk<'_>, name: &GroupName) -> Option<&'a mut Queue> {
-    match desk.held(&Subject::Group(name.clone()))? {
-        Held::Queue(queue) => Some(queue),
-        Held::Group(_) | Held::Transaction(_) | Held::Aborted(_) => None,
-    }
-}
-
-/// Runs [`Queue::drain`] at the coordinator.
+/// Runs the queue's `drain` at the coordinator.
 pub(crate) fn drain(desk: &mut Desk<'_>, name: &GroupName, extents: &[Extent]) -> Uncopied {
     let (now, wall) = (desk.now, desk.wall);
-    let Some(queue) = find(desk, name).filter(|_| !extents.is_empty()) else {
+    let Some(queue) = desk.queue(name).filter(|_| !extents.is_empty()) else {
         return Uncopied::default();
     };
     let is_first = !queue.defers_deaths(now);
@@ -72,10 +65,7 @@ pub(crate) fn drain(desk: &mut Desk<'_>, name: &GroupName, extents: &[Extent]) -
     if !changes.is_empty() || (is_first && uncopied.count != 0) {
         desk.stir();
     }
-    desk.write(
-        Subject::Group(name.clone()),
-        Entry::Queue(released::convert(changes)),
-    );
+    desk.write_queue(name.clone(), changes);
     uncopied
 }
 
@@ -94,10 +84,8 @@ question!(
     Vec<(GroupName, Uncopied)>,
     |asked, desk| {
         let (extents, mut found) = ([asked.extent], Vec::new());
-        for (name, held) in desk.groups() {
-            if let Held::Queue(queue) = held
-                && queue.followed().any(|(id, _)| id == asked.topic)
-            {
+        for (name, queue) in desk.queues() {
+            if queue.followed().any(|(id, _)| id == asked.topic) {
                 found.push((name.clone(), queue.uncopied(&extents)));
             }
         }
@@ -116,12 +104,9 @@ pub(crate) struct ReportBounds(GroupName, TopicId, Vec<(Partition, Range<Offset>
 
 question!(ReportBounds, "/queue/bounds", (), |asked, desk| {
     let now = desk.now;
-    if let Some(queue) = find(desk, &asked.0) {
+    if let Some(queue) = desk.queue(&asked.0) {
         let changes = queue.learn_bounds(asked.1, &asked.2, now);
-        desk.write(
-            Subject::Group(asked.0),
-            Entry::Queue(released::convert(changes)),
-        );
+        desk.write_queue(asked.0, changes);
     }
     Ok(())
 });

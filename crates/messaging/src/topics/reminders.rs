@@ -11,7 +11,6 @@ use pilgrimage_core::types::{
     TopicId, TopicName,
 };
 use pilgrimage_metadata::{ApplyError, Catalog, CatalogEntry, Command, Rejected};
-use pilgrimage_node::coordinator::Held;
 use pilgrimage_node::node::TopicError;
 
 /// The catalog entry that gives a topic's keys one form for `latest_per_key`. It restricts what the topic accepts, so
@@ -63,8 +62,8 @@ question!(
     "/queue/pending-reminders",
     Vec<(GroupName, ())>,
     |asked, desk| {
-        let pending = desk.groups().filter(|(_, held)| {
-            matches!(held, Held::Queue(queue) if queue.is_latest_per_key() && queue.has_unfinished(asked.0, &asked.1))
+        let pending = desk.queues().filter(|(_, queue)| {
+            queue.is_latest_per_key() && queue.has_unfinished(asked.0, &asked.1)
         });
         Ok(pending.map(|(name, _)| (name.clone(), ())).collect())
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::fold::{Fold, Held};
+use pilgrimage_engine::queue::released;
 
 /// The shortest time between two looks.
 const TICK: Duration = Duration::from_millis(100);
@@ -67,7 +68,7 @@ impl Fold {
         self.open().next().is_some()
             || self.ids.has_active()
             || held.any(|it| match it {
-                Held::Queue(queue) => queue.has_chores(),
+                Held::Queue(queue) => released::inner(queue).has_chores(),
                 Held::Group(group) => group.pending_transactions().next().is_some(),
                 Held::Transaction(_) | Held::Aborted(_) => false,
             })

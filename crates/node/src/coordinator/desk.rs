@@ -5,11 +5,11 @@ use std::sync::Arc;
 use super::Subject;
 use super::classic::Waiters;
 use super::fold::{Entry, Fold, Held};
-use super::logged::Logged;
+use super::logged::{Logged, QueueChanges};
 use super::transaction::Transaction;
 use pilgrimage_core::types::{GroupName, LeaderEpoch, Timestamp};
 use pilgrimage_engine::group::Topics;
-use pilgrimage_engine::queue::ParkingBudget;
+use pilgrimage_engine::queue::{Change, ParkingBudget, Queue, released};
 use pilgrimage_metadata::View;
 
 /// The state, for as long as one request looks at it.
@@ -51,6 +51,34 @@ impl Desk<'_> {
                 Subject::Group(name) => Some((name, held)),
                 Subject::Transaction(_) | Subject::Aborted(_) => None,
             })
+    }
+
+    /// The engine's queue of this name, which from now on is charged to the node's budget.
+    #[doc(hidden)]
+    pub fn queue(&mut self, name: &GroupName) -> Option<&mut Queue> {
+        let queue = self.fold.queue(&Subject::Group(name.clone()))?;
+        if let Some(budget) = &self.parking {
+            queue.allow_parking(budget, self.level);
+        }
+        Some(queue)
+    }
+
+    /// The engine's queues here.
+    #[doc(hidden)]
+    pub fn queues(&self) -> impl Iterator<Item = (&GroupName, &Queue)> {
+        self.groups().filter_map(|(name, held)| match held {
+            Held::Queue(queue) => Some((name, released::inner(queue))),
+            Held::Group(_) | Held::Transaction(_) | Held::Aborted(_) => None,
+        })
+    }
+
+    /// As [`write`](Self::write), for the engine's changes of a queue.
+    #[doc(hidden)]
+    pub fn write_queue(&mut self, name: GroupName, changes: Vec<Change>) {
+        if !changes.is_empty() {
+            let record = Logged::Queue(QueueChanges { queue: changes });
+            self.entries.push((Subject::Group(name), record));
+        }
     }
 
     /// Transactions of which something is still to be done, by the hash of their keys.

@@ -34,7 +34,7 @@ impl Held {
     /// A copy for the log or the table, without what a queue keeps only in memory.
     pub(super) fn stored(&self) -> Self {
         match self {
-            Self::Queue(held) => Self::Queue(queue::wrap(held.stored())),
+            Self::Queue(held) => Self::Queue(queue::wrap(queue::inner(held).stored())),
             Self::Group(_) | Self::Transaction(_) | Self::Aborted(_) => self.clone(),
         }
     }
@@ -231,6 +231,7 @@ impl Fold {
                     parse(&record).map_err(|why| format!("offset {}: {why}", record.offset))?;
                 match logged {
                     Logged::Entry(entry) => self.apply(subject, entry, record.offset, now),
+                    Logged::Queue(record) => self.apply_queue(subject, &record, now),
                     Logged::Details(details) => self.apply_details(subject, &details),
                     Logged::Exits(record) => self.apply_exits(subject, &record),
                     Logged::Pending(record) => self.apply_pending(subject, &record),
@@ -274,6 +275,16 @@ impl Fold {
 
     pub(super) fn held(&mut self, subject: &Subject) -> Option<&mut Held> {
         self.kept.get_mut(subject).map(|kept| &mut kept.held)
+    }
+
+    pub(super) fn queue(
+        &mut self,
+        subject: &Subject,
+    ) -> Option<&mut pilgrimage_engine::queue::Queue> {
+        match self.held(subject)? {
+            Held::Queue(held) => Some(queue::inner_mut(held)),
+            Held::Group(_) | Held::Transaction(_) | Held::Aborted(_) => None,
+        }
     }
 
     /// What time has brought about, for each subject that it concerns. What is old by `deletes_by` is

@@ -8,18 +8,25 @@ use pilgrimage_core::record::{Record, RecordRef};
 use pilgrimage_core::types::Capability;
 use pilgrimage_engine::group::PendingChange;
 use pilgrimage_engine::group::classic::{CommitDetails, apply_details};
-use pilgrimage_engine::queue::Exits;
+use pilgrimage_engine::queue::{Change, Exits};
 
 /// What a record says of its subject. [`Entry`] is released, and cannot gain a variant.
 #[derive(Debug)]
 pub(super) enum Logged {
     Entry(Entry),
+    Queue(QueueChanges),
     /// From cluster level 4.
     Details(Details),
     /// From cluster level 4.
     Pending(PendingOffsets),
     /// From cluster level 5.
     Exits(QueueExits),
+}
+
+/// The same bytes as [`Entry::Queue`], but with the changes that came after its release.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct QueueChanges {
+    pub(super) queue: Vec<Change>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -41,6 +48,7 @@ pub(super) struct PendingOffsets {
 const DETAILS_PREFIX: &[u8] = b"{\"commit_details\":";
 const PENDING_PREFIX: &[u8] = b"{\"pending_offsets\":";
 const EXITS_PREFIX: &[u8] = b"{\"queue_exits\":";
+const QUEUE_PREFIX: &[u8] = b"{\"queue\":";
 /// Roughly the bytes of one partition's details, without the metadata.
 const DETAIL_BYTES: usize = 80;
 
@@ -55,7 +63,7 @@ impl Logged {
     pub(super) fn weight(&self) -> usize {
         let commits = match self {
             Self::Entry(entry) => return entry.weight(),
-            Self::Exits(_) => return 0,
+            Self::Queue(_) | Self::Exits(_) => return 0,
             Self::Details(details) => &details.commit_details,
             Self::Pending(record) => match &record.pending_offsets {
                 PendingChange::Added(added) => &added.offsets,
@@ -72,6 +80,7 @@ impl Logged {
         match self {
             Self::Entry(entry) => fold::record(subject, entry),
             Self::Details(details) => fold::record(subject, details),
+            Self::Queue(record) => fold::record(subject, record),
             Self::Exits(record) => fold::record(subject, record),
             Self::Pending(record) => fold::record(subject, record),
         }
@@ -90,6 +99,9 @@ pub(super) fn parse(record: &RecordRef<'_>) -> Result<(Subject, Logged), String>
         false if value.starts_with(EXITS_PREFIX) => {
             serde_json::from_slice(value).map(Logged::Exits)
         }
+        false if value.starts_with(QUEUE_PREFIX) => {
+            serde_json::from_slice(value).map(Logged::Queue)
+        }
         false => serde_json::from_slice(value).map(Logged::Entry),
     };
     Ok((subject, logged.map_err(|error| error.to_string())?))
@@ -105,7 +117,7 @@ impl Fold {
         for entries in requests.iter_mut().rev() {
             let mut added = Vec::new();
             for (subject, _) in entries.iter() {
-                let Some(Held::Queue(queue)) = self.held(subject) else {
+                let Some(queue) = self.queue(subject) else {
                     continue;
                 };
                 let queue_exits = queue.exits();
@@ -122,8 +134,17 @@ impl Fold {
         }
     }
 
+    pub(super) fn apply_queue(&mut self, subject: Subject, record: &QueueChanges, now: u64) {
+        if !self.is_stale(&subject)
+            && let Some(queue) = self.queue(&subject)
+        {
+            (record.queue.iter()).for_each(|change| queue.apply(change, now));
+        }
+        self.changed.insert(subject);
+    }
+
     pub(super) fn apply_exits(&mut self, subject: Subject, record: &QueueExits) {
-        if let Some(Held::Queue(queue)) = self.held(&subject) {
+        if let Some(queue) = self.queue(&subject) {
             queue.store_exits(record.queue_exits);
         }
         self.changed.insert(subject);

@@ -23,13 +23,18 @@ pub(super) struct Stale {
 }
 
 impl Fold {
-    /// Removes the changes that may build on lost ones. A queue thus delivers messages again, and skips none.
-    pub(super) fn drop_dependent_changes(&mut self, subject: &Subject, entry: &mut Entry) {
+    /// Takes in the subject of the next record, and returns whether it may have missed changes.
+    pub(super) fn is_stale(&mut self, subject: &Subject) -> bool {
         let was_in_gap = std::mem::replace(&mut self.stale.is_in_gap, *subject == FILLER);
         if self.stale.is_in_gap && !was_in_gap {
             self.stale.subjects = self.groups().map(|(subject, _)| subject.clone()).collect();
         }
-        if !self.stale.subjects.contains(subject) {
+        self.stale.subjects.contains(subject)
+    }
+
+    /// Removes the changes that may build on lost ones. A queue thus delivers messages again, and skips none.
+    pub(super) fn drop_dependent_changes(&mut self, subject: &Subject, entry: &mut Entry) {
+        if !self.is_stale(subject) {
             return;
         }
         match entry {

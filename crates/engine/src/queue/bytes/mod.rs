@@ -1,9 +1,10 @@
 //! Converts between the engine's types and what nodes store and send.
 //!
-//! The bytes are the JSON of the [`released`] types. Those cannot gain a field or a variant, so what came later is
-//! written as a time, a hash or a count that nothing else has. `tests/golden.rs` pins all of them.
+//! The bytes are the JSON of the [`released`] types. Those cannot gain a field or a variant, so what came with
+//! levels 4 and 5 is written as a time, a hash or a count that nothing else has. `tests/golden.rs` pins all of them.
 
 pub(super) mod packed;
+pub(super) mod refusals;
 pub(super) mod runs;
 
 use std::num::NonZeroU64;
@@ -18,7 +19,6 @@ use super::{Candidate, CandidateKind, Key, Read, ReadKind, Step, released};
 const OTHER_STEP: Timestamp = Timestamp(i64::MAX);
 const PARKED: u64 = u64::MAX;
 const CANCELLED: u64 = u64::MAX - 1;
-const PARKED_WITH_STATE: u64 = u64::MAX - 2;
 
 /// The due times of candidates that are no plain messages. `REDRIVEN` is also the time of a `Kept`.
 const TOMBSTONE: Timestamp = Timestamp(-1);
@@ -43,7 +43,6 @@ impl From<Step> for released::Step {
             Step::Kept(at, key) => Self::Kept(at, hash_of(key)),
             Step::Cancelled => Self::Kept(OTHER_STEP, CANCELLED),
             Step::Parked => Self::Kept(OTHER_STEP, PARKED),
-            Step::ParkedWithState => Self::Kept(OTHER_STEP, PARKED_WITH_STATE),
             Step::Leased(lock_ms) => Self::Leased(lock_ms),
             Step::Renewed(lock_ms) => Self::Renewed(lock_ms),
             Step::Held => Self::Held,
@@ -63,7 +62,6 @@ impl From<released::Step> for Step {
         match step {
             Stored::Kept(OTHER_STEP, CANCELLED) => Self::Cancelled,
             Stored::Kept(OTHER_STEP, PARKED) => Self::Parked,
-            Stored::Kept(OTHER_STEP, PARKED_WITH_STATE) => Self::ParkedWithState,
             Stored::Kept(REDRIVEN, hash) => Self::Redriven(NonZeroU64::new(hash)),
             Stored::Kept(at, hash) => Self::Kept(due_time(at), NonZeroU64::new(hash)),
             Stored::Leased(lock_ms) => Self::Leased(lock_ms),

@@ -1,32 +1,51 @@
-//! Bounds the parked messages of all queues that a node coordinates.
+//! Bounds the memory of the messages of all queues that a node coordinates. It is counted in parked messages.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+
+use pilgrimage_core::types::memory::MemoryPlan;
 
 use crate::queue::bounds::threshold;
 
 /// The memory of a parked message: 2 bytes for its offset, 28 in the index, and unused capacity.
 const MESSAGE_BYTES: usize = 32;
-/// The state of a parked message and its timer take as much memory as this many further messages.
-pub(super) const STATE_WEIGHT: usize = 5;
+/// A message that is tracked, or parked with its state, takes as much memory as this many parked ones.
+pub(super) const STATE_WEIGHT: usize = 6;
 /// The number of messages that a queue tracks before it parks any. Smaller queues never need to rebuild an index.
 const THRESHOLD: usize = 10_000;
+/// How many messages a queue may track beyond the budget, so that it delivers whatever the others hold.
+const OVERDRAFT: usize = 250;
 
-/// A node's room for parked messages. Clones share it.
+pub(in crate::queue) fn overdraft() -> usize {
+    threshold("queue_overdraft", 8, OVERDRAFT)
+}
+
+/// A node's room for the messages of queues. Clones share it.
 #[derive(Debug, Clone)]
 pub struct ParkingBudget {
     used: Arc<AtomicUsize>,
     capacity: usize,
     pub(in crate::queue) threshold: usize,
+    /// Whether tracked messages are charged too.
+    pub(in crate::queue) covers_tracked: bool,
 }
 
 impl ParkingBudget {
-    /// A budget of this many bytes.
+    /// A budget of this many bytes for parked messages.
     pub fn new(bytes: usize) -> Self {
         Self {
             used: Arc::default(),
             capacity: threshold("parked_messages", 32, bytes / MESSAGE_BYTES),
             threshold: threshold("parking_threshold", 1, THRESHOLD),
+            covers_tracked: false,
+        }
+    }
+
+    /// The budget of a node. Under a memory limit, it covers every message that a queue knows.
+    pub fn of(memory: MemoryPlan) -> Self {
+        Self {
+            covers_tracked: memory.limit().is_some(),
+            ..Self::new(memory.parked_messages())
         }
     }
 
@@ -39,6 +58,18 @@ impl ParkingBudget {
     pub fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed) * MESSAGE_BYTES
     }
+
+    /// What is left of the first `part`.
+    fn left_of(&self, part: usize) -> usize {
+        part.saturating_sub(self.used.load(Ordering::Relaxed))
+    }
+
+    fn exchange(&self, old: usize, new: usize) {
+        if old != new {
+            self.used.fetch_add(new, Ordering::Relaxed);
+            self.used.fetch_sub(old, Ordering::Relaxed);
+        }
+    }
 }
 
 /// The part of the budget that one queue or one index of keys has, given back when dropped.
@@ -46,6 +77,9 @@ impl ParkingBudget {
 pub struct Claim {
     pub(in crate::queue) budget: ParkingBudget,
     held: usize,
+    tracked: usize,
+    /// How many of the tracked messages came within the queue's share, or with a takeover. None before the first count.
+    covered: Option<usize>,
 }
 
 impl Claim {
@@ -54,47 +88,81 @@ impl Claim {
         Self {
             budget: budget.clone(),
             held: 0,
+            tracked: 0,
+            covered: None,
         }
     }
 
     /// Holds room for this many messages. A queue that comes from another node may overdraw the budget.
     pub fn hold(&mut self, messages: usize) {
-        if messages != self.held {
-            self.budget.used.fetch_add(messages, Ordering::Relaxed);
-            self.budget.used.fetch_sub(self.held, Ordering::Relaxed);
-            self.held = messages;
+        let before = std::mem::replace(&mut self.held, messages);
+        self.budget.exchange(before, messages);
+    }
+
+    /// The same for the messages that a queue tracks.
+    pub(in crate::queue) fn track(&mut self, messages: usize) {
+        if self.budget.covers_tracked {
+            let before = std::mem::replace(&mut self.tracked, messages);
+            (self.budget).exchange(STATE_WEIGHT * before, STATE_WEIGHT * messages);
+            let covered = self.covered.filter(|_| self.share() < Some(messages));
+            self.covered = Some(covered.map_or(messages, |it| it.min(messages)));
         }
     }
 
-    /// How many more messages the node can park.
-    pub(in crate::queue) fn room(&self) -> usize {
-        let used = self.budget.used.load(Ordering::Relaxed);
-        self.budget.capacity.saturating_sub(used)
+    /// How many messages the queue may track within the budget: it leaves as much room to the others as it takes.
+    pub(in crate::queue) fn share(&self) -> Option<usize> {
+        let free = self.budget.left_of(self.budget.capacity) / STATE_WEIGHT;
+        (self.budget.covers_tracked).then_some(free.midpoint(self.tracked))
     }
 
-    /// Whether this many more would leave half of the budget free. The other half is for parked messages alone.
+    /// The same with its overdraft.
+    pub(in crate::queue) fn limit(&self) -> Option<usize> {
+        Some(self.share()?.max(self.covered? + overdraft()))
+    }
+
+    /// How many more messages the node tracks that it could park. They may take the first eighth of the budget.
+    pub(super) fn room_to_track(&self) -> usize {
+        match self.budget.covers_tracked {
+            true => self.budget.left_of(self.budget.capacity / 8) / STATE_WEIGHT,
+            false => usize::MAX,
+        }
+    }
+
+    /// How many more messages the node can park, if need be `in_place_of_tracked` ones. The last sixteenth of the
+    /// budget is for deliveries.
+    pub(super) fn room(&self, in_place_of_tracked: bool) -> usize {
+        let capacity = self.budget.capacity;
+        let reserve = usize::from(self.budget.covers_tracked) * capacity / 16;
+        let freed = usize::from(in_place_of_tracked) * STATE_WEIGHT * self.tracked;
+        self.budget.left_of(capacity - reserve + freed)
+    }
+
+    /// Whether this many more would leave half of the budget free. The other half is for messages alone.
     pub fn can_spare(&self, more: usize) -> bool {
-        self.budget.capacity / 2 + more <= self.room()
+        self.budget.capacity / 2 + more <= self.budget.left_of(self.budget.capacity)
     }
 }
 
 /// A clone holds as much again.
 impl Clone for Claim {
     fn clone(&self) -> Self {
-        let mut clone = Self::new(&self.budget);
-        clone.hold(self.held);
-        clone
+        (self.budget).exchange(0, self.held + STATE_WEIGHT * self.tracked);
+        Self {
+            budget: self.budget.clone(),
+            ..*self
+        }
     }
 }
 
 impl PartialEq for Claim {
     fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.budget.used, &other.budget.used) && self.held == other.held
+        Arc::ptr_eq(&self.budget.used, &other.budget.used)
+            && (self.held, self.tracked, self.covered) == (other.held, other.tracked, other.covered)
     }
 }
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        self.hold(0);
+        (self.budget).exchange(self.held + STATE_WEIGHT * self.tracked, 0);
     }
 }

@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 
 use pilgrimage_core::types::Timestamp;
 
-use super::offsets::BLOCK;
+use super::offsets::{BLOCK, OffsetSet, block_range};
 use super::sorted::{SortedSet, insert_at, remove_at};
 use crate::queue::Key;
 use crate::queue::read::AT_ONCE;
@@ -58,6 +58,8 @@ struct Block {
     entries: Vec<Entry>,
     /// No entry that is not blocked is due before this time.
     earliest: Timestamp,
+    /// What `take_earliest` has last returned.
+    taken: Option<Timestamp>,
     blocked: usize,
 }
 
@@ -74,8 +76,6 @@ pub(in crate::queue) struct Index {
     blocks: BTreeMap<u64, Block>,
     by_key: SortedSet<[u32; 3]>,
     len: usize,
-    /// Every parked message below this offset is in the index.
-    pub(in crate::queue) complete_to: u64,
 }
 
 /// Half of the hash, and the offset. A lookup compares the other half in the entry.
@@ -88,6 +88,20 @@ impl Index {
         self.len
     }
 
+    pub(super) fn block_len(&self, block: u64) -> usize {
+        self.blocks.get(&block).map_or(0, |it| it.entries.len())
+    }
+
+    /// The earliest due times that have changed since the last call, of the blocks that have all their `parked` messages.
+    pub(super) fn take_earliest(&mut self, parked: &OffsetSet) -> BTreeMap<u64, Timestamp> {
+        let changed = self.blocks.iter_mut().filter(|(number, it)| {
+            it.taken != Some(it.earliest)
+                && it.entries.len() as u64 == parked.count(block_range(**number))
+        });
+        let times = changed.map(|(number, it)| (*number, *it.taken.insert(it.earliest)));
+        times.collect()
+    }
+
     pub(in crate::queue) fn get(&self, offset: u64) -> Option<Waiting> {
         let block = self.blocks.get(&(offset / BLOCK))?;
         Some(block.entries[block.position(offset).ok()?].unpack(offset / BLOCK))
@@ -98,6 +112,7 @@ impl Index {
         let block = self.blocks.entry(offset / BLOCK).or_insert(Block {
             entries: Vec::new(),
             earliest: NEVER,
+            taken: None,
             blocked: 0,
         });
         let Err(index) = block.position(offset) else {
@@ -187,7 +202,9 @@ impl Index {
     pub(in crate::queue) fn pick_due(&mut self, wall: Timestamp, most: usize) -> Vec<Waiting> {
         let mut picked = Vec::new();
         for (number, block) in &mut self.blocks {
-            if wall < block.earliest || picked.len() == most {
+            if picked.len() == most {
+                break;
+            } else if wall < block.earliest {
                 continue;
             }
             block.earliest = NEVER;

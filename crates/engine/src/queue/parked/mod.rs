@@ -5,10 +5,11 @@
 //! One that is nearly full also parks those that it tracks, whatever they wait for.
 //!
 //! Invariant: with `key_ordered`, the parked messages of a key come after its tracked ones. With `latest_per_key`, a key
-//! has at most one parked message, and then no tracked one that can still be delivered.
+//! has at most one indexed message, and then no tracked one that can still be delivered.
 
 mod budget;
 mod index;
+mod notes;
 mod offsets;
 mod park;
 mod rebuild;
@@ -18,8 +19,10 @@ mod states;
 mod tests;
 mod unpark;
 
+pub(super) use budget::overdraft;
 pub use budget::{Claim, ParkingBudget};
 pub(super) use index::Waiting;
+pub(super) use notes::Notes;
 pub(super) use park::Parker;
 pub(super) use states::States;
 
@@ -30,6 +33,7 @@ use serde::{Deserialize, Serialize};
 use self::index::Index;
 use self::offsets::OffsetSet;
 use super::Key;
+use super::agenda::Agenda;
 use super::bench::Bench;
 use super::share::Share;
 
@@ -81,6 +85,11 @@ impl Share {
         ranges.sort_by_key(|range| range.start);
         ranges.truncate(most);
         ranges
+    }
+
+    /// With `latest_per_key`, whether scans wait for the index.
+    pub(super) fn scans_await_index(&self, agenda: &Agenda) -> bool {
+        self.parked.lacks_index() && (self.live.needs_index || !agenda.stores_parking())
     }
 
     /// With `key_ordered`, whether a tracked message has this key.

@@ -15,6 +15,10 @@ const BITMAP_BYTES: usize = BLOCK as usize / 8;
 /// Roughly the JSON around the contents of a block.
 const BLOCK_OVERHEAD: usize = 20;
 
+pub(super) fn block_range(block: u64) -> Range<u64> {
+    block * BLOCK..(block + 1) * BLOCK
+}
+
 /// Stored as pairs of a block's number and its contents in Base64. Those are a bitmap if they have 512 bytes, and
 /// otherwise a list of little-endian `u16`.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -38,6 +42,11 @@ impl OffsetSet {
     /// Roughly its size as JSON. Removing an offset never raises it.
     pub(in crate::queue) fn stored_bytes(&self) -> usize {
         self.blocks.len() * BLOCK_OVERHEAD + self.content_bytes / 3 * 4
+    }
+
+    /// The number and the length of each block.
+    pub(super) fn blocks(&self) -> impl ExactSizeIterator<Item = (u64, usize)> {
+        self.blocks.iter().map(|(number, it)| (*number, it.len()))
     }
 
     pub(in crate::queue) fn contains(&self, offset: u64) -> bool {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use pilgrimage_core::types::Capability;
+
 use super::budget::STATE_WEIGHT;
 use super::{Claim, ParkingBudget, Waiting};
 use crate::queue::share::Share;
@@ -14,9 +16,9 @@ const STORED_BYTES: usize = 8 * 1024 * 1024;
 #[derive(Debug, Default)]
 pub(in crate::queue) struct Parker {
     /// How many more can be parked.
-    room: usize,
+    pub(in crate::queue) room: usize,
     /// How many more are tracked instead: of those that wait, and of those that have no delay.
-    to_track: usize,
+    pub(in crate::queue) to_track: usize,
     to_track_undelayed: usize,
     messages: Vec<Waiting>,
     keys: BTreeSet<Key>,
@@ -65,9 +67,17 @@ impl Parker {
 }
 
 impl Queue {
-    /// Lets the queue park messages within this budget. From cluster level 5.
-    pub fn allow_parking(&mut self, budget: &ParkingBudget) {
+    /// Lets the queue park messages within this budget, as far as the cluster level allows.
+    pub fn allow_parking(&mut self, budget: &ParkingBudget, level: u32) {
+        if level < Capability::ParkedMessages.level() {
+            return;
+        }
         self.agenda.claim.get_or_insert_with(|| Claim::new(budget));
+        if std::mem::replace(&mut self.agenda.level, level) != level {
+            for slot in self.agenda.parked.clone() {
+                self.settle(slot);
+            }
+        }
         self.update_claim();
     }
 
@@ -82,22 +92,24 @@ impl Queue {
     }
 
     pub(in crate::queue) fn update_claim(&mut self) {
-        let shares = self.shares_with_parked();
-        let weight =
-            |it: &Share| it.parked.offsets.len() + STATE_WEIGHT * it.states.entries().len();
-        let messages = shares.map(|(_, share)| weight(share)).sum();
+        let weight = |it: &Share| {
+            let states = (STATE_WEIGHT - 1) * it.states.entries().len();
+            it.parked.offsets.len() + states + it.notes.newer.len()
+        };
+        let parked = self.shares_with_parked().map(|it| weight(it.1)).sum();
         if let Some(claim) = &mut self.agenda.claim {
-            claim.hold(messages);
+            claim.hold(parked);
+            claim.track(self.agenda.messages);
         }
     }
 
-    /// How many more messages the queue can park.
-    pub(super) fn parking_room(&self) -> usize {
+    /// As [`Claim::room`], while the stored state has room too.
+    pub(super) fn parking_room(&self, in_place_of_tracked: bool) -> usize {
         let shares = self.shares_with_parked();
         let bytes = |it: &Share| it.parked.offsets.stored_bytes() + it.states.stored_bytes();
         let stored: usize = shares.map(|(_, share)| bytes(share)).sum();
         let claim = self.agenda.claim.as_ref().filter(|_| stored < STORED_BYTES);
-        claim.map_or(0, Claim::room)
+        claim.map_or(0, |it| it.room(in_place_of_tracked))
     }
 
     /// The parker for a read of this partition.
@@ -105,12 +117,15 @@ impl Queue {
         let (Some(claim), Some(share)) = (&self.agenda.claim, self.share(slot)) else {
             return Parker::default();
         };
-        let to_track = claim.budget.threshold.saturating_sub(self.agenda.messages);
-        let undelayed = self.per_partition(2 * claim.budget.threshold);
+        let (tracked, threshold) = (self.agenda.messages, claim.budget.threshold);
+        let spare = self.agenda.easy_limit().saturating_sub(tracked);
+        let to_track = threshold.saturating_sub(tracked).min(spare);
+        let undelayed = self.per_partition(2 * threshold);
+        let undelayed = undelayed.saturating_sub(share.live.undelayed.len());
         Parker {
-            room: self.parking_room(),
-            to_track,
-            to_track_undelayed: to_track.max(undelayed.saturating_sub(share.live.undelayed.len())),
+            room: self.parking_room(false),
+            to_track: to_track.min(claim.room_to_track()),
+            to_track_undelayed: to_track.max(undelayed.min(spare)),
             ..Parker::default()
         }
     }

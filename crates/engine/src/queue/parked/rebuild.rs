@@ -1,6 +1,9 @@
 //! Reads the due times and keys of parked messages from the log, after a queue has got a new coordinator.
 
+use pilgrimage_core::types::Timestamp;
+
 use super::Waiting;
+use super::offsets::block_range;
 use crate::queue::acquire::Choice;
 use crate::queue::agenda::{Look, LookKind};
 use crate::queue::bench::Bench;
@@ -16,56 +19,88 @@ impl Queue {
 
     /// Looks that continue the incomplete indexes. Unless they `may_overlap`, only where nobody is reading.
     pub(in crate::queue) fn index_looks(&mut self, may_overlap: bool) -> Vec<Look> {
-        let looks = self.shares_with_parked().filter_map(|(slot, share)| {
+        let shares = self.shares_with_parked().filter(|(_, share)| {
             let is_free = share.live.indexing == 0 && share.live.alone_until <= self.agenda.now;
-            let parked =
-                Some(&share.parked).filter(|it| it.lacks_index() && (is_free || may_overlap))?;
-            let start = parked.first_from(parked.index.complete_to)?;
+            share.parked.lacks_index() && (is_free || may_overlap)
+        });
+        let slots = Vec::from_iter(shares.map(|(slot, _)| slot));
+        let mut next = Vec::from_iter(slots.into_iter().filter_map(|slot| {
+            let (due, start) = self.bench(slot)?.next_to_index()?;
+            Some((due, slot, start))
+        }));
+        next.sort_unstable();
+        let looks = next.into_iter().take(PARTITIONS);
+        let looks = looks.filter_map(|(_, slot, start)| {
+            self.bench(slot)?.share.live.indexing += 1;
             Some(Look {
                 slot,
                 offsets: start..u64::MAX,
                 kind: LookKind::Index,
             })
         });
-        let looks = Vec::from_iter(looks.take(PARTITIONS));
-        for look in &looks {
-            if let Some(bench) = self.bench(look.slot) {
-                bench.share.live.indexing += 1;
-            }
-        }
-        looks
+        looks.collect()
     }
 }
 
 impl Bench<'_> {
+    /// Whether several parked messages can have one key, so that each must be indexed after the earlier ones.
+    pub(super) fn is_indexed_in_order(&self) -> bool {
+        self.settings.key_ordered && !self.latest_per_key
+    }
+
     /// Whether newer records must wait for the index, because they may have the key of a parked message.
     pub(in crate::queue) fn awaits_index(&self) -> bool {
-        (self.settings.key_ordered || self.latest_per_key) && self.share.parked.lacks_index()
+        match self.latest_per_key {
+            true => self.share.scans_await_index(self.agenda),
+            false => self.settings.key_ordered && self.share.parked.lacks_index(),
+        }
+    }
+
+    /// The first message that is not indexed in the block that falls due first, with the noted time of that block.
+    fn next_to_index(&self) -> Option<(Option<Timestamp>, u64)> {
+        let (parked, notes) = (&self.share.parked, &self.share.notes);
+        let blocks = parked.offsets.blocks();
+        let blocks = blocks.filter(|(block, len)| parked.index.block_len(*block) < *len);
+        let mut blocks = blocks.map(|(block, _)| (notes.earliest.get(&block).copied(), block));
+        let (due, block) = match self.is_indexed_in_order() {
+            true => blocks.next(),
+            false => blocks.min(),
+        }?;
+        let mut offsets = parked.offsets.within(block_range(block));
+        Some((due, offsets.find(|it| parked.index.get(*it).is_none())?))
+    }
+
+    /// Indexes the messages that are parked with their state, which needs no read.
+    pub(in crate::queue) fn index_states(&mut self) {
+        for (offset, entry) in self.share.states.entries().clone() {
+            self.index_parked(self.waiting(offset, &entry));
+        }
     }
 
     /// Takes in a read that began at `from`. Parked messages that the log no longer has expire.
     pub(in crate::queue) fn extend_index(&mut self, from: u64, found: &Found, choice: &mut Choice) {
-        let parked = &self.share.parked;
         // The index has started over since this read was sent.
-        if parked.first_from(parked.index.complete_to) < Some(from) {
+        if self.is_indexed_in_order() && self.next_to_index().is_some_and(|it| it.1 < from) {
             return;
         }
+        // The records that were written meanwhile are still to be scanned.
+        self.share.live.is_scanning |= self.latest_per_key && self.awaits_index();
         let uses_keys = self.settings.key_ordered || self.latest_per_key;
+        let parked = &self.share.parked;
         let offsets = parked.offsets.within(from..found.to.0);
         for offset in Vec::from_iter(offsets.filter(|it| parked.index.get(*it).is_none())) {
-            match (found.at(offset), self.share.entry(offset)) {
-                (None, _) => choice.step_one(Step::Expired, offset),
-                (Some(_), Some(entry)) => self.index_parked(self.waiting(offset, entry)),
-                (Some(message), None) => self.index_parked(Waiting {
+            match found.at(offset) {
+                None => choice.step_one(Step::Expired, offset),
+                Some(message) if self.share.notes.is_replaced(offset, message.key()) => {
+                    self.agenda.exits.replaced += 1;
+                    choice.step_one(Step::Accepted, offset);
+                }
+                Some(message) => self.index_parked(Waiting {
                     offset,
                     key: message.key().filter(|_| uses_keys),
                     due: message.due(),
                 }),
             }
         }
-        let index = &mut self.share.parked.index;
-        index.complete_to = index.complete_to.max(found.to.0);
-        // The records that were written meanwhile are still to be scanned.
-        self.share.live.is_scanning |= self.latest_per_key;
     }
 }

@@ -13,11 +13,11 @@ use super::budget::STATE_WEIGHT;
 use super::index::LATEST;
 use crate::queue::acknowledge::Draft;
 use crate::queue::bench::Bench;
-use crate::queue::bounds::{self, threshold};
+use crate::queue::bounds::threshold;
 use crate::queue::bytes::packed;
 use crate::queue::read::AT_ONCE;
 use crate::queue::share::{Entry, Stage};
-use crate::queue::{Change, Queue, Step};
+use crate::queue::{Change, Parking, Queue, Ranges, Step};
 
 /// The most messages that one call parks.
 const BATCH: usize = 5_000;
@@ -68,40 +68,53 @@ impl States {
 
 impl Queue {
     /// Parks some of the tracked messages that wait, if the queue is nearly full. Call it before
-    /// [`reserve`](Self::reserve). From cluster level 6.
+    /// [`reserve`](Self::reserve).
     pub fn make_room(&mut self, now: u64, wall: Timestamp) -> Vec<Change> {
-        let is_crowded = self.room() <= bounds::messages() / 5;
-        if !is_crowded || now < self.agenda.parks_from {
+        let is_crowded = self.room() <= self.agenda.limit() / 5;
+        if !is_crowded || now < self.agenda.parks_from || !self.agenda.stores_parking() {
             return Vec::new();
         }
         self.pass(now, wall);
         let batch = threshold("park_batch", 1, BATCH);
-        let mut left = batch.min(self.parking_room() / (1 + STATE_WEIGHT));
-        let mut draft = Draft::default();
+        let mut left = batch.min(self.parking_room(true) / STATE_WEIGHT);
+        let mut changes = Vec::new();
         for slot in Vec::from_iter(self.slots()) {
             let Some(bench) = self.bench(slot) else {
                 continue;
             };
-            for (message, step) in bench.parkable(left) {
+            let (mut draft, mut with_state) = (Draft::default(), Ranges::default());
+            for (message, form) in bench.parkable(left).into_iter().rev() {
                 // First, so that the fold does not let a later message of its key fall due.
                 let is_blocked = !bench.share.is_first_of_key(message.offset, message.key);
                 bench.share.parked.index.insert(message, is_blocked);
-                draft.extend([(slot, step, message.offset)]);
+                match form {
+                    Form::Offset => draft.extend([(slot, Step::Parked, message.offset)]),
+                    Form::State => with_state.insert(message.offset..message.offset + 1),
+                }
                 left -= 1;
             }
+            changes.extend(self.take(&mut draft, now));
+            if with_state.first().is_some() {
+                changes.push(self.change_parking(slot, Parking::WithState(with_state)));
+            }
         }
-        let change = self.take(&mut draft, now);
         self.update_claim();
-        if 0 < left || change.is_none() {
+        if 0 < left || changes.is_empty() {
             self.agenda.parks_from = now.saturating_add(SOON_MS);
         }
-        Vec::from_iter(change)
+        changes
     }
 }
 
+/// What is stored of a parked message.
+enum Form {
+    Offset,
+    State,
+}
+
 impl Bench<'_> {
-    /// Up to `most` tracked messages that can be parked together, each with its step.
-    fn parkable(&self, most: usize) -> Vec<(Waiting, Step)> {
+    /// Up to `most` tracked messages that can be parked together, from the last one.
+    fn parkable(&self, most: usize) -> Vec<(Waiting, Form)> {
         let (mut parkable, mut lowest_of_key) = (Vec::new(), BTreeMap::new());
         if self.share.parked.lacks_index() {
             return parkable;
@@ -113,19 +126,19 @@ impl Bench<'_> {
             // The parked messages of a key come after its tracked ones.
             let next = self.share.followers(entry.key, offset).next();
             if next == lowest_of_key.get(&entry.key).copied()
-                && let Some(step) = self.parking_step(offset, entry)
+                && let Some(form) = self.parking_form(offset, entry)
             {
                 if entry.key.is_some() && self.settings.key_ordered {
                     lowest_of_key.insert(entry.key, offset);
                 }
-                parkable.push((self.waiting(offset, entry), step));
+                parkable.push((self.waiting(offset, entry), form));
             }
         }
         parkable
     }
 
     /// How a tracked message is parked. None if it does not wait for long, or must stay tracked.
-    fn parking_step(&self, offset: u64, entry: &Entry) -> Option<Step> {
+    fn parking_form(&self, offset: u64, entry: &Entry) -> Option<Form> {
         let (share, agenda) = (&*self.share, &*self.agenda);
         let is_first = share.is_first_of_key(offset, entry.key);
         let waits = match entry.stage {
@@ -140,8 +153,8 @@ impl Bench<'_> {
         }
         match entry.stage {
             // With `latest_per_key`, it may have the due time of an original, or a hash from before the salt.
-            Stage::Kept { .. } if !self.latest_per_key => Some(Step::Parked),
-            _ => is_first.then_some(Step::ParkedWithState),
+            Stage::Kept { .. } if !self.latest_per_key => Some(Form::Offset),
+            _ => is_first.then_some(Form::State),
         }
     }
 
@@ -156,8 +169,8 @@ impl Bench<'_> {
         Waiting { offset, key, due }
     }
 
-    /// The fold of [`Step::ParkedWithState`]. The message keeps its key's turn.
-    pub(in crate::queue) fn park_with_state(&mut self, offset: u64) {
+    /// The fold of [`Parking::WithState`]. The message keeps its key's turn.
+    pub(super) fn park_with_state(&mut self, offset: u64) {
         if let Some(entry) = self.untrack(offset) {
             self.share.parked.offsets.insert(offset);
             self.share.states.insert(offset, entry);

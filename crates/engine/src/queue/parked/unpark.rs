@@ -1,9 +1,9 @@
-//! Tracks parked messages again when they can be delivered.
+//! Tracks parked messages again when they can be delivered, or shortly before.
 
 use pilgrimage_core::types::Timestamp;
 
 use crate::queue::acknowledge::Draft;
-use crate::queue::bounds::{self, threshold};
+use crate::queue::bounds::threshold;
 use crate::queue::{Change, Queue, Step};
 
 /// The most messages that one call unparks.
@@ -12,60 +12,78 @@ const BATCH: usize = 5_000;
 const RUN: usize = 16;
 /// How often a consumer asks while due messages stay parked for lack of room, in milliseconds.
 const RETRY_MS: u64 = 100;
+/// Messages that are due within these milliseconds are tracked, the nearer ones first, so that a new coordinator
+/// delivers them without an index.
+const HORIZONS_MS: [i64; 2] = [30_000, 300_000];
 
 impl Queue {
-    /// Tracks some of the parked messages that are due. Call it before [`reserve`](Self::reserve).
+    /// Tracks some of the parked messages that are due, or nearly so. Call it before [`reserve`](Self::reserve).
     pub fn unpark(&mut self, now: u64, wall: Timestamp) -> Vec<Change> {
         if self.agenda.parked.is_empty() && self.agenda.stalled.is_empty() {
             return Vec::new();
         }
         self.pass(now, wall);
-        let slots = self.agenda.parked.clone();
-        let (max_batch, max_run) = (
-            threshold("unpark_batch", 1, BATCH),
-            threshold("unpark_run", 1, RUN),
+        let claim = self.agenda.claim.as_ref();
+        let (parks_from, limit) = (
+            claim.map_or(0, |it| it.budget.threshold),
+            self.agenda.limit(),
         );
-        let batch = (max_batch / slots.len().max(1)).max(max_run);
         // Above what `Parker` lets new messages take, so that those cannot keep the parked ones out.
-        let usual = self
-            .agenda
-            .claim
-            .as_ref()
-            .map_or(0, |it| 5 * it.budget.threshold);
+        let usual = limit.min(5 * parks_from);
+        // Even a full queue delivers what falls due.
+        let idle = limit + limit.min(max_batch());
+        let run = match self.settings.key_ordered {
+            true => threshold("unpark_run", 1, RUN),
+            false => 1,
+        };
+        let mut changes = Vec::from_iter(self.unpark_due(wall, run, usual, idle));
+        for horizon in HORIZONS_MS {
+            let limit = self.agenda.easy_limit().min(2 * parks_from);
+            let until = Timestamp(wall.0.saturating_add(horizon));
+            changes.extend(self.unpark_due(until, 1, limit, limit));
+        }
+        changes.extend(self.note_indexes());
+        self.update_claim();
+        if 0 < self.parking_room(false) {
+            for slot in std::mem::take(&mut self.agenda.stalled) {
+                self.settle(slot);
+            }
+        }
+        changes
+    }
+
+    /// Tracks messages that are due by `until`, up to `run` of a key. It stops when the queue tracks `limit` messages,
+    /// or `idle_limit` for a partition that has none ready.
+    fn unpark_due(
+        &mut self,
+        until: Timestamp,
+        run: usize,
+        limit: usize,
+        idle_limit: usize,
+    ) -> Option<Change> {
+        let slots = self.agenda.parked.clone();
+        let batch = (max_batch() / slots.len().max(1)).max(threshold("unpark_run", 1, RUN));
         let (mut draft, mut tracked) = (Draft::default(), self.agenda.messages);
         for slot in slots {
             let Some(bench) = self.bench(slot) else {
                 continue;
             };
-            // Even a full queue delivers what falls due.
             let limit = match bench.share.live.ready.is_empty() {
-                true => bounds::messages() + max_batch,
-                false => usual,
-            };
-            let run = if bench.settings.key_ordered {
-                max_run
-            } else {
-                1
+                true => idle_limit,
+                false => limit,
             };
             let most = limit.saturating_sub(tracked).min(batch).div_ceil(run);
             let index = &mut bench.share.parked.index;
-            for first in index.pick_due(wall, most) {
+            for first in index.pick_due(until, most) {
                 let followers = index.of_key(first.key).take(run).skip(1);
-                let followers = followers.take_while(|it| it.due <= wall);
+                let followers = followers.take_while(|it| it.due <= until);
                 for message in [first].into_iter().chain(followers) {
                     draft.extend([(slot, Step::Kept(message.due, message.key), message.offset)]);
                     tracked += 1;
                 }
             }
         }
-        let changes = Vec::from_iter(self.take(&mut draft, now));
-        self.update_claim();
-        if 0 < self.parking_room() {
-            for slot in std::mem::take(&mut self.agenda.stalled) {
-                self.settle(slot);
-            }
-        }
-        changes
+        self.take(&mut draft, self.agenda.now)
     }
 
     /// Whether [`unpark`](Self::unpark) may find a message for a partition that has none ready.
@@ -92,4 +110,8 @@ impl Queue {
         let tracked = self.next_tick().map(|due| due.saturating_sub(now));
         parked.into_iter().chain(tracked).min()
     }
+}
+
+fn max_batch() -> usize {
+    threshold("unpark_batch", 1, BATCH)
 }

@@ -148,7 +148,7 @@ fn the_special_times_that_earlier_versions_stored_mean_at_once() {
 #[test]
 fn the_states_of_parked_messages_are_packed() {
     let mut queue: Queue = serde_json::from_str(WHOLE).unwrap();
-    let change = r#"{"moved":[[[0,0],[[{"kept":[9223372036854775807,18446744073709551613]},[1,2,4,6,7,8]]]]]}"#;
+    let change = r#"{"parking":[[0,0],{"with_state":[1,2,4,6,7,8]}]}"#;
     queue.apply(&serde_json::from_str(change).unwrap(), 0);
     let whole = durable(&queue);
     assert_eq!(
@@ -157,4 +157,23 @@ fn the_states_of_parked_messages_are_packed() {
     );
     let read: Queue = serde_json::from_value(whole).unwrap();
     assert_eq!(read, queue.stored());
+}
+
+#[test]
+fn the_notes_for_a_rebuild_are_stored_with_their_partition() {
+    let mut queue: Queue = serde_json::from_str(WHOLE).unwrap();
+    for (change, notes) in [
+        (r#"{"earliest":{"0":5}}"#, json!({"e": {"0": 5}})),
+        (
+            r#"{"newer":{"9":21}}"#,
+            json!({"e": {"0": 5}, "k": {"9": 21}}),
+        ),
+        (r#""indexed""#, json!({"e": {"0": 5}})),
+    ] {
+        let change = format!(r#"{{"parking":[[0,0],{change}]}}"#);
+        let read: Change = serde_json::from_str(&change).unwrap();
+        assert_eq!(text(&read), change);
+        queue.apply(&read, 0);
+        assert_eq!(durable(&queue)["topics"]["0"]["shares"][0]["n"], notes);
+    }
 }

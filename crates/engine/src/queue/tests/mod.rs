@@ -2,6 +2,7 @@
 
 mod acknowledging;
 mod acquiring;
+mod budget;
 mod cancelling;
 mod due;
 mod exits;
@@ -14,6 +15,7 @@ mod keeping;
 mod latest;
 mod parking;
 mod preparing;
+mod rebuild;
 mod router;
 mod runs;
 mod sim;
@@ -34,6 +36,8 @@ pub(super) use thresholds::threshold;
 const TOPIC: TopicId = TopicId(Uuid::from_u128(1));
 const P0: Partition = Partition(0);
 const P1: Partition = Partition(1);
+/// The cluster level.
+const LEVEL: u32 = 6;
 /// What the wall clock says unless a test is about it.
 const NOON: Timestamp = Timestamp(1_700_000_000_000);
 
@@ -115,6 +119,8 @@ struct Bed {
     now: u64,
     wall: Timestamp,
     written: Vec<Change>,
+    /// The number of records that were read for the index of parked messages.
+    indexed: usize,
 }
 
 impl Bed {
@@ -127,6 +133,7 @@ impl Bed {
             now: 0,
             wall: NOON,
             written: Vec::new(),
+            indexed: 0,
         }
     }
 
@@ -156,7 +163,10 @@ impl Bed {
         let reservation = self.queue.reserve(max, self.now, self.wall)?;
         let reads = reservation.reads.iter();
         let found = reads.map(|read| Some(self.logs[read.partition.0 as usize].read(read)));
-        let found = found.collect();
+        let found: Vec<_> = found.collect();
+        for (read, found) in reservation.reads.iter().zip(found.iter().flatten()) {
+            self.indexed += usize::from(read.kind == ReadKind::Index) * found.messages.len();
+        }
         Some((reservation, found))
     }
 

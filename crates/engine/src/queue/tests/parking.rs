@@ -9,7 +9,7 @@ pub(super) fn budget(messages: usize, threshold: usize) -> ParkingBudget {
     budget
 }
 
-fn bed(key_ordered: bool, latest_per_key: bool, budget: &ParkingBudget) -> Bed {
+pub(super) fn bed(key_ordered: bool, latest_per_key: bool, budget: &ParkingBudget) -> Bed {
     let settings = Settings {
         key_ordered,
         max_deliveries: 1_000,
@@ -18,11 +18,11 @@ fn bed(key_ordered: bool, latest_per_key: bool, budget: &ParkingBudget) -> Bed {
     let mut bed = Bed::new(settings, 1);
     bed.queue = bed.queue.with_latest_per_key(latest_per_key);
     bed.shadow = bed.queue.clone();
-    bed.queue.allow_parking(budget);
+    bed.queue.allow_parking(budget, LEVEL);
     bed
 }
 
-fn parked(bed: &Bed) -> usize {
+pub(super) fn parked(bed: &Bed) -> usize {
     bed.queue.share(Slot(0, 0)).unwrap().parked.offsets.len()
 }
 
@@ -35,7 +35,7 @@ fn position(offset: u64) -> Position {
 }
 
 /// Accepts every message that can be delivered now, and returns their offsets in the order of delivery.
-fn drain(bed: &mut Bed) -> Vec<u64> {
+pub(super) fn drain(bed: &mut Bed) -> Vec<u64> {
     bed.queue.grown(TOPIC, P0, Offset(bed.logs[0].end));
     let mut offsets = Vec::new();
     while let leases @ [_, ..] = &bed.take(3)[..] {
@@ -112,7 +112,8 @@ fn a_reminder_that_is_renewed_during_its_delivery_is_parked_again() {
 }
 
 /// Every combination of `key_ordered` and `latest_per_key`.
-const MODES: [(bool, bool); 4] = [(false, false), (true, false), (false, true), (true, true)];
+pub(super) const MODES: [(bool, bool); 4] =
+    [(false, false), (true, false), (false, true), (true, true)];
 
 #[test]
 fn a_full_queue_delivers_again_as_soon_as_it_can_park() {
@@ -126,7 +127,7 @@ fn a_full_queue_delivers_again_as_soon_as_it_can_park() {
         bed.logs[0].append(Some(99), None);
         assert_eq!((drain(&mut bed), bed.queue.is_full()), (vec![], true));
         bed.fail_over();
-        bed.queue.allow_parking(&budget(1_000, 2));
+        bed.queue.allow_parking(&budget(1_000, 2), LEVEL);
         assert_eq!((drain(&mut bed), bed.queue.is_full()), (vec![20], false));
         bed.fail_over();
         bed.pass(59_999);

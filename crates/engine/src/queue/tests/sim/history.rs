@@ -50,12 +50,15 @@ struct Message {
     /// Until when its last lock was promised.
     locked_until: u64,
     due: Timestamp,
-    is_tombstone: bool,
+    kind: CandidateKind,
     is_cancelled: bool,
     is_excluded: bool,
     is_trimmed: bool,
     /// With `latest_per_key`, the next record of its key.
     replaced_by: Option<u64>,
+    /// Whether the queue may finish it in favour of another record of its key, one of the two being a redriven copy.
+    /// That depends on what is unfinished when it scans them.
+    may_yield: bool,
 }
 
 impl Message {
@@ -65,11 +68,15 @@ impl Message {
 
     /// Whether the queue may finish it without being asked.
     fn may_vanish(&self) -> bool {
-        self.is_tombstone
+        self.kind == CandidateKind::Tombstone
             || self.is_cancelled
             || self.is_excluded
             || self.is_trimmed
-            || self.replaced_by.is_some()
+            || self.may_be_replaced()
+    }
+
+    fn may_be_replaced(&self) -> bool {
+        self.replaced_by.is_some() || self.may_yield
     }
 }
 
@@ -119,6 +126,7 @@ pub(super) enum Event {
 pub(super) struct History {
     settings: Settings,
     latest_per_key: bool,
+    has_runs: bool,
     messages: BTreeMap<(u32, u64), Message>,
     tokens: BTreeSet<Token>,
     /// What becomes of held messages if their transaction happens.
@@ -131,10 +139,11 @@ pub(super) struct History {
 type Checked = Result<(), String>;
 
 impl History {
-    pub(super) fn new(settings: Settings, latest_per_key: bool) -> Self {
+    pub(super) fn new(settings: Settings, latest_per_key: bool, has_runs: bool) -> Self {
         Self {
             settings,
             latest_per_key,
+            has_runs,
             messages: BTreeMap::new(),
             tokens: BTreeSet::new(),
             held: BTreeMap::new(),
@@ -150,11 +159,20 @@ impl History {
     pub(super) fn appended(&mut self, partition: u32, message: &Candidate) {
         let uses_keys = self.settings.key_ordered || self.latest_per_key;
         let (key, offset) = (message.key.filter(|_| uses_keys), message.offset.0);
+        let mut may_yield = false;
         let earlier = self.messages.range_mut((partition, 0)..(partition, offset));
         for (_, older) in
             earlier.filter(|(_, it)| self.latest_per_key && key.is_some() && it.key == key)
         {
-            older.replaced_by.get_or_insert(offset);
+            match (message.kind, older.kind) {
+                (CandidateKind::Redriven, CandidateKind::Tombstone) => {}
+                (CandidateKind::Redriven, CandidateKind::Redriven)
+                | (CandidateKind::Replacing, _) => {
+                    older.may_yield = true;
+                }
+                (CandidateKind::Redriven, _) => may_yield = true,
+                _ => _ = older.replaced_by.get_or_insert(offset),
+            }
         }
         let known = Message {
             key,
@@ -163,11 +181,12 @@ impl History {
             latest: None,
             locked_until: 0,
             due: message.due(),
-            is_tombstone: message.kind == CandidateKind::Tombstone,
+            kind: message.kind,
             is_cancelled: false,
             is_excluded: false,
             is_trimmed: false,
             replaced_by: None,
+            may_yield,
         };
         self.messages.insert((partition, offset), known);
     }
@@ -191,6 +210,12 @@ impl History {
             self.cancelled(position, *outcome, *at)?;
         }
         for change in changes {
+            match change {
+                Change::Parking(_, Parking::WithState(_)) => self.saw("parked with its state"),
+                Change::Parking(_, Parking::Earliest(_)) => self.saw("noted a due time"),
+                Change::Parking(_, Parking::Newer(_)) => self.saw("noted a newer record"),
+                _ => {}
+            }
             if let Change::Moved(moves) = change {
                 for (slot, steps) in moves {
                     for (step, offsets) in steps {
@@ -208,8 +233,9 @@ impl History {
                 wall,
                 lock_ms,
             } => {
-                for lease in leases {
-                    self.check_key(lease, ends[lease.partition.0 as usize], *at)?;
+                for (index, lease) in leases.iter().enumerate() {
+                    let end = ends[lease.partition.0 as usize];
+                    self.check_key(lease, &leases[..index], end, *at)?;
                     self.leased(lease, *at, *wall, *lock_ms)?;
                 }
                 Ok(())
@@ -285,7 +311,6 @@ impl History {
                     self.saw("finished unasked");
                 }
                 (Step::Parked, _) => self.saw("parked"),
-                (Step::ParkedWithState, _) => self.saw("parked with its state"),
                 (Step::Renewed(_), _) if matches!(event, Event::Ticked) => {
                     self.saw("stored a lock")
                 }
@@ -325,6 +350,12 @@ impl History {
             message.latest = Some(lease.token);
             message.locked_until = at + lock_ms;
         });
+        if matches!(
+            message.kind,
+            CandidateKind::Redriven | CandidateKind::Replacing
+        ) {
+            self.saw("delivered a copy");
+        }
         self.saw(if lease.attempt == 1 {
             "delivered"
         } else {
@@ -333,29 +364,47 @@ impl History {
         Ok(())
     }
 
-    /// Checks a lease against the other messages of its key. Its log ended at `end` when it was read.
-    fn check_key(&self, lease: &Lease, end: u64, at: u64) -> Checked {
+    /// Checks a lease against the other messages of its key. Its consumer gets it after those `before`, and its log
+    /// ended at `end` when it was read.
+    fn check_key(&mut self, lease: &Lease, before: &[Lease], end: u64, at: u64) -> Checked {
         let place = (lease.partition.0, lease.offset.0);
         let Some(message) = self.messages.get(&place).filter(|it| it.key.is_some()) else {
             return Ok(());
         };
-        if message.is_tombstone || message.replaced_by.is_some_and(|by| by < end) {
+        if message.kind == CandidateKind::Tombstone
+            || message.replaced_by.is_some_and(|by| by < end)
+        {
             return Err(format!("{lease:?} of {message:?}"));
         }
-        let others = self
-            .messages
-            .iter()
-            .filter(|(of, it)| **of != place && it.key == message.key);
-        let mut others = others.filter(|(_, it)| self.settings.key_ordered && it.is_open());
-        let blocker = others.find(|(of, other)| match other.replaced_by {
-            // Nothing tells when a replaced message is finished, but not while it is locked.
-            Some(_) => {
+        let mut is_in_run = false;
+        for (of, other) in &self.messages {
+            if *of == place || other.key != message.key || !other.is_open() {
+                continue;
+            }
+            let (is_here, is_earlier) = (of.0 == place.0, of.0 == place.0 && of.1 < place.1);
+            let is_blocker = if !self.settings.key_ordered {
+                false
+            } else if other.may_be_replaced() {
+                // Nothing tells when a replaced message is finished, but not while it is locked.
                 other.fate == Fate::Held
                     || matches!(other.fate, Fate::Promised(until) if at < until)
+            } else if self.has_runs && is_here {
+                is_in_run |= is_earlier;
+                is_earlier && !before.iter().any(|it| (it.partition.0, it.offset.0) == *of)
+            } else {
+                0 < other.attempt || is_earlier
+            };
+            // A letter is older than any other message of its key.
+            let outdates =
+                message.kind == CandidateKind::Redriven && is_earlier && !other.may_vanish();
+            if is_blocker || outdates {
+                return Err(format!("{lease:?} beside {of:?}: {other:?}"));
             }
-            None => 0 < other.attempt || (of.0 == place.0 && of.1 < place.1),
-        });
-        blocker.map_or(Ok(()), |other| Err(format!("{lease:?} beside {other:?}")))
+        }
+        if is_in_run {
+            self.saw("delivered a run");
+        }
+        Ok(())
     }
 
     /// No message may be left that is new, due, and the only unfinished one of its key.
@@ -367,6 +416,8 @@ impl History {
             };
             if ends.get(&place.0).is_some_and(|end| place.1 < *end)
                 && (message.attempt == 0 && message.due <= wall && !message.may_vanish())
+                // It may have the due time of its original.
+                && message.kind != CandidateKind::Replacing
                 && !(self.settings.key_ordered && open.iter().any(shares_key))
             {
                 return Err(format!("{place:?} is withheld: {message:?}"));
@@ -468,7 +519,7 @@ impl History {
             _ => false,
         };
         // The queue may have finished it meanwhile, and need not remember how.
-        let is_unknown = message.replaced_by.is_some() || message.is_cancelled;
+        let is_unknown = message.may_be_replaced() || message.is_cancelled;
         let valid = valid && (answer.is_ok() || !is_unknown);
         if valid != answer.is_ok() && !is_unknown {
             let now = (message.fate, message.latest);

@@ -64,12 +64,14 @@ const MUTANTS: [Mutant; 13] = [
 ];
 
 /// What must come up in the runs, or they prove nothing.
-const PATHS: [&str; 27] = [
+const PATHS: [&str; 32] = [
     "accepted",
     "asked too late",
     "cancelled",
     "copied",
     "delivered",
+    "delivered a copy",
+    "delivered a run",
     "delivered again",
     "died after the last delivery",
     "expired",
@@ -79,6 +81,8 @@ const PATHS: [&str; 27] = [
     "kept without an answer",
     "lock lost",
     "lost with the coordinator",
+    "noted a due time",
+    "noted a newer record",
     "parked",
     "parked with its state",
     "rebuilt the index",
@@ -91,6 +95,7 @@ const PATHS: [&str; 27] = [
     "stored a lock",
     "the transaction did not happen",
     "the transaction happened",
+    "tracked before its time",
     "waited for their time or key",
 ];
 

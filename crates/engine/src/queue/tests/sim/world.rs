@@ -8,7 +8,7 @@ use super::*;
 const STEPS: usize = 400;
 const YEAR_MS: i64 = 365 * 24 * 3_600_000;
 /// The thresholds that a run may shrink, each with its smallest value.
-const THRESHOLDS: [(&str, u64); 14] = [
+const THRESHOLDS: [(&str, u64); 16] = [
     ("queue_messages", 8),
     ("scan_messages", 2),
     ("reserved_partitions", 1),
@@ -23,10 +23,20 @@ const THRESHOLDS: [(&str, u64); 14] = [
     ("short_scan_gap", 1),
     ("waiting_ranges", 1),
     ("crossed_records", 1),
+    ("noted_keys", 1),
+    ("queue_overdraft", 8),
 ];
 
 /// A reservation, what its reads have found, and where the logs ended then.
 type Reading = (Reservation, Vec<Option<Found>>, Vec<u64>);
+
+fn steps(changes: &[Change]) -> impl Iterator<Item = &Step> {
+    let moves = changes.iter().flat_map(|change| match change {
+        Change::Moved(moves) => &moves[..],
+        _ => &[],
+    });
+    moves.flat_map(|(_, steps)| steps).map(|(step, _)| step)
+}
 
 pub(super) struct World {
     rng: Rng,
@@ -53,6 +63,11 @@ pub(super) struct World {
     transactions: u128,
     history: History,
     parking: Option<ParkingBudget>,
+    level: u32,
+    /// Whether consumers take runs, as from a FIFO queue.
+    has_runs: bool,
+    /// The first offset of the first logs.
+    first: u64,
     /// The number of different keys.
     keys: u64,
     /// With a filter, its router and the records that it excludes.
@@ -79,8 +94,23 @@ impl World {
         let router = (!is_plain && rng.percent(25)).then(Router::default);
         let parking = (!is_plain && rng.percent(70)).then(|| {
             let messages = [10, 40, 1_000][rng.below(3) as usize];
-            crate::queue::tests::parking::budget(messages, 1 + rng.below(2) as usize)
+            let mut budget = parking::budget(messages, 1 + rng.below(2) as usize);
+            budget.covers_tracked = rng.percent(40);
+            budget
         });
+        let level = if rng.percent(85) { LEVEL } else { 5 };
+        let has_runs = !is_plain && settings.key_ordered && !latest_per_key && rng.percent(50);
+        // The messages then lie in two blocks of parked offsets.
+        let first = if !is_plain && rng.percent(50) {
+            4_070
+        } else {
+            0
+        };
+        let log = Log {
+            start: first,
+            end: first,
+            ..Log::default()
+        };
         let keys = if is_plain { 3 } else { 3 + rng.below(20) };
         let mut thresholds = Vec::new();
         for (name, least) in THRESHOLDS {
@@ -89,7 +119,7 @@ impl World {
             }
         }
         shrink(thresholds);
-        let history = History::new(settings.clone(), latest_per_key);
+        let history = History::new(settings.clone(), latest_per_key, has_runs);
         let mut told = settings.clone();
         if mutant == Some(Mutant::OneMoreDelivery) {
             told.max_deliveries += 1;
@@ -101,7 +131,7 @@ impl World {
             rng,
             mutant,
             settings,
-            logs: vec![Log::default(); partitions as usize],
+            logs: vec![log; partitions as usize],
             time: 0,
             ahead: 0,
             skew: NOON.0,
@@ -117,6 +147,9 @@ impl World {
             transactions: 0,
             history,
             parking,
+            level,
+            has_runs,
+            first,
             keys,
             router,
             excluded: BTreeSet::new(),
@@ -196,8 +229,15 @@ impl World {
             let message = log.messages.get_mut(&offset).unwrap();
             let is_tombstone = self.queue.is_latest_per_key() && self.rng.percent(10);
             *message = message.scanned(is_tombstone, false);
+            if self.queue.is_latest_per_key() && key.is_some() && !is_tombstone {
+                *message = match self.rng.below(20) {
+                    0 => message.scanned(false, true),
+                    1 => message.replacing(false),
+                    _ => *message,
+                };
+            }
             self.history.appended(partition, message);
-            if self.router.is_some() && self.rng.percent(40) {
+            if self.router.is_some() && !message.is_redriven() && self.rng.percent(40) {
                 self.excluded.insert((Partition(partition), offset));
                 self.history.excluded(partition, offset);
             }
@@ -243,10 +283,14 @@ impl World {
     fn prepare_reservation(&mut self, is_reliable: bool) -> Result<bool, String> {
         self.filter(is_reliable)?;
         if let Some(budget) = &self.parking {
-            self.queue.allow_parking(budget);
+            self.queue.allow_parking(budget, self.level);
         }
         let mut changes = self.queue.make_room(self.now(), self.wall());
-        changes.extend(self.queue.unpark(self.now(), self.wall()));
+        let (wall, unparked) = (self.wall(), self.queue.unpark(self.now(), self.wall()));
+        if steps(&unparked).any(|it| matches!(it, Step::Kept(at, _) if wall < *at)) {
+            self.history.saw("tracked before its time");
+        }
+        changes.extend(unparked);
         if self.queue.is_full() {
             self.history.saw("full");
         }
@@ -263,6 +307,7 @@ impl World {
         self.prepare_reservation(false)?;
         let reservation = match self.mutant.is_none() && self.rng.percent(10) {
             true => self.queue.reserve_scans(false, now),
+            false if self.has_runs => self.queue.reserve_runs(max, now, self.wall()),
             false => self.queue.reserve(max, now, self.wall()),
         };
         let Some(reservation) = reservation else {
@@ -406,10 +451,7 @@ impl World {
             self.history.saw("asked too late");
             return Ok(());
         };
-        let waits = |(step, _): &(Step, Ranges)| matches!(step, Step::Kept(..));
-        if changes.iter().any(|change| {
-            matches!(change, Change::Moved(moves) if moves.iter().any(|(_, steps)| steps.iter().any(waits)))
-        }) {
+        if steps(&changes).any(|it| matches!(it, Step::Kept(..))) {
             self.history.saw("waited for their time or key");
         }
         let changes = if self.is(Mutant::UnwrittenLeases) {
@@ -566,7 +608,9 @@ impl World {
             return Ok(());
         }
         let partition = Partition(self.rng.below(self.logs.len() as u64) as u32);
-        let offset = Offset(self.rng.below(self.logs[partition.0 as usize].end + 1));
+        let end = self.logs[partition.0 as usize].end;
+        let first = if self.first <= end { self.first } else { 0 };
+        let offset = Offset(first + self.rng.below(end - first + 1));
         let position = Position {
             topic: TOPIC,
             partition,
@@ -582,6 +626,9 @@ impl World {
     /// Has changes written down. What they tell counts once they are committed.
     fn write(&mut self, changes: Vec<Change>, event: Event) -> Result<(), String> {
         for change in &changes {
+            if self.level < LEVEL && matches!(change, Change::Parking(..)) {
+                return Err(format!("{change:?} at level {}", self.level));
+            }
             let stored = serde_json::to_string(change).unwrap();
             self.written
                 .apply(&serde_json::from_str(&stored).unwrap(), self.time);

@@ -1,0 +1,116 @@
+//! What a new coordinator delivers before it has read all parked messages from the log.
+
+use super::parking::{MODES, bed, budget, drain};
+use super::*;
+
+const DAY_MS: u64 = 86_400_000;
+/// Three blocks of offsets and a bit.
+const PENDING: u64 = 12_500;
+/// The records of one read.
+const READ: usize = 5_000;
+
+fn after(ms: u64) -> Option<Timestamp> {
+    Some(Timestamp(NOON.0 + ms as i64))
+}
+
+/// A queue that has parked a message for each offset, due after these milliseconds. Its key is the offset plus one.
+fn pending((key_ordered, latest_per_key): (bool, bool), due: impl Fn(u64) -> u64) -> Bed {
+    let mut bed = bed(key_ordered, latest_per_key, &budget(1_000_000, 10));
+    for offset in 0..PENDING {
+        bed.logs[0].append(Some(offset + 1), after(due(offset)));
+    }
+    assert_eq!(bed.taken(1), []);
+    bed
+}
+
+fn fail_over(bed: &mut Bed, level: u32) {
+    bed.fail_over();
+    bed.queue.allow_parking(&budget(1_000_000, 10), level);
+    bed.indexed = 0;
+}
+
+/// Accepts the next message. Returns its offset, and the number of reads for the index since the failover.
+fn next(bed: &mut Bed) -> (u64, usize) {
+    let lease = bed.take(1)[0];
+    bed.say(lease.token, Action::Accept).unwrap();
+    (lease.offset.0, bed.indexed.div_ceil(READ))
+}
+
+#[test]
+fn a_message_that_is_due_soon_needs_no_index_although_every_block_has_an_earlier_one() {
+    for mode in MODES {
+        let mut bed = pending(mode, |offset| match offset {
+            12_400 => 60_000,
+            _ => DAY_MS + offset * 7_919 % DAY_MS,
+        });
+        fail_over(&mut bed, LEVEL);
+        bed.pass(60_000);
+        assert_eq!(next(&mut bed), (12_400, 1), "{mode:?}");
+    }
+}
+
+#[test]
+fn the_block_that_falls_due_first_is_read_first() {
+    // With `key_ordered` alone, an earlier block may have the key.
+    for mode in MODES.into_iter().filter(|it| *it != (true, false)) {
+        let mut bed = pending(mode, |offset| match offset {
+            12_400 => DAY_MS,
+            _ => 30 * DAY_MS,
+        });
+        fail_over(&mut bed, LEVEL);
+        bed.pass(DAY_MS);
+        // One read finds it, and the next goes with its delivery.
+        assert_eq!(
+            (next(&mut bed), bed.queue.is_rebuilding()),
+            ((12_400, 2), true)
+        );
+    }
+}
+
+#[test]
+fn a_newer_record_is_delivered_at_once_and_replaces_a_parked_message_across_failovers() {
+    shrink([("scan_messages", 1_000)]);
+    for key_ordered in [false, true] {
+        let mut bed = pending((key_ordered, true), |_| DAY_MS);
+        fail_over(&mut bed, LEVEL);
+        let [replaced, cancelled, renewed] = [12_400, 12_401, 12_402];
+        bed.logs[0].append(Some(replaced + 1), None);
+        let tombstone = bed.logs[0].append(Some(cancelled + 1), None);
+        bed.logs[0].messages.get_mut(&tombstone).unwrap().kind = CandidateKind::Tombstone;
+        bed.logs[0].append(Some(renewed + 1), after(2 * DAY_MS));
+        assert_eq!(next(&mut bed), (PENDING, 1));
+        assert!(bed.queue.is_rebuilding());
+        assert!(!bed.queue.is_scanning());
+
+        fail_over(&mut bed, LEVEL);
+        assert_eq!(bed.taken(1), []);
+        assert_eq!(bed.counts()["delayed"], PENDING - 2);
+        assert_eq!(bed.queue.exits().replaced, 3);
+        let share = &durable(&bed.queue)["topics"]["0"]["shares"][0];
+        assert_eq!(share["n"]["k"], Value::Null);
+    }
+}
+
+#[test]
+fn scans_wait_for_the_index_below_level_6_beyond_their_notes_and_for_a_redriven_copy() {
+    for (level, noted_keys, kind) in [
+        (5, 9, CandidateKind::Message(None)),
+        (LEVEL, 1, CandidateKind::Message(None)),
+        (LEVEL, 9, CandidateKind::Redriven),
+    ] {
+        shrink([("noted_keys", noted_keys)]);
+        let mut bed = pending((false, true), |_| DAY_MS);
+        fail_over(&mut bed, level);
+        bed.written.clear();
+        bed.logs[0].append(Some(PENDING + 1), None);
+        let last = bed.logs[0].append(Some(PENDING), None);
+        bed.logs[0].messages.get_mut(&last).unwrap().kind = kind;
+        assert_eq!(next(&mut bed).0, PENDING);
+        assert!(!bed.queue.is_rebuilding());
+        // The copy is older than the parked message of its key.
+        let rest = (kind != CandidateKind::Redriven).then_some(last);
+        assert_eq!(drain(&mut bed), Vec::from_iter(rest));
+        let is_new = |it: &Change| matches!(it, Change::Parking(..));
+        assert!(level == LEVEL || !bed.written.iter().any(is_new));
+    }
+}
