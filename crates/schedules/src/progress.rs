@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Schedules, store};
 use pilgrimage_core::types::{GroupName, Partition, Timestamp};
-use pilgrimage_engine::group::{Group, ScheduleProgress};
+use pilgrimage_engine::group::{ScheduleProgress, of_schedule, schedule_of};
 use pilgrimage_engine::queue::Undecided;
 use pilgrimage_messaging::transactions::requests::{Decide, Decided, Judge};
 use pilgrimage_messaging::{GroupError, question};
@@ -51,7 +51,7 @@ pub(super) async fn rewind(schedules: &Schedules, group: GroupName) -> Result<()
 
 fn progress_of(desk: &mut Desk<'_>, group: &GroupName) -> ScheduleProgress {
     match desk.held(&Subject::Group(group.clone())) {
-        Some(Held::Group(group)) => group.schedule().cloned().unwrap_or_default(),
+        Some(Held::Group(group)) => schedule_of(group).cloned().unwrap_or_default(),
         _ => ScheduleProgress::default(),
     }
 }
@@ -102,7 +102,7 @@ question!(Advance, "/schedule/advance", bool, |asked, desk| {
         };
         Decide { judge, decided }.answer(desk)?;
     }
-    let group = Held::Group(Box::new(Group::of_schedule(asked.progress)));
+    let group = Held::Group(Box::new(of_schedule(asked.progress)));
     desk.put(Subject::Group(asked.group), group);
     Ok(true)
 });
@@ -141,7 +141,7 @@ pub(super) async fn sweep(schedules: &Schedules) {
                 let (name, Held::Group(held)) = (group.schedule()?, held) else {
                     return None;
                 };
-                let is_old = held.schedule()?.through < before;
+                let is_old = schedule_of(held)?.through < before;
                 (is_old && catalog.get(&store::key_of(name)).is_none()).then(|| group.clone())
             });
             for group in orphans.collect::<Vec<_>>() {

@@ -5,6 +5,8 @@
 //! 2.15). **An answer may show what earlier commands have changed: it is given out only when all
 //! changes returned so far are committed.** Otherwise a generation could be seen twice.
 //!
+//! [`Group`] and [`Subscription`] are released types, so what only our other crates do with them is in functions.
+//!
 //! Members speak plain HTTP: requests are lost, repeated and reordered, and a member holds no more
 //! than its last answer. So each [`Poll`] says which generation that answer had, and whatever it
 //! does depends on it:
@@ -33,13 +35,19 @@ mod upkeep;
 
 use std::collections::BTreeMap;
 
-pub use pending::PendingChange;
+pub use pending::{
+    PendingChange, apply_pending, of_transactional_id, pending_transactions, transactional_id_of,
+    unstable,
+};
 pub use poll::{Answer, Assigned, Poll, Refusal, Start};
-pub use removed::{REMOVED_RUNS, Removed};
-pub use schedule::{ScheduleFailure, ScheduleProgress};
+pub use removed::{REMOVED_RUNS, Removed, forget_letters_from, remove_letters, removed_letters};
+pub use schedule::{ScheduleFailure, ScheduleProgress, of_schedule, schedule_of};
 pub use state::{Change, Group, MemberId, Offsets};
-pub use subscription::Subscription;
-pub use upkeep::{Description, MemberDescription, Phase, RETENTION_MS};
+pub use subscription::{Subscription, restrict};
+pub use upkeep::{
+    Description, MemberDescription, Phase, RETENTION_MS, abandoned_topics, has_kafka_members,
+    is_kafka_group, raise_generation, tick_by,
+};
 
 use pilgrimage_core::types::{Shape, TopicName};
 

@@ -30,58 +30,7 @@ pub enum PendingChange {
     Ended(TransactionKey, Decision),
 }
 
-#[doc(hidden)]
 impl Group {
-    /// The kinds of state that a coordinator holds are released, so a transactional id is stored as a group.
-    pub fn of_transactional_id(state: TransactionalId) -> Self {
-        Self {
-            transactional_id: Some(Box::new(state)),
-            ..Self::default()
-        }
-    }
-
-    pub fn transactional_id(&self) -> Option<&TransactionalId> {
-        self.transactional_id.as_deref()
-    }
-
-    pub fn pending_transactions(&self) -> impl Iterator<Item = TransactionKey> {
-        self.pending.iter().map(|it| it.key)
-    }
-
-    /// The partitions whose offsets an open transaction may change.
-    pub fn unstable(&self) -> BTreeSet<(TopicId, Partition)> {
-        let all = self.pending.iter().flat_map(|it| &it.offsets);
-        all.map(|(topic, partition, _)| (*topic, *partition))
-            .collect()
-    }
-
-    pub fn apply_pending(&mut self, change: &PendingChange) {
-        match change {
-            PendingChange::Added(added) => {
-                let earlier = self
-                    .pending
-                    .extract_if(.., |it| it.key == added.key)
-                    .flat_map(|it| it.offsets);
-                let all = earlier.chain(added.offsets.iter().cloned());
-                let latest: Commits = all
-                    .map(|(topic, at, commit)| ((topic, at), commit))
-                    .collect();
-                self.pending.push(Pending::new(added.key, latest));
-            }
-            PendingChange::Ended(key, decision) => {
-                let Some(at) = self.pending.iter().position(|it| it.key == *key) else {
-                    return;
-                };
-                // A commit replaces only what was sent before it.
-                let later = self.pending.split_off(at + 1);
-                if let (Some(ended), Decision::Commit) = (self.pending.pop(), decision) {
-                    self.commit_pending(&ended.offsets);
-                }
-                self.pending.extend(later);
-            }
-        }
-    }
-
     fn commit_pending(&mut self, commits: &CommitDetails) {
         let mut offsets = Offsets::new();
         for (topic, at, commit) in commits {
@@ -131,6 +80,56 @@ impl Pending {
         Self {
             key,
             offsets: offsets.collect(),
+        }
+    }
+}
+
+/// The kinds of state that a coordinator holds are released, so a transactional id is stored as a group.
+pub fn of_transactional_id(state: TransactionalId) -> Group {
+    Group {
+        transactional_id: Some(Box::new(state)),
+        ..Group::default()
+    }
+}
+
+pub fn transactional_id_of(group: &Group) -> Option<&TransactionalId> {
+    group.transactional_id.as_deref()
+}
+
+pub fn pending_transactions(group: &Group) -> impl Iterator<Item = TransactionKey> {
+    group.pending.iter().map(|it| it.key)
+}
+
+/// The partitions whose offsets an open transaction may change.
+pub fn unstable(group: &Group) -> BTreeSet<(TopicId, Partition)> {
+    let all = group.pending.iter().flat_map(|it| &it.offsets);
+    all.map(|(topic, partition, _)| (*topic, *partition))
+        .collect()
+}
+
+pub fn apply_pending(group: &mut Group, change: &PendingChange) {
+    match change {
+        PendingChange::Added(added) => {
+            let earlier = group
+                .pending
+                .extract_if(.., |it| it.key == added.key)
+                .flat_map(|it| it.offsets);
+            let all = earlier.chain(added.offsets.iter().cloned());
+            let latest: Commits = all
+                .map(|(topic, at, commit)| ((topic, at), commit))
+                .collect();
+            group.pending.push(Pending::new(added.key, latest));
+        }
+        PendingChange::Ended(key, decision) => {
+            let Some(at) = group.pending.iter().position(|it| it.key == *key) else {
+                return;
+            };
+            // A commit replaces only what was sent before it.
+            let later = group.pending.split_off(at + 1);
+            if let (Some(ended), Decision::Commit) = (group.pending.pop(), decision) {
+                group.commit_pending(&ended.offsets);
+            }
+            group.pending.extend(later);
         }
     }
 }

@@ -316,7 +316,7 @@ impl Group {
 
     /// Whether somebody may join.
     fn admit(&self, poll: &Poll) -> Result<(), Refusal> {
-        if self.has_kafka_members() {
+        if super::has_kafka_members(self) {
             self.check_empty()?;
         }
         self.check_not_replaced(poll.member)?;

@@ -24,7 +24,6 @@ impl Removed {
     }
 
     /// How many letters among these offsets were not removed.
-    #[doc(hidden)]
     pub fn remaining(&self, partition: Partition, from: Offset, to: Offset) -> u64 {
         let offsets = self.0.get(&partition).filter(|_| from < to);
         let runs = offsets.into_iter().flat_map(|it| it.within(from.0..to.0));
@@ -32,7 +31,6 @@ impl Removed {
     }
 
     /// Counts these letters as removed too.
-    #[doc(hidden)]
     pub fn add(&mut self, partition: Partition, offsets: &Ranges) {
         for run in offsets.iter() {
             self.0.entry(partition).or_default().insert(run.clone());
@@ -70,49 +68,44 @@ impl Removed {
     }
 }
 
-impl Group {
-    /// The removed letters of a dead-letter topic.
-    #[doc(hidden)]
-    pub fn removed_letters(&self, topic: TopicId) -> Removed {
-        let finished = self.offsets.get(&topic);
-        finished.map_or_else(Removed::default, |it| it.removed.clone())
-    }
+/// The removed letters of a dead-letter topic.
+pub fn removed_letters(group: &Group, topic: TopicId) -> Removed {
+    let finished = group.offsets.get(&topic);
+    finished.map_or_else(Removed::default, |it| it.removed.clone())
+}
 
-    /// Forgets the removed letters at and beyond these offsets.
-    #[doc(hidden)]
-    pub fn forget_letters_from(&mut self, offsets: &Offsets) {
-        for (topic, finished) in &mut self.offsets {
-            for (partition, offset) in offsets.get(topic).into_iter().flatten() {
-                finished.removed.forget(*partition, offset.0..u64::MAX);
-            }
+/// Forgets the removed letters at and beyond these offsets.
+pub fn forget_letters_from(group: &mut Group, offsets: &Offsets) {
+    for (topic, finished) in &mut group.offsets {
+        for (partition, offset) in offsets.get(topic).into_iter().flatten() {
+            finished.removed.forget(*partition, offset.0..u64::MAX);
         }
     }
+}
 
-    /// Removes letters of a topic whose logs begin at `starts`. Returns how many were neither removed nor behind
-    /// the group's offset before. The group must then be written whole.
-    ///
-    /// # Errors
-    /// [`Refusal::NotEmpty`].
-    #[doc(hidden)]
-    pub fn remove_letters(
-        &mut self,
-        topic: TopicId,
-        starts: &BTreeMap<Partition, Offset>,
-        letters: &[(Partition, Offset)],
-        now: u64,
-    ) -> Result<usize, Refusal> {
-        self.commit_alone(&Offsets::from([(topic, starts.clone())]), now)?;
-        let finished = self.offsets.entry(topic).or_default();
-        finished.removed.trim(starts);
-        let mut count = 0;
-        for (partition, offset) in letters {
-            let is_passed = Some(offset) < finished.offsets.get(partition);
-            count += usize::from(!is_passed && !finished.removed.contains(*partition, *offset));
-            let offsets = finished.removed.0.entry(*partition).or_default();
-            offsets.insert(offset.0..offset.0.saturating_add(1));
-        }
-        Ok(count)
+/// Removes letters of a topic whose logs begin at `starts`. Returns how many were neither removed nor behind
+/// the group's offset before. The group must then be written whole.
+///
+/// # Errors
+/// [`Refusal::NotEmpty`].
+pub fn remove_letters(
+    group: &mut Group,
+    topic: TopicId,
+    starts: &BTreeMap<Partition, Offset>,
+    letters: &[(Partition, Offset)],
+    now: u64,
+) -> Result<usize, Refusal> {
+    group.commit_alone(&Offsets::from([(topic, starts.clone())]), now)?;
+    let finished = group.offsets.entry(topic).or_default();
+    finished.removed.trim(starts);
+    let mut count = 0;
+    for (partition, offset) in letters {
+        let is_passed = Some(offset) < finished.offsets.get(partition);
+        count += usize::from(!is_passed && !finished.removed.contains(*partition, *offset));
+        let offsets = finished.removed.0.entry(*partition).or_default();
+        offsets.insert(offset.0..offset.0.saturating_add(1));
     }
+    Ok(count)
 }
 
 #[cfg(test)]
@@ -125,11 +118,11 @@ mod tests {
     fn remove(group: &mut Group, start: u64, offsets: impl IntoIterator<Item = u64>) -> usize {
         let letters: Vec<_> = offsets.into_iter().map(|at| (P0, Offset(at))).collect();
         let starts = [(P0, Offset(start))].into();
-        group.remove_letters(TOPIC, &starts, &letters, 0).unwrap()
+        remove_letters(group, TOPIC, &starts, &letters, 0).unwrap()
     }
 
     fn removed(group: &Group) -> Vec<u64> {
-        let removed = group.removed_letters(TOPIC);
+        let removed = removed_letters(group, TOPIC);
         let offsets = (0..10).filter(|at| removed.contains(P0, Offset(*at)));
         offsets.collect()
     }
@@ -148,7 +141,7 @@ mod tests {
         let mut group: Group = serde_json::from_str(&stored).unwrap();
         assert_eq!(removed(&group), [1, 3, 5, 6, 8]);
         assert_eq!(remove(&mut group, 2, []), 0);
-        group.forget_letters_from(&at(7));
+        forget_letters_from(&mut group, &at(7));
         assert_eq!(removed(&group), [3, 5, 6]);
         group.reset(&at(6), 0);
         assert_eq!(removed(&group), [3, 5]);
@@ -158,8 +151,8 @@ mod tests {
     fn only_separate_runs_use_up_the_room() {
         let (mut group, runs) = (Group::default(), REMOVED_RUNS as u64);
         remove(&mut group, 0, (0..runs).map(|run| 2 * run));
-        assert!(group.removed_letters(TOPIC).is_full());
+        assert!(removed_letters(&group, TOPIC).is_full());
         remove(&mut group, 0, [1]);
-        assert!(!group.removed_letters(TOPIC).is_full());
+        assert!(!removed_letters(&group, TOPIC).is_full());
     }
 }

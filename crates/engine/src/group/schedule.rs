@@ -32,17 +32,15 @@ pub struct ScheduleFailure {
     pub detail: String,
 }
 
-impl Group {
-    #[doc(hidden)]
-    pub fn of_schedule(progress: ScheduleProgress) -> Self {
-        Self {
-            schedule: Some(Box::new(progress)),
-            ..Self::default()
-        }
+/// The kinds of state that a coordinator holds are released, so a schedule is stored as a group.
+pub fn of_schedule(progress: ScheduleProgress) -> Group {
+    Group {
+        schedule: Some(Box::new(progress)),
+        ..Group::default()
     }
+}
 
-    #[doc(hidden)]
-    pub fn schedule(&self) -> Option<&ScheduleProgress> {
-        self.schedule.as_deref()
-    }
+/// The progress of the schedule that the group stands for.
+pub fn schedule_of(group: &Group) -> Option<&ScheduleProgress> {
+    group.schedule.as_deref()
 }

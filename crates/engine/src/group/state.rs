@@ -315,7 +315,7 @@ impl Group {
                 offsets,
             } => {
                 self.generation = *generation;
-                self.forget_letters_from(offsets);
+                super::forget_letters_from(self, offsets);
                 for (topic, partitions) in offsets {
                     for partition in partitions.keys() {
                         if let Some(finished) = self.offsets.get_mut(topic) {

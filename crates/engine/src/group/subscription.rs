@@ -83,7 +83,6 @@ impl From<Subscription> for Vec<String> {
 
 impl Subscription {
     /// Every topic but the internal ones.
-    #[doc(hidden)]
     pub fn everything() -> Self {
         Self(["*".to_owned()].into(), None)
     }
@@ -94,22 +93,9 @@ impl Subscription {
         named.filter_map(|name| TopicName::try_from(name.as_str()).ok())
     }
 
-    #[doc(hidden)]
+    /// Whether it may match topics that it does not name.
     pub fn has_patterns(&self) -> bool {
         self.0.iter().any(|pattern| pattern.contains('*'))
-    }
-
-    /// Limits it to the topics that match a pattern of `allow` and none of `deny`, those created later too.
-    #[doc(hidden)]
-    pub fn restrict(&mut self, mut allow: BTreeSet<String>, mut deny: BTreeSet<String>) {
-        // It is stored with the member, so rules about other topics are left out.
-        let may_overlap = |rule: &String| {
-            let mut starts = self.0.iter().map(|pattern| start_of(pattern));
-            starts.any(|start| start.starts_with(start_of(rule)) || rule.starts_with(start))
-        };
-        allow.retain(may_overlap);
-        deny.retain(may_overlap);
-        self.1 = Some(Box::new(Readable { allow, deny }));
     }
 
     fn may_read(&self, name: &TopicName) -> bool {
@@ -164,6 +150,22 @@ fn matches(pattern: &str, name: &TopicName) -> bool {
     })
 }
 
+/// Limits a subscription to the topics that match a pattern of `allow` and none of `deny`, those created later too.
+pub fn restrict(
+    subscription: &mut Subscription,
+    mut allow: BTreeSet<String>,
+    mut deny: BTreeSet<String>,
+) {
+    // It is stored with the member, so rules about other topics are left out.
+    let may_overlap = |rule: &String| {
+        let mut starts = subscription.0.iter().map(|pattern| start_of(pattern));
+        starts.any(|start| start.starts_with(start_of(rule)) || rule.starts_with(start))
+    };
+    allow.retain(may_overlap);
+    deny.retain(may_overlap);
+    subscription.1 = Some(Box::new(Readable { allow, deny }));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -173,7 +175,7 @@ mod tests {
         let set = |all: &[&str]| all.iter().map(|one| (*one).to_owned()).collect();
         let mut subscription: Subscription = serde_json::from_str(r#"["a*"]"#).unwrap();
         assert_eq!(serde_json::to_string(&subscription).unwrap(), r#"["a*"]"#);
-        subscription.restrict(set(&["ab*", "b"]), set(&["abc", "c*"]));
+        restrict(&mut subscription, set(&["ab*", "b"]), set(&["abc", "c*"]));
         let stored = serde_json::to_string(&subscription).unwrap();
         assert_eq!(
             stored,

@@ -121,22 +121,6 @@ impl Group {
         changes
     }
 
-    /// Raises the generation to at least `floor`, and removes the members of earlier generations.
-    #[doc(hidden)]
-    pub fn raise_generation(&mut self, floor: u64, now: u64) -> Vec<Change> {
-        if floor <= self.generation {
-            return Vec::new();
-        }
-        let members = self.members.keys().copied().collect();
-        let mut changes = self.lose(members, now);
-        let raised = Change::Reset {
-            generation: floor,
-            offsets: Offsets::new(),
-        };
-        self.take(Some(raised), &mut changes, now);
-        changes
-    }
-
     /// Forgets how far the group is in a topic.
     ///
     /// # Errors
@@ -192,25 +176,6 @@ impl Group {
             && !classic::needs_ticks(self)
     }
 
-    /// Whether it has members in either of Kafka's protocols.
-    #[doc(hidden)]
-    pub fn has_kafka_members(&self) -> bool {
-        self.has_consumers() || 0 < classic::member_count(self)
-    }
-
-    /// The same, or whether it had classic members and now has none.
-    #[doc(hidden)]
-    pub fn is_kafka_group(&self) -> bool {
-        self.has_kafka_members()
-            || (self.members.is_empty() && !classic::is_unstored(&self.classic))
-    }
-
-    /// The topics of its last member, if that has left and nothing is committed. Not for classic members.
-    #[doc(hidden)]
-    pub fn abandoned_topics(&self) -> Option<Vec<TopicId>> {
-        self.is_unused().then(|| self.left_topics.clone())
-    }
-
     /// Whether its members use KIP-848.
     pub(super) fn has_consumers(&self) -> bool {
         let mut members = self.members.values();
@@ -232,32 +197,7 @@ impl Group {
         wall: Option<Timestamp>,
         kept: impl Fn(TopicId) -> Option<u64>,
     ) -> Vec<Change> {
-        self.tick_by(now, wall.map(Cutoff::at), kept)
-    }
-
-    /// As [`tick`](Self::tick), obeying a hold on deletion by age.
-    #[doc(hidden)]
-    pub fn tick_by(
-        &mut self,
-        now: u64,
-        cutoff: Option<Cutoff>,
-        kept: impl Fn(TopicId) -> Option<u64>,
-    ) -> Vec<Change> {
-        if now < self.wake {
-            return Vec::new();
-        }
-        if self.wake + ASLEEP_MS < now {
-            self.resume(now);
-        }
-        let silent = self.sessions.iter().filter(|(_, until)| **until <= now);
-        let silent = silent.map(|(id, _)| *id).collect();
-        let mut changes = self.lose(silent, now);
-        if let Some(cutoff) = cutoff {
-            self.age(cutoff, kept, &mut changes, now);
-        }
-        let look = now.saturating_add(LOOK_MS);
-        self.wake = self.sessions.values().copied().fold(look, u64::min);
-        changes
+        tick_by(self, now, wall.map(Cutoff::at), kept)
     }
 
     /// When to call [`Group::tick`], at the latest; one that [is unused](Self::is_unused) can be
@@ -349,4 +289,58 @@ impl Group {
         let over = (!over.is_empty()).then_some(Change::Forgotten(over));
         self.take(over, changes, now);
     }
+}
+
+/// Raises the generation to at least `floor`, and removes the members of earlier generations.
+pub fn raise_generation(group: &mut Group, floor: u64, now: u64) -> Vec<Change> {
+    if floor <= group.generation {
+        return Vec::new();
+    }
+    let members = group.members.keys().copied().collect();
+    let mut changes = group.lose(members, now);
+    let raised = Change::Reset {
+        generation: floor,
+        offsets: Offsets::new(),
+    };
+    group.take(Some(raised), &mut changes, now);
+    changes
+}
+
+/// Whether it has members in either of Kafka's protocols.
+pub fn has_kafka_members(group: &Group) -> bool {
+    group.has_consumers() || 0 < classic::member_count(group)
+}
+
+/// The same, or whether it had classic members and now has none.
+pub fn is_kafka_group(group: &Group) -> bool {
+    has_kafka_members(group) || (group.members.is_empty() && !classic::is_unstored(&group.classic))
+}
+
+/// The topics of its last member, if that has left and nothing is committed. Not for classic members.
+pub fn abandoned_topics(group: &Group) -> Option<Vec<TopicId>> {
+    group.is_unused().then(|| group.left_topics.clone())
+}
+
+/// As [`tick`](Group::tick), obeying a hold on deletion by age.
+pub fn tick_by(
+    group: &mut Group,
+    now: u64,
+    cutoff: Option<Cutoff>,
+    kept: impl Fn(TopicId) -> Option<u64>,
+) -> Vec<Change> {
+    if now < group.wake {
+        return Vec::new();
+    }
+    if group.wake + ASLEEP_MS < now {
+        group.resume(now);
+    }
+    let silent = group.sessions.iter().filter(|(_, until)| **until <= now);
+    let silent = silent.map(|(id, _)| *id).collect();
+    let mut changes = group.lose(silent, now);
+    if let Some(cutoff) = cutoff {
+        group.age(cutoff, kept, &mut changes, now);
+    }
+    let look = now.saturating_add(LOOK_MS);
+    group.wake = group.sessions.values().copied().fold(look, u64::min);
+    changes
 }

@@ -8,7 +8,7 @@ use super::owner::{Owner, denied_letter_topic, lacks_permission};
 use super::{Access, AuditEvent, Authenticated};
 use pilgrimage_core::auth::{AuthError, Directory, Operation, Resource, Subject};
 use pilgrimage_core::types::{GroupName, TopicName};
-use pilgrimage_engine::group::Subscription;
+use pilgrimage_engine::group::{Subscription, restrict};
 
 /// Schedules and push get one of so many parts of a quota beside a client that takes all it can, unless their owner is
 /// further ahead than this.
@@ -67,7 +67,7 @@ impl Current {
         if self.subject.is_admin() {
             allow.insert("__*".into());
         }
-        subscription.restrict(allow, deny);
+        restrict(subscription, allow, deny);
     }
 }
 

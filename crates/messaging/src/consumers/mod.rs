@@ -27,7 +27,9 @@ use crate::read::Reader;
 use crate::{GroupError, Listed, QueuePartition};
 use pilgrimage_core::health::{ConsumerKind, HealthState, Lane, Sample};
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName, TopicPartition};
-use pilgrimage_engine::group::{Description, Group, Phase, REDRIVE};
+use pilgrimage_engine::group::{
+    Description, Group, Phase, REDRIVE, abandoned_topics, is_kafka_group,
+};
 use pilgrimage_engine::queue::{Standing, pass_excluded};
 use pilgrimage_node::coordinator::Held;
 use pilgrimage_node::node::Node;
@@ -254,7 +256,7 @@ impl Consumers {
 
     /// The groups here whose members have left topics with records without any commit.
     async fn abandoned_here(&self) -> BTreeSet<GroupName> {
-        let mut groups = self.pick_here(Group::abandoned_topics).await;
+        let mut groups = self.pick_here(abandoned_topics).await;
         let (view, mut partitions) = (self.node.view(), BTreeSet::new());
         for id in groups.values().flatten() {
             let count = view.topic_by_id(*id).map_or(0, |it| it.settings.partitions);
@@ -299,7 +301,7 @@ impl Consumers {
         let (mut groups, names, bounds) = self.groups_here().await;
         groups
             .retain(|(name, group)| !name.as_str().ends_with(REDRIVE) || !group.members.is_empty());
-        let kafka_groups = self.pick_here(|it| it.is_kafka_group().then_some(())).await;
+        let kafka_groups = self.pick_here(|it| is_kafka_group(it).then_some(())).await;
         let (abandoned, view) = (self.abandoned_here().await, self.node.view());
         for (name, group) in groups {
             let (mut sample, is_kafka) = (Sample::default(), kafka_groups.contains_key(&name));

@@ -15,7 +15,9 @@ use crate::{FetchError, GroupError};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::telemetry::{QUEUE_DISCARDED, QUEUE_REDRIVEN};
 use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, TopicId, TopicName};
-use pilgrimage_engine::group::{Group, Offsets, REDRIVE, REMOVED_RUNS};
+use pilgrimage_engine::group::{
+    Group, Offsets, REDRIVE, REMOVED_RUNS, forget_letters_from, remove_letters,
+};
 use pilgrimage_node::coordinator::{Held, Subject};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -37,7 +39,13 @@ question!(
             Some(_) => return Err(Denial::IsQueue(asked.group)),
             None => Box::<Group>::default(),
         };
-        let count = group.remove_letters(asked.topic, &asked.starts, &asked.letters, desk.now)?;
+        let count = remove_letters(
+            &mut group,
+            asked.topic,
+            &asked.starts,
+            &asked.letters,
+            desk.now,
+        )?;
         desk.put(subject, Held::Group(group));
         Ok(count)
     }
@@ -51,7 +59,7 @@ question!(CutLetters, "/queue/cut-letters", (), |asked, desk| {
     let subject = Subject::Group(asked.0);
     if let Some(Held::Group(before)) = desk.held(&subject) {
         let mut group = before.clone();
-        group.forget_letters_from(&asked.1);
+        forget_letters_from(&mut group, &asked.1);
         if group != *before {
             desk.put(subject, Held::Group(group));
         }

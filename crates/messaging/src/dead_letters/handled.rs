@@ -10,7 +10,7 @@ use crate::coordinators::error::Denial;
 use crate::coordinators::question;
 use crate::groups::requests::DescribeGroup;
 use pilgrimage_core::types::{Capability, GroupName, InvalidName, Offset, Partition, TopicId};
-use pilgrimage_engine::group::{REDRIVE, Removed};
+use pilgrimage_engine::group::{REDRIVE, Removed, removed_letters};
 use pilgrimage_node::coordinator::{Held, Subject};
 
 /// Which letters of a topic are removed, and up to where all are redriven.
@@ -28,7 +28,10 @@ question!(
             return Ok(Handled::default());
         };
         let redriven = group.describe().offsets.remove(&asked.1);
-        Ok((group.removed_letters(asked.1), redriven.unwrap_or_default()))
+        Ok((
+            removed_letters(group, asked.1),
+            redriven.unwrap_or_default(),
+        ))
     },
     confirmed
 );

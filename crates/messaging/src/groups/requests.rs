@@ -20,7 +20,7 @@ fn find<'a>(desk: &'a mut Desk<'_>, name: &GroupName) -> Result<&'a mut Group, D
 /// B3: the members in a restored backup may have read records that are lost, and must not commit their offsets.
 fn remove_restored_members(desk: &mut Desk<'_>, name: &GroupName) -> Result<(), Denial> {
     let (restored_at, now) = (desk.restored_at, desk.now);
-    let changes = find(desk, name)?.raise_generation(restored_at, now);
+    let changes = group::raise_generation(find(desk, name)?, restored_at, now);
     if !changes.is_empty() {
         desk.stir();
         desk.write(Subject::Group(name.clone()), Entry::Group(changes));
@@ -38,7 +38,7 @@ fn act<T>(
     let (topics, now) = (desk.topics.clone(), desk.now);
     let group = find(desk, &name)?;
     let (answer, changes) = match act(group, &topics, now) {
-        Err(Refusal::NotEmpty(_)) if group.has_kafka_members() => {
+        Err(Refusal::NotEmpty(_)) if group::has_kafka_members(group) => {
             return Err(Denial::HasKafkaMembers(name));
         }
         acted => acted?,
@@ -65,7 +65,7 @@ fn act_or_make<T>(
     }
     let mut group = Group::default();
     // Otherwise its next request would take it for a group of the backup.
-    group.raise_generation(desk.restored_at, desk.now);
+    group::raise_generation(&mut group, desk.restored_at, desk.now);
     let (answer, _) = acts(&mut group, &desk.topics, desk.now)?;
     desk.put(subject, Held::Group(Box::new(group)));
     Ok(answer)
@@ -85,9 +85,9 @@ question!(
     |asked, desk| {
         let poll = |group: &mut Group, topics: &Topics, now| group.poll(&asked.poll, topics, now);
         // A member would start before the offsets that a Kafka transaction is about to commit.
-        if find(desk, &asked.group)
-            .is_ok_and(|it| !it.has_kafka_members() && it.pending_transactions().next().is_some())
-        {
+        if find(desk, &asked.group).is_ok_and(|it| {
+            !group::has_kafka_members(it) && group::pending_transactions(it).next().is_some()
+        }) {
             return Err(Denial::EarlierUnfinished);
         }
         match asked.poll.generation {
@@ -180,7 +180,7 @@ pub(crate) struct Reset {
 question!(Reset, "/group/reset", (), |asked, desk| {
     act_or_make(desk, asked.group, |group, _, now| {
         // Kafka members would not hear of the reset, and their next commit would undo it.
-        if group.has_kafka_members() && !asked.truncated {
+        if group::has_kafka_members(group) && !asked.truncated {
             group.check_empty()?;
         }
         for (topic, offsets) in asked.seen.iter().flat_map(|_| &asked.offsets) {

@@ -182,7 +182,7 @@ impl KafkaGroups<'_> {
             for key in group
                 .filter(|_| requires_stable)
                 .iter()
-                .flat_map(|it| it.unstable())
+                .flat_map(|it| pilgrimage_engine::group::unstable(it))
             {
                 if topics.is_some() || found.contains_key(&key) {
                     found.insert(key, Err(KafkaGroupError::Unstable));

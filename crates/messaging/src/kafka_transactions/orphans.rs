@@ -13,6 +13,7 @@ use pilgrimage_core::record::{Decision, TransactionKey};
 use pilgrimage_core::transaction::OpenTransaction;
 use pilgrimage_core::tuning;
 use pilgrimage_core::types::GroupName;
+use pilgrimage_engine::group::pending_transactions;
 use pilgrimage_node::coordinator::Held;
 use pilgrimage_node::partition::PartitionHandle;
 use pilgrimage_node::replica::{DamageState, open_range};
@@ -86,7 +87,7 @@ impl KafkaTransactions {
                 let mut pending = Vec::new();
                 for (name, held) in desk.groups() {
                     if let Held::Group(group) = held {
-                        pending.extend(group.pending_transactions().map(|key| (key, name.clone())));
+                        pending.extend(pending_transactions(group).map(|key| (key, name.clone())));
                     }
                 }
                 pending

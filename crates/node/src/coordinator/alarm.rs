@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::fold::{Fold, Held};
+use pilgrimage_engine::group::pending_transactions;
 use pilgrimage_engine::queue::released;
 
 /// The shortest time between two looks.
@@ -69,7 +70,7 @@ impl Fold {
             || self.ids.has_active()
             || held.any(|it| match it {
                 Held::Queue(queue) => released::inner(queue).has_chores(),
-                Held::Group(group) => group.pending_transactions().next().is_some(),
+                Held::Group(group) => pending_transactions(group).next().is_some(),
                 Held::Transaction(_) | Held::Aborted(_) => false,
             })
     }

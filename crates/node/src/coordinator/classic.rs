@@ -12,8 +12,8 @@ use super::fold::{Entry, Fold, Held};
 use super::handle::Release;
 use super::logged::{Details, Logged, PendingOffsets};
 use pilgrimage_core::types::GroupName;
-use pilgrimage_engine::group::Group;
 use pilgrimage_engine::group::classic::{self, ClassicGroup, Reply, Ticket};
+use pilgrimage_engine::group::{Group, raise_generation};
 
 /// The requests that wait, at most one for each member. Dropping this, as a coordinator does when it loses its
 /// leadership, fails them all.
@@ -82,7 +82,7 @@ impl Desk<'_> {
             None => created.insert(Box::<Group>::default()),
         };
         // B3: members from a restored backup may have read records that are lost.
-        let mut changes = group.raise_generation(self.restored_at, self.now);
+        let mut changes = raise_generation(group, self.restored_at, self.now);
         self.stirs |= !changes.is_empty();
         let mut classic = ClassicGroup::new(group, self.now);
         let response = request(&mut classic);

@@ -306,7 +306,12 @@ impl Fold {
                         unused.push(subject.clone());
                         continue;
                     }
-                    Entry::Group(group.tick_by(now, cutoff.filter(|_| !subject.lasts()), &keeps))
+                    Entry::Group(group::tick_by(
+                        group,
+                        now,
+                        cutoff.filter(|_| !subject.lasts()),
+                        &keeps,
+                    ))
                 }
                 Held::Queue(queue) if queue.next_tick().is_some_and(|due| due <= now) => {
                     Entry::Queue(queue.tick(now, wall))

@@ -6,8 +6,8 @@ use super::Subject;
 use super::fold::{self, Entry, Fold, Held};
 use pilgrimage_core::record::{Record, RecordRef};
 use pilgrimage_core::types::Capability;
-use pilgrimage_engine::group::PendingChange;
 use pilgrimage_engine::group::classic::{CommitDetails, apply_details};
+use pilgrimage_engine::group::{PendingChange, apply_pending};
 use pilgrimage_engine::queue::{Change, Exits};
 
 /// What a record says of its subject. [`Entry`] is released, and cannot gain a variant.
@@ -152,7 +152,7 @@ impl Fold {
 
     pub(super) fn apply_pending(&mut self, subject: Subject, record: &PendingOffsets) {
         if let Some(Held::Group(group)) = self.held(&subject) {
-            group.apply_pending(&record.pending_offsets);
+            apply_pending(group, &record.pending_offsets);
         }
         self.changed.insert(subject);
     }

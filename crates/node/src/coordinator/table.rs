@@ -18,8 +18,8 @@ use super::Subject;
 use super::fold::{Held, Kept};
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::types::{Offset, Partition, TopicId};
-use pilgrimage_engine::group::Topics;
 use pilgrimage_engine::group::classic::has_offset_metadata;
+use pilgrimage_engine::group::{Topics, schedule_of};
 use pilgrimage_metadata::MasterKeys;
 
 /// Up to where a log is taken in.
@@ -340,7 +340,7 @@ async fn empty(open: &mut SqliteConnection) -> Result<(), sqlx::Error> {
 fn encode(subject: &str, held: &Held, masters: Option<&MasterKeys>) -> Result<String, sqlx::Error> {
     let json = serde_json::to_string(held).map_err(|error| sqlx::Error::Encode(error.into()))?;
     // The error of a schedule may quote its record.
-    let is_open = matches!(held, Held::Group(group) if group.schedule().is_none() && !has_offset_metadata(group));
+    let is_open = matches!(held, Held::Group(group) if schedule_of(group).is_none() && !has_offset_metadata(group));
     match masters.filter(|_| !is_open) {
         None => Ok(json),
         Some(masters) => masters

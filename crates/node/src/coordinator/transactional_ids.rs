@@ -9,14 +9,14 @@ use super::desk::Desk;
 use super::fold::Held;
 use pilgrimage_core::transaction::{IDLE_MS, Phase, Rollback, TransactionalId};
 use pilgrimage_core::types::{Capability, Cutoff, Timestamp};
-use pilgrimage_engine::group::Group;
+use pilgrimage_engine::group::{of_transactional_id, transactional_id_of};
 
 /// Idle ids that are removed in one step.
 const REMOVED_AT_ONCE: usize = 1000;
 
 pub(super) fn state_of(held: &Held) -> Option<&TransactionalId> {
     match held {
-        Held::Group(group) => group.transactional_id(),
+        Held::Group(group) => transactional_id_of(group),
         Held::Queue(_) | Held::Transaction(_) | Held::Aborted(_) => None,
     }
 }
@@ -113,7 +113,7 @@ impl Desk<'_> {
             state.used = self.wall;
             self.put(
                 Subject::Transaction(id),
-                Held::Group(Box::new(Group::of_transactional_id(state))),
+                Held::Group(Box::new(of_transactional_id(state))),
             );
         }
         Some(response)

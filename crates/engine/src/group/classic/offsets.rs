@@ -176,13 +176,13 @@ impl ClassicGroup<'_> {
 
     /// Commits or drops the offsets of a transaction, if it has any.
     pub fn end_transaction(&mut self, key: TransactionKey, decision: Decision) {
-        if self.group.pending_transactions().any(|it| it == key) {
+        if crate::group::pending_transactions(self.group).any(|it| it == key) {
             self.change_pending(PendingChange::Ended(key, decision));
         }
     }
 
     fn change_pending(&mut self, change: PendingChange) {
-        self.group.apply_pending(&change);
+        crate::group::apply_pending(self.group, &change);
         self.effects.pending = Some(change);
     }
 

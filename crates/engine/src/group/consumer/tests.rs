@@ -217,7 +217,11 @@ fn a_static_member_passes_its_partitions_to_its_next_process_once_it_has_left() 
 #[test]
 fn a_regular_expression_matches_whole_names_that_may_be_read_now_and_later() {
     let mut scope = Subscription::everything();
-    scope.restrict(["*".into()].into(), ["orders.secret".into()].into());
+    crate::group::restrict(
+        &mut scope,
+        ["*".into()].into(),
+        ["orders.secret".into()].into(),
+    );
     let by_regex = |regex: &str| Heartbeat {
         topics: None,
         pattern: Some(Pattern {
@@ -283,7 +287,7 @@ fn members_over_http_and_these_exclude_each_other() {
 #[test]
 fn epochs_wrap_around_while_generations_grow() {
     let mut it = Coordinator::new(2);
-    let changes = it.group.raise_generation(800 * EPOCHS - 1, 0);
+    let changes = crate::group::raise_generation(&mut it.group, 800 * EPOCHS - 1, 0);
     it.append(&changes);
     let last = i32::from_be_bytes([0, 255, 255, 255]);
     assert_eq!(it.assigned(&join("a")), (last, orders(0..2)));

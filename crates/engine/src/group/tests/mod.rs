@@ -409,7 +409,7 @@ fn a_clock_that_is_behind_for_a_while_does_not_age_offsets() {
     for (now, counted) in [(right, right), (slow, right), (right, right)] {
         at.now = at.group.next_tick();
         let cutoff = pilgrimage_core::types::Cutoff::held(now, counted);
-        let changes = at.group.tick_by(at.now, Some(cutoff), week);
+        let changes = crate::group::tick_by(&mut at.group, at.now, Some(cutoff), week);
         at.keep(changes);
     }
     assert_eq!(at.group.describe().offsets, committed);

@@ -117,7 +117,8 @@ impl World {
         let mut group = ClassicGroup::new(&mut self.group, 0);
         change(&mut group);
         if let Some(change) = group.finish().pending {
-            self.replayed.apply_pending(
+            crate::group::apply_pending(
+                &mut self.replayed,
                 &serde_json::from_str(&serde_json::to_string(&change).unwrap()).unwrap(),
             );
         }
@@ -268,7 +269,9 @@ impl World {
             .iter()
             .enumerate()
             .flat_map(|(at, log)| log.open.all().map(move |it| (at, it.key)));
-        for (at, key) in in_logs.chain(self.group.pending_transactions().map(|key| (GROUP, key))) {
+        for (at, key) in
+            in_logs.chain(crate::group::pending_transactions(&self.group).map(|key| (GROUP, key)))
+        {
             if let Some(decision) = self.ids[key.producer as usize - 1].decision_for_orphan(key) {
                 self.network.push(Message::Tell(
                     at,
@@ -363,7 +366,8 @@ fn every_transaction_has_one_outcome_and_none_hangs() {
             "seed {seed}"
         );
         assert!(
-            world.group.unstable().is_empty() && !world.ids.iter().any(TransactionalId::is_active),
+            crate::group::unstable(&world.group).is_empty()
+                && !world.ids.iter().any(TransactionalId::is_active),
             "seed {seed}"
         );
         assert_eq!(world.group, world.replayed, "seed {seed}");
