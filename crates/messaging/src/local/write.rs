@@ -36,7 +36,8 @@ impl OrderedBatch<'_> {
     /// Adds a record. With `max_bytes`, which replaces the topic's size limit, it may have any headers.
     pub fn push(&mut self, record: Record, max_bytes: Option<u32>) -> Result<(), ProduceError> {
         let (index, addressed) = (self.builder.len(), (None, record));
-        validate::record(&self.to.topic.0, index, &addressed, self.now, max_bytes)?;
+        let limit = max_bytes.map(validate::RecordLimit::Bytes);
+        validate::record(&self.to.topic.0, index, &addressed, self.now, limit)?;
         self.builder.push(&addressed.1, self.now);
         if limits::BATCH_BYTES < self.builder.batch_len() || limits::BATCH_RECORDS <= index {
             let partition = self.to.handle.name().clone();

@@ -10,6 +10,7 @@ use super::requests::Decided;
 use super::{Storing, Transactions};
 use crate::write::batching::{self, Spread};
 use crate::write::rehearse::check_first_append;
+use crate::write::validate::RecordLimit;
 use crate::{GroupError, Once, ProduceError};
 use pilgrimage_core::types::{Acks, Partition, Timestamp, TopicName, limits};
 use pilgrimage_node::coordinator::TransactionAppend;
@@ -83,7 +84,7 @@ impl Transactions {
             }
             let mut marking = once.marking(records, now, Spread::of(&topic));
             (marking.trace, marking.compress) = (storing.trace.cloned(), storing.compress);
-            marking.max_record_bytes = storing.are_copies.then_some(u32::MAX);
+            marking.limit = storing.are_copies.then_some(RecordLimit::FromQueue);
             if let Some(key) = &mut marking.extension.key {
                 key.hash = id.to_le_bytes();
             }

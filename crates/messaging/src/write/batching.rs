@@ -1,7 +1,7 @@
 //! Partitioning: assigns records to partitions and builds one batch for each.
 
 use super::idempotence::Marking;
-use super::validate;
+use super::validate::{self, RecordLimit};
 use crate::ProduceError;
 use pilgrimage_core::record::{Batch, BatchBuilder, Codec, Record, partition_for_key};
 use pilgrimage_core::types::{Compression, Partition, Timestamp, limits};
@@ -94,7 +94,7 @@ pub(super) fn checked_place(
     now: Timestamp,
     marking: &Marking,
 ) -> Result<Option<u32>, ProduceError> {
-    validate::record(topic, index, addressed, now, marking.max_record_bytes)?;
+    validate::record(topic, index, addressed, now, marking.limit)?;
     Ok(match named {
         Some(partition) => Some(partition.0),
         None => place(record, marking.keyless.as_deref(), marking.partitions),
@@ -112,7 +112,7 @@ fn push(
     now: Timestamp,
     traced: &mut usize,
 ) {
-    if validate::is_from_queue(marking.max_record_bytes) {
+    if marking.limit == Some(RecordLimit::FromQueue) {
         builder.push_from_queue(record, now);
         return;
     }

@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use super::batching::{self, Spread};
+use super::validate::RecordLimit;
 use super::{Once, Writer, owned};
 use crate::ProduceError;
 use pilgrimage_core::record::{Batch, Record};
@@ -58,7 +59,7 @@ impl Writer {
     ) -> Result<bool, ProduceError> {
         let (records, now) = ([(Some(partition), record)], self.node.now());
         let mut marking = Once::Key(idempotency_key).marking(&records, now, Spread::FIRST);
-        marking.max_record_bytes = Some(u32::MAX);
+        marking.limit = Some(RecordLimit::FromQueue);
         let Some((_, batch, _)) = batching::batches(topic, &records, now, &marking)?.pop() else {
             return Ok(false);
         };

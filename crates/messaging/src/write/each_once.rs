@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::validate::RecordLimit;
 use super::{Once, Writer, batching, owned};
 use crate::ProduceError;
 use pilgrimage_core::record::Record;
@@ -22,7 +23,7 @@ impl Writer {
             let (once, record) = (Once::Key(key), [(None, record)]);
             let mark = |spread| once.marking(&record, now, spread);
             let mut marking = mark(self.spread_of(&topic, &record, &once, now, mark).await?);
-            marking.max_record_bytes = Some(u32::MAX);
+            marking.limit = Some(RecordLimit::FromQueue);
             for (partition, batch, _) in batching::batches(&topic, &record, now, &marking)? {
                 batches.entry(partition).or_default().push(owned(batch));
             }

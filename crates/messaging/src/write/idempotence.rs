@@ -7,6 +7,7 @@ use tokio::sync::oneshot;
 
 use super::Writer;
 use super::batching::Spread;
+use super::validate::RecordLimit;
 use crate::ProduceError;
 use pilgrimage_core::auth::Scope;
 use pilgrimage_core::record::{
@@ -57,7 +58,7 @@ pub(crate) struct Marking {
     /// Among how many partitions keys choose.
     pub(crate) partitions: u32,
     /// Replaces the topic's limit on the size of a record.
-    pub(crate) max_record_bytes: Option<u32>,
+    pub(crate) limit: Option<RecordLimit>,
     /// Added to the records as they are encoded, so that it is no part of their fingerprint (PROTOCOL P7).
     pub(crate) trace: Option<TraceContext>,
     /// The request was compressed, so its batches are too. Fingerprints cover the records, and do not depend on this.
@@ -156,7 +157,7 @@ impl Once {
             producer: Producer::default(),
             keyless: None,
             partitions: spread.partitions,
-            max_record_bytes: None,
+            limit: None,
             trace: None,
             compress: false,
         };

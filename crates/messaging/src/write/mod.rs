@@ -28,6 +28,7 @@ use serde::{Deserialize, Serialize};
 
 use self::forward::Passing;
 use self::retry_check::RetryCheck;
+use self::validate::RecordLimit;
 use super::ProduceError;
 use super::enforcement::{Checked, missing_key};
 use crate::budget::{ReadBudget, UNAWAITED_BYTES};
@@ -124,13 +125,13 @@ impl Writer {
         self.produce_checked(topic, checked, how, None).await
     }
 
-    /// Appends records after the schema check; `max_record_bytes` replaces the limit of an existing topic.
+    /// Appends records after the schema check; `limit` replaces that of an existing topic.
     pub async fn produce_checked(
         &self,
         topic: &TopicName,
         checked: Checked,
         how: &Produce,
-        max_record_bytes: Option<u32>,
+        limit: Option<RecordLimit>,
     ) -> Result<Produced, ProduceError> {
         let (acks, expected) = (how.acks, how.expected);
         let Checked {
@@ -164,7 +165,7 @@ impl Writer {
         };
         let spread = self.spread_of(&topic, &records, &how.once, now, mark);
         let mut marking = mark(spread.await?);
-        (marking.max_record_bytes, marking.trace) = (max_record_bytes, trace);
+        (marking.limit, marking.trace) = (limit, trace);
         marking.compress = compress;
         let key = marking.extension.key.as_ref();
         self.check_key(&topic, key).await?;

@@ -1,6 +1,7 @@
 //! Appends the messages of SQS clients.
 
 use super::batching::codec_of;
+use super::validate::RecordLimit;
 use super::{Placed, Produce, Writer, owned, validate};
 use crate::ProduceError;
 use pilgrimage_core::record::{BatchBuilder, Extension, Key, Producer, Record};
@@ -28,19 +29,19 @@ impl Writer {
             return Ok(Vec::new());
         }
         let topic = self.node.existing_topic(name).await?;
-        let max_bytes = Some(topic.entry.settings.max_record_bytes);
+        let limit = Some(RecordLimit::Bytes(topic.entry.settings.max_record_bytes));
         let records = records.into_iter().map(|it| (None, it)).collect();
         let checked = self.enforcement.check_records(name, records, false).await?;
         let Some(identities) = identities else {
             return Ok(self
-                .produce_checked(name, checked, &Produce::default(), max_bytes)
+                .produce_checked(name, checked, &Produce::default(), limit)
                 .await?
                 .places);
         };
         checked.refusal.map_or(Ok(()), Err)?;
         let (now, mut distinct, mut batches) = (self.node.now(), Vec::new(), Vec::new());
         for (index, (record, identity)) in checked.records.iter().zip(&identities).enumerate() {
-            validate::record(&topic, index, record, now, max_bytes)?;
+            validate::record(&topic, index, record, now, limit)?;
             if !distinct.contains(identity) {
                 let extension = Extension {
                     key: Some(Key::deduplicating(identity, now)),

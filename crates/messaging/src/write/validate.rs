@@ -6,19 +6,26 @@ use pilgrimage_core::record::{Batch, InvalidRecord, Record, RedrivenCopy};
 use pilgrimage_core::types::{Partition, Timestamp, TopicName, TopicSettings};
 use pilgrimage_node::node::{Topic, UnknownPartition};
 
-/// Validates the record at `index` of a request, and the partition that it names. `max_bytes` replaces the
-/// topic's size limit and allows any headers but a delay that queues would not honour: it is for the records of Kafka
-/// clients, and for copies of stored ones.
+/// Replaces a topic's limit on the size of a record, and allows any headers but a delay that queues would not honour.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RecordLimit {
+    /// So many bytes, for the records of Kafka and SQS clients.
+    Bytes(u32),
+    /// None, for a queue's copy of a stored record. Only such a record may be marked as redriven.
+    FromQueue,
+}
+
+/// Validates the record at `index` of a request, and the partition that it names.
 pub(crate) fn record(
     topic: &Topic,
     index: usize,
     (named, record): &(Option<Partition>, Record),
     now: Timestamp,
-    max_bytes: Option<u32>,
+    limit: Option<RecordLimit>,
 ) -> Result<(), ProduceError> {
-    content(&topic.entry.settings, record, now, max_bytes)
+    content(&topic.entry.settings, record, now, limit)
         .map_err(|source| ProduceError::Record { index, source })?;
-    if !is_from_queue(max_bytes) {
+    if limit != Some(RecordLimit::FromQueue) {
         no_copy(topic, record).map_err(|source| ProduceError::Record { index, source })?;
     }
     Ok(partition(
@@ -63,11 +70,6 @@ pub(super) fn batch(
     admitted.map_err(|source| ProduceError::Batch { index, source })
 }
 
-/// Whether a write with this `max_bytes` is a queue's copy of a stored record. Only those have no size limit.
-pub(super) fn is_from_queue(max_bytes: Option<u32>) -> bool {
-    max_bytes == Some(u32::MAX)
-}
-
 /// Refuses a client's record that would pass for a redriven copy, which consumers skip.
 fn no_copy(topic: &Topic, record: &Record) -> Result<(), InvalidRecord> {
     if RedrivenCopy::of_record(topic.entry.id, record).is_none() {
@@ -100,9 +102,13 @@ fn content(
     settings: &TopicSettings,
     record: &Record,
     now: Timestamp,
-    max_bytes: Option<u32>,
+    limit: Option<RecordLimit>,
 ) -> Result<(), InvalidRecord> {
-    if let Some(max_bytes) = max_bytes {
+    if let Some(limit) = limit {
+        let max_bytes = match limit {
+            RecordLimit::Bytes(bytes) => bytes,
+            RecordLimit::FromQueue => u32::MAX,
+        };
         record.check_with_any_headers(max_bytes)?;
         return record.check_readable_due(settings, now);
     }

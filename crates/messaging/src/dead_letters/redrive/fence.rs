@@ -5,6 +5,7 @@
 
 use super::Redrive;
 use crate::dead_letters::DeadLetters;
+use crate::write::validate::RecordLimit;
 use crate::{GroupError, Message, Once, Produce};
 use pilgrimage_core::types::{GroupName, TopicId};
 use pilgrimage_node::partition::FORBIDS;
@@ -49,7 +50,7 @@ impl Redrive<'_> {
             ..Produce::default()
         };
         let (writer, to) = (&self.letters.writer, &letter.source.entry.name);
-        let produced = writer.produce_checked(to, copy, &how, Some(u32::MAX));
+        let produced = writer.produce_checked(to, copy, &how, Some(RecordLimit::FromQueue));
         Ok(produced.await?.replayed)
     }
 }

@@ -12,6 +12,7 @@ use super::letter_queue::LetterQueue;
 use crate::enforcement::Checked;
 use crate::queues::record_cursor::RecordCursor;
 use crate::queues::refuse;
+use crate::write::validate::RecordLimit;
 use crate::{GroupError, Once, Place, Produce, ProduceError};
 use pilgrimage_core::telemetry::QUEUE_REDRIVEN;
 use pilgrimage_core::tuning::{self, RarePath, threshold};
@@ -258,10 +259,10 @@ impl<'a> Redrive<'a> {
             once: Once::Key(key),
             ..Produce::default()
         };
-        let produced = self
-            .letters
-            .writer
-            .produce_checked(to, record, &how, Some(u32::MAX));
+        let produced =
+            self.letters
+                .writer
+                .produce_checked(to, record, &how, Some(RecordLimit::FromQueue));
         Ok(!produced.await?.replayed)
     }
 }
