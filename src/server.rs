@@ -171,6 +171,7 @@ impl Running {
             object_store,
             shutdown_timeout,
             memory_limit,
+            process_memory_limit,
         } = config;
         let provider = provider_of(scaler, &base.id).map_err(StartError::Scaler)?;
         let tls = match tls {
@@ -199,6 +200,7 @@ impl Running {
         extra.push_hosts = push_hosts;
         extra.object_store = object_store;
         extra.memory_limit = memory_limit;
+        extra.process_memory_limit = process_memory_limit;
         extra.shutdown_timeout = Some(shutdown_timeout);
         Self::launch(
             base,

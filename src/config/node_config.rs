@@ -330,6 +330,10 @@ pub struct NodeConfig {
     pub shutdown_timeout: Duration,
     /// See [`NodeOptions::memory_limit`]. None is no limit.
     pub memory_limit: Option<u64>,
+    /// The bytes of memory that the whole process may use. Near them, the node refuses new work and drops its caches.
+    /// None by default, because the program around the node has memory of its own; `pilgrimage start` sets it to
+    /// `memory_limit`.
+    pub process_memory_limit: Option<u64>,
 }
 
 impl NodeConfig {
@@ -366,6 +370,7 @@ impl NodeConfig {
             kafka_read_uncommitted: options.kafka_read_uncommitted.unwrap_or(false),
             object_store: object_store::options(&options, memory)?,
             memory_limit: memory.limit(),
+            process_memory_limit: None,
             shutdown_timeout: shutdown_timeout(&options)?,
             base,
         })
@@ -467,6 +472,7 @@ impl From<Config> for NodeConfig {
             object_store: None,
             shutdown_timeout: DEFAULT_TIMEOUT,
             memory_limit: None,
+            process_memory_limit: None,
         }
     }
 }

@@ -9,6 +9,7 @@ import { bytes, compact, count, percent, plural, span } from "./format.js";
 import { withConsumerLink } from "./health.js";
 import { transactionsSection } from "./kafka_transactions.js";
 import { clusterLevels } from "./level.js";
+import { memorySection } from "./memory.js";
 import { retentionHold } from "./retention_hold.js";
 import { movesCard } from "./moves.js";
 import { metadataRole, nodeHref, stateOf } from "./nodes.js";
@@ -91,6 +92,7 @@ export function cluster(root, signal) {
   const store = objectStoreSection(signal);
   const transactions = transactionsSection(signal);
   const hold = retentionHold(signal);
+  const memory = memorySection(signal);
   const agreement = agreementTable(() => known, levels);
   const body = h("div", { hidden: true },
     health.element,
@@ -101,6 +103,7 @@ export function cluster(root, signal) {
     transactions.element,
     moves.element,
     store.element,
+    memory.element,
     h("section", { class: "section" }, h("h2", {}, "Metadata and gossip"), levels.element, h("div", { class: "card flush scroll" }, agreement.element)));
   root.append(
     h("div", { class: "page-head" }, h("div", {}, h("h1", { tabindex: "-1" }, "Cluster"), subtitle),
@@ -133,7 +136,7 @@ export function cluster(root, signal) {
 
   poll(signal, 2000, async () => {
     try {
-      const [found] = await Promise.all([api.cluster(signal), levels.load(), store.load(), hold.load(), transactions.load()]);
+      const [found] = await Promise.all([api.cluster(signal), levels.load(), store.load(), hold.load(), transactions.load(), memory.load()]);
       paint(found);
       errors.replaceChildren();
     } catch (error) {

@@ -1,7 +1,9 @@
 //! The cluster: `cluster status|reassign|lead|finalize|resume-retention|recover`.
 
 use clap::{Args, Subcommand};
-use pilgrimage::api::v1::{ClusterDetails, ClusterLevel, Copying, Finding, ObjectStoreState};
+use pilgrimage::api::v1::{
+    ClusterDetails, ClusterLevel, Copying, Finding, NodeMemory, ObjectStoreState,
+};
 use pilgrimage::types::{BrokerId, Partition, TopicName};
 use serde::Serialize;
 use serde_json::json;
@@ -22,7 +24,7 @@ pub(crate) struct ClusterArgs {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Show health findings, nodes and reassignments (the default).
+    /// Show health findings, nodes, who uses their memory, and reassignments (the default).
     Status,
     /// Move a partition's replicas to these nodes; without nodes, cancel a reassignment.
     Reassign {
@@ -66,10 +68,11 @@ pub(crate) async fn run(args: ClusterArgs, target: &Target, output: Output) -> R
         }
         Action::Status => {
             let client = client()?;
-            let (cluster, level, store) = tokio::join!(
+            let (cluster, level, store, memory) = tokio::join!(
                 client.cluster_details(),
                 client.cluster_level(),
-                client.object_store()
+                client.object_store(),
+                client.cluster_memory()
             );
             let level = match level {
                 // A node of an older version has no such route.
@@ -80,10 +83,15 @@ pub(crate) async fn run(args: ClusterArgs, target: &Target, output: Output) -> R
                 Err(error) if is_absent(&error) => Ok(None),
                 store => store.map(|store| store.state),
             };
+            let memory = match memory {
+                Err(error) if is_absent(&error) => Ok(Vec::new()),
+                memory => memory.map(|memory| memory.nodes),
+            };
             let status = Status {
                 cluster: cluster?,
                 levels: level.transpose()?,
                 object_store: store?,
+                memory: memory?,
             };
             output.one(&status, || shown(&status))
         }
@@ -168,6 +176,44 @@ struct Status {
     levels: Option<ClusterLevel>,
     #[serde(skip_serializing_if = "Option::is_none")]
     object_store: Option<ObjectStoreState>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    memory: Vec<NodeMemory>,
+}
+
+/// How many users of a budget are named. JSON has more.
+const NAMED_USERS: usize = 3;
+
+/// The memory of each node that has a limit, and the budgets that are in use.
+fn memory_rows(nodes: &[NodeMemory]) -> Vec<Vec<String>> {
+    let mut rows = Vec::new();
+    for node in nodes {
+        let mut row = |part: &str, used, size, users| {
+            rows.push(vec![node.node.clone(), part.to_owned(), used, size, users]);
+        };
+        if let Some(limit) = node.limit {
+            row(
+                "all memory",
+                bytes(node.resident),
+                bytes(limit),
+                String::new(),
+            );
+        }
+        for part in node.parts.iter().filter(|part| part.used != 0) {
+            let amount = |n: u64| match part.unit.as_str() {
+                "bytes" => bytes(n),
+                _ => n.to_string(),
+            };
+            let users = part.users.iter().take(NAMED_USERS);
+            let users = Vec::from_iter(users.map(|it| format!("{} {}", it.user, amount(it.used))));
+            row(
+                &part.name,
+                amount(part.used),
+                amount(part.size),
+                users.join(", "),
+            );
+        }
+    }
+    rows
 }
 
 /// The cluster's level, and the highest that each node supports if they differ from it.
@@ -260,6 +306,14 @@ fn shown(status: &Status) -> String {
     let nodes: Vec<_> = cluster.nodes.iter().map(|it| it.node.clone()).collect();
     text.push_str("\n\n");
     text.push_str(&crate::commands::node::table(&nodes));
+    let memory = memory_rows(&status.memory);
+    if !memory.is_empty() {
+        text.push_str("\n\n");
+        text.push_str(&output::table(
+            &["NODE", "BUDGET", "USED", "SIZE", "LARGEST USERS"],
+            memory,
+        ));
+    }
     if !cluster.moves.is_empty() {
         let mut rows = Vec::new();
         for moving in &cluster.moves {

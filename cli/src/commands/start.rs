@@ -402,6 +402,7 @@ async fn run_nodes(args: StartArgs, mut node_config: NodeConfig) -> Result<(), F
     // First of all: who runs under this id already must not be disturbed.
     let mut registration = reserve(config)?;
     let mut companions = Companions::attach(&mut node_config, args.await_nodes.is_some())?;
+    node_config.process_memory_limit = node_config.memory_limit;
     let ran = node::run(&args, &node_config, registration.as_mut(), &mut companions).await;
     let ran = ran.and(companions.shut_down().await);
     if let Some(registration) = &mut registration {

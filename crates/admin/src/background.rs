@@ -4,13 +4,17 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
-use crate::{Admin, consumer_health, history, load, publish_gauges, reassign, restore};
+use crate::{Admin, consumer_health, history, load, pressure, publish_gauges, reassign, restore};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Partition, TopicName};
 
 /// Starts them. The controller sends the partitions that need an election by policy to `leaderless`.
 #[boxed]
-pub async fn start(admin: &Arc<Admin>, leaderless: mpsc::Receiver<(TopicName, Partition)>) {
+pub async fn start(
+    admin: &Arc<Admin>,
+    leaderless: mpsc::Receiver<(TopicName, Partition)>,
+    process_memory_limit: Option<u64>,
+) {
     let (node, weak) = (&admin.node, Arc::downgrade(admin));
     let tasks = node.tasks();
     tasks.spawn(
@@ -22,5 +26,13 @@ pub async fn start(admin: &Arc<Admin>, leaderless: mpsc::Receiver<(TopicName, Pa
     tasks.spawn("history", history::record(weak));
     let gauges = publish_gauges(node.clone(), admin.controller.clone());
     tasks.spawn("cluster-gauges", gauges);
+    admin.messaging.start_counting_objects();
+    if let Some(limit) = process_memory_limit {
+        let watching = pressure::run(Arc::downgrade(&admin.messaging), limit);
+        let stop = tasks.stopping();
+        tasks.spawn("memory", async move {
+            stop.run_until_cancelled(watching).await;
+        });
+    }
     restore::start(admin).await;
 }

@@ -14,8 +14,10 @@ mod kafka;
 mod kafka_cluster;
 mod level;
 mod load;
+mod memory;
 mod object_storage;
 pub mod peer_server;
+mod pressure;
 mod reassign;
 mod recover;
 mod report;
@@ -29,6 +31,7 @@ pub use health::{Finding, Severity};
 pub use kafka::{AnnounceError, KafkaAddress, KafkaBrokers};
 pub use kafka_cluster::{KafkaCluster, Quorum};
 pub use load::{Load, Process};
+pub use memory::ShownUsers;
 pub use object_storage::{
     ObjectStorage, ObjectStoreStatus, PartitionStorage, TopicStorage, restore_backup,
 };
@@ -230,6 +233,7 @@ pub struct Admin {
     replicas: Arc<Replicas>,
     controller: Arc<Controller>,
     membership: Arc<Membership>,
+    messaging: Arc<Messaging>,
     queues: Arc<Queues>,
     consumers: Arc<Consumers>,
     schedules: Arc<Schedules>,
@@ -253,7 +257,7 @@ impl Admin {
         replicas: &Arc<Replicas>,
         controller: &Arc<Controller>,
         membership: &Arc<Membership>,
-        messaging: &Messaging,
+        messaging: &Arc<Messaging>,
         schedules: &Arc<Schedules>,
         subscriptions: &Arc<Subscriptions>,
         object_storage: &ObjectStorage,
@@ -263,6 +267,7 @@ impl Admin {
             replicas: replicas.clone(),
             controller: controller.clone(),
             membership: membership.clone(),
+            messaging: messaging.clone(),
             queues: messaging.queues.clone(),
             consumers: messaging.consumers.clone(),
             schedules: schedules.clone(),

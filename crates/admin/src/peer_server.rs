@@ -9,6 +9,7 @@ use crate::compaction::{CompactPartition, DescribeCompaction};
 use crate::consumer_health::ReadHealth;
 use crate::encryption::DescribeEncryption;
 use crate::history::ReadHistory;
+use crate::memory::ReadAccount;
 use crate::reassign::{End, WasWiped};
 use crate::report::{Progress, Report};
 use crate::time::ListExpiring;
@@ -32,6 +33,12 @@ pub async fn serve(
         Progress::PATH => plain(bytes, |ask: Progress| admin.copied(ask.keys)).await,
         ListExpiring::PATH => {
             plain(bytes, |ask| async move { admin.time().expiring_here(ask) }).await
+        }
+        ReadAccount::PATH => {
+            plain(bytes, |ReadAccount(shown)| async move {
+                admin.node_memory(&shown).await
+            })
+            .await
         }
         ReadHistory::PATH => plain(bytes, |_: ReadHistory| async { admin.history.points() }).await,
         ReadHealth::PATH => plain(bytes, |ask| async move { admin.serve_health(&ask) }).await,

@@ -136,6 +136,7 @@ impl Admin {
         problems.extend(self.queues.full.problems());
         problems.extend(self.queues.message_reader.unreadable_delays.problem());
         problems.extend(self.time().problem());
+        problems.extend(self.object_problem());
         NodeReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_ms: local.clock().uptime().as_millis() as u64,

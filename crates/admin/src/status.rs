@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::Admin;
+use pilgrimage_core::types::memory::Pressure;
 use pilgrimage_core::types::{BrokerId, Partition, Timestamp, TopicId, TopicName};
 use pilgrimage_metadata::NodeStatus;
 use pilgrimage_node::partition::State;
@@ -77,6 +78,12 @@ impl Admin {
             status.problems.push(format!(
                 "the disk is nearly full ({free} bytes free): records are refused{cause}"
             ));
+        }
+        // The node stays ready, because acknowledgements and deletions must still reach it.
+        if self.node.pressure() == Pressure::High {
+            let problem = "memory_limit is nearly reached: records and new objects are refused until memory is freed; \
+                           if this lasts, delete topics or queues, or raise the limit";
+            status.problems.push(problem.into());
         }
         status.problems.extend(self.why_unready());
         status.problems.extend(self.membership.strangers());

@@ -290,6 +290,7 @@ impl Owner {
         extra.master_keys = masters.as_deref().cloned();
         extra.object_store = self.own.features.tiering.options().cloned();
         extra.memory_limit = self.own.node().memory().limit();
+        extra.process_memory_limit = self.own.features.process_memory_limit;
         extra.shutdown_timeout = self.own.shutdown().configured;
         let opening = Broker::open_with(open, extra);
         let opened = self.closing.run_until_cancelled(opening).await;

@@ -38,6 +38,7 @@ pub struct Features {
     pub(crate) controller: Arc<Controller>,
     pub(crate) membership: Arc<Membership>,
     pub(crate) shutdown: Arc<Shutdown>,
+    pub(crate) process_memory_limit: Option<u64>,
 }
 
 impl Features {
@@ -81,6 +82,7 @@ impl Features {
             controller,
             membership,
             shutdown,
+            process_memory_limit: extra.process_memory_limit,
         };
         (features, background)
     }

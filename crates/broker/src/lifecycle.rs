@@ -114,7 +114,8 @@ impl Broker {
         startup.background.start();
         controller_tasks.start();
         start_messaging();
-        pilgrimage_admin::background::start(&features.admin, leaderless).await;
+        let process_limit = extra.process_memory_limit;
+        pilgrimage_admin::background::start(&features.admin, leaderless, process_limit).await;
         features.tiering.start();
 
         metrics::counter!(telemetry::BROKER_STARTS).increment(1);

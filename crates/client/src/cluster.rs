@@ -4,8 +4,8 @@ use reqwest::Method;
 
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
-    Cluster, ClusterDetails, ClusterLevel, ClusterNode, ClusterTime, Elect, HeldPartitionList,
-    NodeList, Reassign, Recover, Recovered, Replace,
+    Cluster, ClusterDetails, ClusterLevel, ClusterMemory, ClusterNode, ClusterTime, Elect,
+    HeldPartitionList, NodeList, Reassign, Recover, Recovered, Replace,
 };
 use pilgrimage_core::types::{BrokerId, Partition, TopicName};
 
@@ -32,6 +32,14 @@ impl Client {
     /// Any [`ClientError`].
     pub async fn cluster_level(&self) -> Result<ClusterLevel, ClientError> {
         self.request(Method::GET, "/v1/cluster/level").json().await
+    }
+
+    /// Who uses how much of each node's memory and connections.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn cluster_memory(&self) -> Result<ClusterMemory, ClientError> {
+        self.request(Method::GET, "/v1/cluster/memory").json().await
     }
 
     /// Cluster time, and what retention deletes when a hold ends.

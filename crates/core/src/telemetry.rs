@@ -200,6 +200,18 @@ pub const SUBSCRIPTION_STATE: &str = "pilgrimage_subscription_state";
 pub const DISK_FREE: &str = "pilgrimage_disk_free_bytes";
 /// Size of that disk.
 pub const DISK_TOTAL: &str = "pilgrimage_disk_bytes";
+/// The size of each part of the node's account, by part and unit.
+pub const BUDGET_SIZE: &str = "pilgrimage_budget_size";
+/// How much of each part is in use.
+pub const BUDGET_USED: &str = "pilgrimage_budget_used";
+/// How much of each part its largest users hold.
+pub const BUDGET_USER_USED: &str = "pilgrimage_budget_user_used";
+/// The node's memory limit.
+pub const MEMORY_LIMIT: &str = "pilgrimage_memory_limit_bytes";
+/// 1 while the node is so near its memory limit that it takes no new work.
+pub const MEMORY_PRESSURE: &str = "pilgrimage_memory_pressure";
+/// Resident memory of the process, without the page cache.
+pub const MEMORY_RESIDENT: &str = "pilgrimage_memory_resident_bytes";
 /// Age of the latest restore point in the object store.
 pub const RESTORE_POINT_AGE: &str = "pilgrimage_restore_point_age_seconds";
 /// Bytes of a topic in the object store.

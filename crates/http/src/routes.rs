@@ -10,8 +10,8 @@ use utoipa::openapi::security::{
 use utoipa_axum::routes;
 
 use super::admin::{
-    autoscaler, backup, cluster, compaction, consumer_health, encryption, lag, legacy, level, node,
-    object_storage, overview, time, topic_schemas, topics,
+    autoscaler, backup, cluster, compaction, consumer_health, encryption, lag, legacy, level,
+    memory, node, object_storage, overview, time, topic_schemas, topics,
 };
 use super::auth::credentials::COOKIE;
 use super::auth::{accounts, session};
@@ -213,6 +213,7 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
         )
         .on(on(Describe, On::Node), routes!(level::get_cluster_level))
         .on(on(Admin, On::Node), routes!(level::finalize_upgrade))
+        .on(on(Describe, On::Node), routes!(memory::get_cluster_memory))
         .on(on(Describe, On::Node), routes!(time::get_cluster_time))
         .on(on(Admin, On::Node), routes!(time::resume_retention))
         .on_list(

@@ -193,6 +193,7 @@ pub(crate) fn group_code(error: &KafkaGroupError) -> ErrorCode {
     match error {
         KafkaGroupError::Refused(refusal) => refusal_code(refusal),
         KafkaGroupError::UnknownTopicOrPartition => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        KafkaGroupError::NoRoom(_) => ErrorCode::POLICY_VIOLATION,
         KafkaGroupError::Unstable => ErrorCode::UNSTABLE_OFFSET_COMMIT,
         KafkaGroupError::CoordinatorLoading => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         KafkaGroupError::CoordinatorNotAvailable(_) => ErrorCode::COORDINATOR_NOT_AVAILABLE,

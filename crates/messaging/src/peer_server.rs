@@ -9,6 +9,7 @@ use crate::consumers::withheld::FindWithheld;
 use crate::coordinators::stable_offset::{self, Complete};
 use crate::dead_letters::{chosen, handled, letter_queue};
 use crate::groups::requests::{Commit, DescribeGroup, Forget, Leave, PollGroup, Reset};
+use crate::objects::{Growth, Reserve};
 use crate::queues::backlog::{CountScheduled, DescribeRetained};
 use crate::read::keys::FindKey;
 use crate::read::keys::hidden::FindHidden;
@@ -117,6 +118,7 @@ pub async fn serve(messaging: &Messaging, path: &str, bytes: Bytes) -> Served {
         }
         FindWithheld::PATH => plain(bytes, |ask| consumers.serve_withheld(ask)).await,
         Complete::PATH => plain(bytes, |ask| coordinators.serve_complete(ask)).await,
+        Reserve::PATH => plain(bytes, |ask| coordinators.objects.serve_reserve(ask)).await,
         Trim::PATH => plain(bytes, |ask| topics.serve_trim(ask)).await,
         Describe::PATH => plain(bytes, |ask: Describe| topics.led(ask.topics)).await,
         ReadConsumerHistory::PATH => {
@@ -127,11 +129,14 @@ pub async fn serve(messaging: &Messaging, path: &str, bytes: Bytes) -> Served {
 }
 
 /// Lists a crate's requests to coordinators, and defines `serve_coordinator` for them. One that is missing from the
-/// list is no [`Question`](crate::coordinators::Question), so it cannot be sent.
+/// list is no [`Question`](crate::coordinators::Question), so it cannot be sent. One that can create or enlarge a group
+/// or a queue is followed by its [`GrowthOf`](crate::coordinators::GrowthOf).
 #[macro_export]
 macro_rules! carried {
-    ($($question:ty),* $(,)?) => {
-        $(impl $crate::coordinators::Carried for $question {})*
+    ($($question:ty $(=> $growth:expr)?),* $(,)?) => {
+        $(impl $crate::coordinators::Carried for $question {
+            $(const GROWTH: Option<$crate::coordinators::GrowthOf<Self>> = Some($growth);)?
+        })*
 
         async fn serve_coordinator(
             coordinators: &$crate::coordinators::Coordinators,
@@ -144,7 +149,7 @@ macro_rules! carried {
             Some(match path {
                 $(<$question as Question>::PATH => {
                     pilgrimage_node::node::rpc::plain(bytes, |asked: ToCoordinator<$question>| {
-                        coordinators.consult_here(asked.key.partition, asked.question)
+                        coordinators.serve(asked)
                     })
                     .await
                 })*
@@ -155,15 +160,15 @@ macro_rules! carried {
 }
 
 carried!(
-    PollGroup,
-    Commit,
+    PollGroup => PollGroup::growth,
+    Commit => Commit::growth,
     Leave,
-    Reset,
+    Reset => Reset::growth,
     DescribeGroup,
     Forget,
     consumers::ListGroups,
     consumers::ListQueues,
-    queues::Configure,
+    queues::Configure => |asked, desk| Growth::of_queue(desk, &asked.queue, &asked.settings),
     queues::SwapSettings,
     queues::Reserve,
     queues::Take,
@@ -209,7 +214,7 @@ carried!(
     chosen::RemoveLetters,
     stable_offset::Incomplete,
     Judge,
-    Decide,
+    Decide => |asked, desk| asked.judge.commit.as_ref()?.growth(desk),
     Finish,
     two_phase::Prepare,
     two_phase::Settle,

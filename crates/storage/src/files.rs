@@ -103,6 +103,13 @@ impl FileCache {
         self
     }
 
+    /// Drops the indexes and markers, which are read again when they are needed.
+    #[doc(hidden)]
+    pub fn drop_caches(&self) {
+        self.indexes.clear();
+        self.markers.clear();
+    }
+
     /// Files that are kept open now.
     pub fn open_files(&self) -> usize {
         self.open.len()

@@ -83,8 +83,17 @@ pub fn cpu_time() -> Duration {
 
 /// The resident memory of this process in bytes; 0 on macOS.
 pub fn resident_memory() -> u64 {
+    status_bytes("VmRSS:")
+}
+
+/// The part of [`resident_memory`] that no file backs, so that the kernel cannot drop it.
+pub fn anonymous_memory() -> u64 {
+    status_bytes("RssAnon:")
+}
+
+fn status_bytes(field: &str) -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let line = status.lines().find_map(|line| line.strip_prefix(field));
     let kib = line.and_then(|rest| rest.trim().strip_suffix("kB")?.trim().parse::<u64>().ok());
     kib.unwrap_or(0) * 1024
 }
@@ -240,5 +249,6 @@ mod tests {
         assert!(!uptime().is_zero());
         assert!(!cpu_time().is_zero());
         assert_eq!(resident_memory() == 0, IS_MACOS);
+        assert_eq!(anonymous_memory() == 0, IS_MACOS);
     }
 }

@@ -36,6 +36,9 @@ const FILE_HEADER: usize = 40;
 /// Longer than any state can be.
 const FILE_BYTES_MAX: u64 = 128 * 1024 * 1024;
 
+/// So few producers and keys are not worth reading again.
+const FEW_MARKS: usize = 64;
+
 /// The file with what a log has inherited.
 const INHERITED: &str = "inherited.producers";
 
@@ -127,6 +130,18 @@ impl PartitionLog {
     #[doc(hidden)]
     pub fn has_producers_loaded(&self) -> bool {
         self.marks.state.is_some()
+    }
+
+    /// Frees the state if it is large. [`producers`](Self::producers) reads it again, as after a start.
+    #[doc(hidden)]
+    pub fn unload_producers(&mut self) {
+        // A snapshot that is due is written from the state.
+        if self.marks.due.is_empty() {
+            self.marks.state.take_if(|state| {
+                let (producers, keys) = state.len();
+                FEW_MARKS < producers + keys
+            });
+        }
     }
 
     /// Batches with marks are about to be appended.

@@ -122,6 +122,11 @@ impl Reader {
         })
     }
 
+    /// Drops the cached blocks and lists.
+    pub fn drop_cache(&self) {
+        self.cache.clear();
+    }
+
     pub fn bucket(&self) -> &Bucket {
         &self.bucket
     }

@@ -243,6 +243,7 @@ async fn a_user_with_one_acl_sees_what_it_allows_until_the_session_ends() {
         json!([
             "/v1/cluster",
             "/v1/cluster/level",
+            "/v1/cluster/memory",
             "/v1/cluster/time",
             "/v1/node",
             "/v1/object-store"

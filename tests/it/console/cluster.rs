@@ -62,6 +62,7 @@ async fn the_cluster_page_says_how_each_node_is_and_what_is_wrong_in_words() {
     browser.click(".segments button", Some("Replicas")).await;
     shows(&browser, ".bar-value", &["6, 6 in sync"; 3]).await;
     shows(&browser, "td[data-label='Gossip reaches']", &["All"; 3]).await;
+    says(&browser, "#memory td", "requests").await;
 
     cluster.nodes[2].kill();
     says(

@@ -1,5 +1,6 @@
 //! Running a cluster: replacing nodes, recovery, upgrades, wrong clocks and resource limits.
 
+mod account;
 mod clocks;
 mod lost_volumes;
 mod memory;

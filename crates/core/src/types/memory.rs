@@ -1,12 +1,74 @@
-//! How a node divides its memory limit among its budgets and caches.
+//! How a node divides its memory limit among its objects, budgets and caches, and when it is too near that limit.
 
 use super::limits;
 
 const MIB: usize = 1024 * 1024;
-/// What no budget covers: the program, its threads, the metadata, the journal and one password hash.
-const FIXED_BYTES: usize = 96 * MIB;
+/// For the program, its threads, the journal and one password hash.
+const PROGRAM_BYTES: usize = 48 * MIB;
+/// What objects have before their part of the rest.
+const FIRST_OBJECT_BYTES: usize = 48 * MIB;
+/// What does not depend on the limit.
+const FIXED_BYTES: usize = PROGRAM_BYTES + FIRST_OBJECT_BYTES;
 /// The smallest limit.
 const MIN_BYTES: usize = 2 * FIXED_BYTES;
+
+/// The bytes that are charged for each object. They are the growth of resident memory with thousands of objects in
+/// use, rounded up.
+pub mod cost {
+    const KIB: usize = 1024;
+
+    /// A topic without its partitions, on every node.
+    pub const TOPIC: usize = 4 * KIB;
+    /// What every node knows about a partition.
+    pub const PARTITION: usize = KIB;
+    /// A replica of a partition, on its node.
+    pub const REPLICA: usize = 15 * KIB;
+    /// A queue without its partitions and messages, on its coordinator.
+    pub const QUEUE: usize = 22 * KIB;
+    /// Each partition that a queue consumes.
+    pub const QUEUE_PARTITION: usize = 3 * KIB;
+    /// A consumer group without its members and offsets, on its coordinator.
+    pub const GROUP: usize = 8 * KIB;
+    /// A member of a group, without the texts that it has sent.
+    pub const MEMBER: usize = 4 * KIB;
+    /// An offset of a group, or a partition that is assigned in it.
+    pub const GROUP_PARTITION: usize = 192;
+    /// A subscription without its queue and its entry, on every node, because any of them may come to run it.
+    pub const SUBSCRIPTION: usize = 24 * KIB;
+    /// A schedule without its entry, likewise.
+    pub const SCHEDULE: usize = 8 * KIB;
+
+    /// An entry of the catalog with so many bytes, on every node. Snapshots and parsed forms are further copies.
+    pub const fn entry(bytes: usize) -> usize {
+        256 + 3 * bytes
+    }
+}
+
+/// Whether the resident memory of a process is too near its limit for new work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Pressure {
+    /// There is room.
+    #[default]
+    Normal,
+    /// Less than an eighth of the limit was left, and less than three sixteenths have been left since.
+    High,
+}
+
+impl Pressure {
+    /// The state after a measurement. The room that it leaves is for the program's own pages, the kernel, and the work
+    /// that is under way.
+    #[must_use]
+    pub fn after(self, resident: u64, limit: u64) -> Self {
+        let sixteenths = match self {
+            Self::Normal => 14,
+            Self::High => 13,
+        };
+        match resident < limit / 16 * sixteenths {
+            true => Self::Normal,
+            false => Self::High,
+        }
+    }
+}
 
 /// A memory limit that leaves the budgets too little.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -50,6 +112,13 @@ impl MemoryPlan {
         self.budget(divisor).map_or(most, |part| part.min(most))
     }
 
+    /// For the [`cost`] of topics, partitions, queues, groups and the like. Not bounded without a limit.
+    ///
+    /// Its part of the rest is the one that the caches have too, since those are dropped under [`Pressure`].
+    pub fn objects(self) -> Option<usize> {
+        Some(FIRST_OBJECT_BYTES + self.part(7)?)
+    }
+
     /// For the index of the messages that queues have parked.
     pub fn parked_messages(self) -> usize {
         self.part(4)
@@ -91,6 +160,12 @@ impl MemoryPlan {
         self.budget_up_to(2048 * MIB / most, most)
     }
 
+    /// How many idle transactional ids a coordinator keeps, up to `most`. All sixteen then take about a tenth of the limit.
+    pub fn idle_ids(self, most: usize) -> usize {
+        self.limit
+            .map_or(most, |limit| most.min(limit / (128 * 1024)))
+    }
+
     /// How many tasks of one kind may each hold about `bytes`, from one to `most`.
     pub fn concurrency(self, bytes: usize, most: usize) -> usize {
         self.part_up_to(16 * bytes, most).max(1)
@@ -125,8 +200,10 @@ mod tests {
                 plan.reads().unwrap(),
                 plan.deliveries().unwrap(),
             ];
+            let caches = FIRST_OBJECT_BYTES + caches.iter().sum::<usize>();
+            let kept = caches.max(plan.objects().unwrap());
             assert!(
-                FIXED_BYTES + caches.iter().chain(&budgets).sum::<usize>() <= limit,
+                PROGRAM_BYTES + kept + budgets.iter().sum::<usize>() <= limit,
                 "{limit}"
             );
         }
@@ -135,5 +212,17 @@ mod tests {
             refused.to_string(),
             "must be at least 192 MiB, and is 128 MiB"
         );
+    }
+
+    #[test]
+    fn pressure_ends_at_a_lower_use_than_it_begins_at() {
+        use Pressure::{High, Normal};
+        let mut state = Normal;
+        let states = [0, 223, 224, 300, 223, 208, 207, 223].map(|resident| {
+            state = state.after(resident, 256);
+            state
+        });
+        let expected = [Normal, Normal, High, High, High, High, Normal, Normal];
+        assert_eq!(states, expected);
     }
 }

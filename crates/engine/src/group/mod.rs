@@ -21,6 +21,7 @@
 mod balance;
 pub mod classic;
 pub mod consumer;
+pub mod footprint;
 mod pending;
 mod poll;
 mod range;

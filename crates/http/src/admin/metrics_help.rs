@@ -20,6 +20,21 @@ const HELP: &[(&str, &str)] = &[
     (AWAY_NODES, "Nodes of the cluster that are offline."),
     (BROKER_STARTS, "Brokers started in this process."),
     (BROKER_STOPS, "Brokers stopped in this process."),
+    (BUDGET_SIZE, "Size of a budget, by part and unit."),
+    (BUDGET_USED, "How much of a budget is in use."),
+    (
+        BUDGET_USER_USED,
+        "How much of a budget its largest users hold.",
+    ),
+    (MEMORY_LIMIT, "The node's memory limit."),
+    (
+        MEMORY_PRESSURE,
+        "1 while the node is so near its memory limit that it takes no new work.",
+    ),
+    (
+        MEMORY_RESIDENT,
+        "Resident memory of the process, without the page cache.",
+    ),
     (BYTES_IN, "Batch bytes appended."),
     (BYTES_OUT, "Batch bytes returned to readers."),
     (

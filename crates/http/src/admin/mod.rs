@@ -10,6 +10,7 @@ pub(super) mod kafka_transactions;
 pub(super) mod lag;
 pub(super) mod legacy;
 pub(super) mod level;
+pub(super) mod memory;
 mod metrics_help;
 pub(super) mod node;
 pub(super) mod object_storage;

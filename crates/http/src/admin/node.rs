@@ -9,6 +9,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 
+use super::memory::shown_users;
 use crate::auth::caller::Caller;
 use crate::error::ApiError;
 use crate::{AdmittedApp, App};
@@ -137,7 +138,7 @@ pub(crate) async fn readyz(
 ))]
 pub(crate) async fn metrics(app: AdmittedApp, caller: Caller) -> impl IntoResponse {
     let mut text = match caller.sees(Resource::Cluster) {
-        true => node_metrics(&app),
+        true => node_metrics(&app).await,
         false => String::new(),
     };
     let sees_topic = |topic: &TopicName| caller.sees(Resource::Topic(topic.clone()));
@@ -175,7 +176,8 @@ pub(crate) async fn metrics(app: AdmittedApp, caller: Caller) -> impl IntoRespon
 }
 
 /// The metrics that name no topic, group or queue.
-fn node_metrics(app: &AdmittedApp) -> String {
+async fn node_metrics(app: &AdmittedApp) -> String {
+    let memory = app.admin.node_memory(&shown_users(app)).await;
     let mut text = app
         .shared
         .prometheus
@@ -202,6 +204,7 @@ fn node_metrics(app: &AdmittedApp) -> String {
     for (name, bytes) in disk {
         let _ = write!(text, "# TYPE {name} gauge\n{name} {bytes}\n\n");
     }
+    super::memory::put_metrics(&mut text, &memory);
     super::object_storage::put_restore_point_age(&mut text, &app.features);
     text
 }

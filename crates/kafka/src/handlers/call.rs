@@ -251,6 +251,7 @@ impl<'a> Call<'a> {
             | ErrorCode::INCONSISTENT_GROUP_PROTOCOL
             | ErrorCode::INVALID_REGULAR_EXPRESSION
             | ErrorCode::UNSUPPORTED_ASSIGNOR
+            | ErrorCode::POLICY_VIOLATION
             | ErrorCode::MESSAGE_TOO_LARGE => self.warn(error),
             _ => {}
         }

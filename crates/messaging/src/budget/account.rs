@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 
 use super::{Budget, Exhausted};
-use pilgrimage_core::types::memory::MemoryPlan;
+use pilgrimage_core::types::memory::{MemoryPlan, Pressure};
 
 /// What a part counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,6 +77,13 @@ impl Account {
             parts
         });
         budget
+    }
+
+    /// Under high pressure, each part of memory serves small work, and hardly more than one large request at a time.
+    pub(crate) fn set_pressure(&self, pressure: Pressure) {
+        for (part, budget) in self.parts.load().iter() {
+            budget.throttle(part.unit == Unit::Bytes && pressure == Pressure::High);
+        }
     }
 
     /// The use of each part, in the order in which they were opened.

@@ -6,6 +6,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use super::SMALL_BYTES;
+
+/// While a budget is throttled, large shares are granted only until one of this many parts is in use.
+const THROTTLED_PARTS: usize = 8;
 /// A holder gets at most all but one of this many parts of what the others leave.
 const RESERVE_PARTS: usize = 8;
 
@@ -25,6 +29,11 @@ impl Holder {
         }
     }
 
+    /// The name of its user, if it has one.
+    pub fn user_name(&self) -> Option<&Arc<str>> {
+        self.user.as_ref()
+    }
+
     /// One of this user's tasks, such as a subscription. The tasks of a user take turns among themselves.
     #[must_use]
     pub fn task(self, name: impl Into<Arc<str>>) -> Self {
@@ -42,6 +51,14 @@ struct Waiter<W> {
     ticket: Ticket,
     amount: usize,
     reply: W,
+}
+
+/// The waiters of one holder.
+#[derive(Debug)]
+struct Line<W> {
+    /// When the line was formed or last served. Holders who hold as much as each other take turns by it.
+    turn: Ticket,
+    waiters: VecDeque<Waiter<W>>,
 }
 
 /// Amounts by key. A key that holds nothing has no entry.
@@ -74,10 +91,11 @@ impl<K: Ord + Clone> Holdings<K> {
 pub(super) struct Ledger<W> {
     size: usize,
     keeps_reserve: bool,
+    pub(super) is_throttled: bool,
     used: usize,
     users: Holdings<Option<Arc<str>>>,
     tasks: Holdings<Holder>,
-    waiting: BTreeMap<Holder, VecDeque<Waiter<W>>>,
+    waiting: BTreeMap<Holder, Line<W>>,
     next_ticket: Ticket,
 }
 
@@ -86,6 +104,7 @@ impl<W> Ledger<W> {
         Self {
             size,
             keeps_reserve,
+            is_throttled: false,
             used: 0,
             users: Holdings(BTreeMap::new()),
             tasks: Holdings(BTreeMap::new()),
@@ -117,7 +136,7 @@ impl<W> Ledger<W> {
     pub(super) fn try_take(&mut self, holder: &Holder, amount: usize) -> bool {
         let is_first = (self.first_waiter())
             .is_none_or(|(first, _)| self.holdings(holder) < self.holdings(first));
-        let is_granted = amount == 0 || (is_first && amount <= self.room(holder));
+        let is_granted = amount == 0 || (is_first && self.fits(holder, amount));
         if is_granted {
             self.charge(holder, amount);
         }
@@ -142,10 +161,12 @@ impl<W> Ledger<W> {
     }
 
     pub(super) fn enqueue(&mut self, holder: &Holder, amount: usize, reply: W) -> Ticket {
-        let ticket = self.next_ticket;
-        self.next_ticket.0 += 1;
-        let line = self.waiting.entry(holder.clone()).or_default();
-        line.push_back(Waiter {
+        let ticket = self.new_ticket();
+        let line = self.waiting.entry(holder.clone()).or_insert_with(|| Line {
+            turn: ticket,
+            waiters: VecDeque::new(),
+        });
+        line.waiters.push_back(Waiter {
             ticket,
             amount,
             reply,
@@ -153,9 +174,14 @@ impl<W> Ledger<W> {
         ticket
     }
 
+    fn new_ticket(&mut self) -> Ticket {
+        self.next_ticket.0 += 1;
+        self.next_ticket
+    }
+
     /// Removes a waiter, unless it has been served.
     pub(super) fn cancel(&mut self, holder: &Holder, ticket: Ticket) -> Option<W> {
-        let line = self.waiting.get_mut(holder)?;
+        let line = &mut self.waiting.get_mut(holder)?.waiters;
         let at = line.binary_search_by_key(&ticket, |it| it.ticket).ok()?;
         let waiter = line.remove(at)?;
         if line.is_empty() {
@@ -167,19 +193,30 @@ impl<W> Ledger<W> {
     /// Charges the waiter whose turn it is, if it has room. Nobody passes it meanwhile, or large shares would starve.
     pub(super) fn serve(&mut self) -> Option<(Holder, usize, W)> {
         let (holder, waiter) = self.first_waiter()?;
-        if self.room(holder) < waiter.amount {
+        if !self.fits(holder, waiter.amount) {
             return None;
         }
         let (holder, ticket, amount) = (holder.clone(), waiter.ticket, waiter.amount);
         let reply = self.cancel(&holder, ticket)?;
+        let turn = self.new_ticket();
+        if let Some(line) = self.waiting.get_mut(&holder) {
+            line.turn = turn;
+        }
         self.charge(&holder, amount);
         Some((holder, amount, reply))
     }
 
     fn first_waiter(&self) -> Option<(&Holder, &Waiter<W>)> {
-        (self.waiting.iter())
-            .filter_map(|(holder, line)| Some((holder, line.front()?)))
-            .min_by_key(|(holder, waiter)| (self.holdings(holder), waiter.ticket))
+        let lines = self.waiting.iter();
+        let (holder, line) =
+            lines.min_by_key(|(holder, line)| (self.holdings(holder), line.turn))?;
+        Some((holder, line.waiters.front()?))
+    }
+
+    fn fits(&self, holder: &Holder, amount: usize) -> bool {
+        let is_held_back =
+            self.is_throttled && SMALL_BYTES < amount && self.size / THROTTLED_PARTS < self.used;
+        !is_held_back && amount <= self.room(holder)
     }
 
     /// What the holder's user holds, and what its task holds.
@@ -249,6 +286,35 @@ mod tests {
         assert!(served(ledger).is_empty());
         ledger.release(&nobody, 50);
         assert_eq!(served(ledger), ["bob", "idle", "busy"]);
+    }
+
+    #[test]
+    fn users_whose_shares_run_one_at_a_time_take_turns() {
+        let (ledger, mut running) = (&mut Ledger::new(10, false), Holder::default());
+        assert!(ledger.try_take(&running, 10));
+        for user in ["ada", "ada", "ada", "bob"] {
+            ledger.enqueue(&Holder::user(user), 10, user);
+        }
+        let order = [(); 4].map(|()| {
+            ledger.release(&running, 10);
+            let (holder, _, user) = ledger.serve().unwrap();
+            running = holder;
+            user
+        });
+        assert_eq!(order, ["ada", "bob", "ada", "ada"]);
+    }
+
+    #[test]
+    fn a_throttled_budget_grants_small_shares_and_one_large_one() {
+        const LARGE: usize = 1 << 20;
+        let (ledger, nobody) = (&mut Ledger::new(4 * LARGE, true), Holder::default());
+        ledger.is_throttled = true;
+        let granted = [LARGE, LARGE, SMALL_BYTES].map(|bytes| ledger.try_take(&nobody, bytes));
+        assert_eq!(granted, [true, false, true]);
+        ledger.enqueue(&nobody, LARGE, "large");
+        assert!(served(ledger).is_empty());
+        ledger.is_throttled = false;
+        assert_eq!(served(ledger), ["large"]);
     }
 
     #[test]

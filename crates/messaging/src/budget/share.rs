@@ -187,6 +187,18 @@ impl Budget {
         Share { budget, bytes }
     }
 
+    /// Takes a share for `amount`, whether or not there is room.
+    pub fn charge(&self, amount: usize) -> Share {
+        self.pool.ledger().charge(&self.holder, amount);
+        self.share(amount)
+    }
+
+    /// Switches on or off that large shares are granted only while little is in use.
+    pub(super) fn throttle(&self, is_throttled: bool) {
+        self.pool
+            .change(|ledger| ledger.is_throttled = is_throttled);
+    }
+
     /// Takes a share for `bytes`, now or not at all.
     pub fn try_take(&self, bytes: usize) -> Result<Share, Exhausted> {
         let bytes = bytes.min(self.pool.largest_share);

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Coordinators;
+use crate::objects::NoRoom;
 use crate::{FetchError, ProduceError};
 use pilgrimage_core::types::{
     Code, GroupName, InvalidName, Partition, TopicId, TopicName, TopicPartition, limits,
@@ -10,7 +11,8 @@ use pilgrimage_core::types::{
 use pilgrimage_engine::group;
 use pilgrimage_engine::queue;
 use pilgrimage_node::coordinator::Lost;
-use pilgrimage_node::node::{RouteError, TopicError};
+use pilgrimage_node::node::{MEMORY_LIMIT, RouteError, TopicError};
+use pilgrimage_node::partition::AppendError;
 
 /// What the coordinator of a group said instead of an answer.
 #[derive(Debug, Clone, thiserror::Error, Serialize, Deserialize)]
@@ -62,6 +64,19 @@ pub enum Denial {
     /// The coordinator did not keep what was changed, or is not known to have.
     #[error(transparent)]
     Lost(#[from] Lost),
+}
+
+impl Denial {
+    /// The refusal of the coordinator of `partition`, in the variants that older nodes know.
+    pub(super) fn no_room(no_room: &NoRoom, partition: &TopicPartition) -> Self {
+        match no_room.is_temporary() {
+            true => Self::Lost(Lost::Refused(AppendError::Overloaded {
+                partition: partition.clone(),
+                waiting: limits::PARTITION_QUEUE_BYTES,
+            })),
+            false => Self::Queue(no_room.explain().into()),
+        }
+    }
 }
 
 /// Why a group or a queue did not do what it was asked.
@@ -185,6 +200,9 @@ impl Coordinators {
             Denial::Group(group::Refusal::Moved {
                 topic, partition, ..
             }) => name(*topic, *partition).map(GroupError::Moved),
+            Denial::Queue(queue::Refusal::Settings(it)) if it.setting == MEMORY_LIMIT => {
+                Some(TopicError::LimitReached(it.to_string()).into())
+            }
             _ => None,
         };
         explained.unwrap_or(GroupError::Denied(denial))

@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use self::error::Denial;
+use crate::objects::{Creator, Growth, NoRoom, Objects, creator};
 use pilgrimage_cluster::Lane;
 use pilgrimage_core::record::partition_for_key;
 use pilgrimage_core::types::{
@@ -39,17 +40,20 @@ pub(super) type Hosted = BTreeMap<Partition, (PartitionHandle, Coordinator)>;
 /// The coordinators on this node, and the way to those on others.
 pub struct Coordinators {
     node: Arc<Node>,
-    hosted: ArcSwap<Hosted>,
+    hosted: Arc<ArcSwap<Hosted>>,
     table: coordinator::Table,
     pub(crate) parking: ParkingBudget,
+    pub(crate) objects: Arc<Objects>,
 }
 
 impl Coordinators {
     pub fn start(node: &Arc<Node>) -> Self {
         let (storage, masters) = (&node.options().storage, node.keyring().shared());
+        let hosted = Arc::default();
         Self {
             node: node.clone(),
-            hosted: ArcSwap::default(),
+            objects: Objects::new(node, &hosted),
+            hosted,
             table: coordinator::Table::start_with(storage, masters, node.tasks()),
             parking: ParkingBudget::of(node.memory()),
         }
@@ -61,6 +65,7 @@ impl Coordinators {
 
     pub(super) fn replace(&self, hosted: Hosted) {
         self.hosted.store(Arc::new(hosted));
+        self.objects.touch();
     }
 
     /// Their materialised state in SQLite.
@@ -107,7 +112,13 @@ macro_rules! question {
 pub(super) use question;
 
 /// Nodes answer one another such a question: only the list that they answer by gives it to a [`Question`].
-pub trait Carried {}
+pub trait Carried {
+    /// For a question that can create a group or a queue, or enlarge one: what it would add.
+    const GROWTH: Option<GrowthOf<Self>> = None;
+}
+
+/// Says what a question would add to a coordinator.
+pub type GrowthOf<Q> = fn(&Q, &mut Desk<'_>) -> Option<Growth>;
 
 /// What an answer that was given ahead counts by.
 pub(super) struct Standing {
@@ -124,6 +135,9 @@ const CONFIRM: Duration = Duration::from_secs(1);
 pub struct ToCoordinator<Q> {
     pub key: PartitionKey,
     pub question: Q,
+    /// Who is charged for what the question creates. Older binaries ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    creator: Creator,
 }
 
 impl<Q: Question> Ask for ToCoordinator<Q> {
@@ -179,11 +193,41 @@ impl Coordinators {
         coordinator: &Coordinator,
         question: Q,
     ) -> Result<(Result<Q::Answer, Denial>, Standing), Lost> {
+        let growth = Q::GROWTH.filter(|_| self.objects.is_limited());
+        let partition = handle.name().partition;
+        let attempt = |question: Q| {
+            let charge = growth.map(|it| (it, question.clone(), self.objects.clone(), creator()));
+            self.begin_charged(handle, coordinator, question, move |desk| {
+                charge.map_or(Ok(()), |(growth, question, objects, creator)| {
+                    objects.charge(partition, creator.as_ref(), || growth(&question, desk))
+                })
+            })
+        };
+        let retry = growth.map(|_| question.clone());
+        let (mut answer, mut standing) = attempt(question).await?;
+        if let Some(question) = retry.filter(|_| answer.is_err()) {
+            // Something may have been deleted since the last count.
+            Box::pin(self.objects.count()).await;
+            (answer, standing) = attempt(question).await?;
+        }
+        let refuse = |no_room| Err(Denial::no_room(&no_room, handle.name()));
+        Ok((answer.unwrap_or_else(refuse), standing))
+    }
+
+    /// Asks the question, unless `charge` finds no room for what it adds.
+    async fn begin_charged<Q: Question>(
+        &self,
+        handle: &PartitionHandle,
+        coordinator: &Coordinator,
+        question: Q,
+        charge: impl FnOnce(&mut Desk<'_>) -> Result<(), NoRoom> + Send + 'static,
+    ) -> Result<(Result<Result<Q::Answer, Denial>, NoRoom>, Standing), Lost> {
         let parking = self.parking.clone();
         let work = move |desk: &mut Desk<'_>| {
             desk.parking = Some(parking);
             question.answer(desk)
         };
+        let work = move |desk: &mut Desk<'_>| charge(desk).map(|()| work(desk));
         self.begin_work(handle, coordinator, Q::CONFIRMED, work)
             .await
     }
@@ -198,6 +242,9 @@ impl Coordinators {
     ) -> Result<(T, Standing), Lost> {
         let role = handle.role();
         let (answer, keeping) = coordinator.begin(work).await?;
+        if keeping.changes() {
+            self.objects.touch();
+        }
         let confirms = match confirmed && !keeping.changes() {
             true => {
                 let round = self.node.next_round().await;
@@ -256,6 +303,7 @@ impl Coordinators {
             |key| ToCoordinator {
                 key,
                 question: question.clone(),
+                creator: Q::GROWTH.and_then(|_| creator()),
             },
             &[],
             |_| async {
@@ -264,6 +312,14 @@ impl Coordinators {
             },
         );
         asked.await?.0.map_err(|denial| self.explain(denial))
+    }
+
+    /// Serves a question from another node.
+    pub async fn serve<Q: Question>(
+        &self,
+        asked: ToCoordinator<Q>,
+    ) -> Result<Result<Q::Answer, Denial>, NotLeader> {
+        self.consult_here(asked.key.partition, asked.question).await
     }
 
     /// As [`consult`](Self::consult), on the node that leads the group's partition.

@@ -21,7 +21,7 @@ impl DeadLetters {
         let source = node.existing_topic(source).await?;
         let Some(existing) = node.known_topic(to).await? else {
             let settings = self.topic_settings(queue, &source).await;
-            self.topics.put_topic_with(to, &settings).await?;
+            self.topics.put_letter_topic(to, &settings).await?;
             topics.sqs().note_letter_topic(&source.entry.name, to).await;
             return Ok(true);
         };

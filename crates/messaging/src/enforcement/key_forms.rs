@@ -435,6 +435,7 @@ impl<'a> TopicKeys<'a> {
                 TopicError::Apply(ApplyError::NoLeader)
             }
             CatalogError::Apply(error) => TopicError::Apply(error),
+            CatalogError::NoRoom(error) => error,
         })
     }
 

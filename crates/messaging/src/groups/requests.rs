@@ -4,8 +4,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::coordinators::error::Denial;
 use crate::coordinators::question;
+use crate::objects::Growth;
 use pilgrimage_core::types::{GroupName, TopicId};
-use pilgrimage_engine::group::{self, Change, Group, MemberId, Offsets, Refusal, Topics};
+use pilgrimage_engine::group::{
+    self, Change, Group, MemberId, Offsets, Refusal, Topics, footprint,
+};
 use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
 
 /// The group of that name.
@@ -98,6 +101,16 @@ question!(
     confirmed
 );
 
+impl PollGroup {
+    pub(crate) fn growth(&self, desk: &mut Desk<'_>) -> Option<Growth> {
+        let bytes = |group: &Group, topics: &Topics| footprint::of_poll(group, &self.poll, topics);
+        match self.poll.generation {
+            0 => Growth::of_group(desk, &self.group, bytes),
+            _ => Growth::of_existing_group(desk, &self.group, bytes),
+        }
+    }
+}
+
 /// Offsets are committed: by a member, or by whoever reads for a group without members.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Commit {
@@ -128,6 +141,15 @@ question!(
 );
 
 impl Commit {
+    /// A member commits only partitions that were charged when they were assigned.
+    pub(crate) fn growth(&self, desk: &mut Desk<'_>) -> Option<Growth> {
+        let bytes = |group: &Group, _: &Topics| footprint::of_offsets(group, &self.offsets);
+        match self.member {
+            Some(_) => None,
+            None => Growth::of_group(desk, &self.group, bytes),
+        }
+    }
+
     /// Whether it would be refused now.
     ///
     /// # Errors
@@ -175,6 +197,13 @@ pub(crate) struct Reset {
     /// The log has lost the records at the old offsets, so Kafka members are no reason to refuse.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) truncated: bool,
+}
+
+impl Reset {
+    pub(crate) fn growth(&self, desk: &mut Desk<'_>) -> Option<Growth> {
+        let bytes = |group: &Group, _: &Topics| footprint::of_offsets(group, &self.offsets);
+        Growth::of_group(desk, &self.group, bytes)
+    }
 }
 
 question!(Reset, "/group/reset", (), |asked, desk| {

@@ -2,9 +2,10 @@
 
 use super::{KafkaGroupError, KafkaGroups, Leadership, find};
 use crate::gate::Current;
+use crate::objects::Growth;
 use pilgrimage_core::auth::{AuthError, Operation, Resource};
 use pilgrimage_engine::group::consumer::{self, Assigned, Described, Heartbeat};
-use pilgrimage_engine::group::{Group, Subscription};
+use pilgrimage_engine::group::{Group, Subscription, Topics, footprint};
 
 impl KafkaGroups<'_> {
     /// Joins the group, stays in it or leaves it. Needs `read` on the group and on the named topics. A regular
@@ -24,11 +25,22 @@ impl KafkaGroups<'_> {
             user.authorize_reads(named).await.map_err(denied)?;
             caller = Some(user.current().map_err(denied)?);
         }
+        let charger = self.charger(&name).await?;
         let assigned = self.run(name, Leadership::Assumed, move |desk, name| {
             if let Some(caller) = caller
                 && let Err(error) = apply_rights(&caller, find(desk, name)?, &mut heartbeat)
             {
                 return Some(Err(denied(error)));
+            }
+            let bytes =
+                |group: &Group, topics: &Topics| footprint::of_heartbeat(group, &heartbeat, topics);
+            let charged = charger.charge(|| match heartbeat.epoch {
+                ..0 => None,
+                0 => Growth::of_group(desk, name, bytes),
+                1.. => Growth::of_existing_group(desk, name, bytes),
+            });
+            if let Err(error) = charged {
+                return Some(Err(error));
             }
             let topics = desk.topics.clone();
             desk.classic(name, |group| {

@@ -33,6 +33,9 @@ pub enum KafkaGroupError {
     /// `GROUP_AUTHORIZATION_FAILED` (30). Also when the credentials have expired or were revoked.
     #[error("{0}")]
     GroupAuthorizationFailed(String),
+    /// `POLICY_VIOLATION` (44): the node's memory limit leaves no room.
+    #[error("{0}")]
+    NoRoom(String),
     /// `UNSTABLE_OFFSET_COMMIT` (88).
     #[error("an open transaction may change the offset; retry")]
     Unstable,

@@ -18,13 +18,14 @@ use crate::GroupError;
 use crate::auth::Authenticated;
 use crate::coordinators::Coordinators;
 use crate::coordinators::error::Denial;
+use crate::objects::{Creator, Growth, Objects, creator};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::types::{Capability, GroupName, NodeId, limits};
+use pilgrimage_core::types::{Capability, GroupName, NodeId, Partition, limits};
 use pilgrimage_engine::group::classic::{
     self, ClassicGroup, Described, Join, Joined, Leaving, Refusal, Reply, Sender, Summary,
     SyncRequest, Synced, Ticket,
 };
-use pilgrimage_engine::group::{Group, MemberId, Topics};
+use pilgrimage_engine::group::{Group, MemberId, Topics, footprint};
 use pilgrimage_node::coordinator::{Desk, Held, Lost, Subject};
 use pilgrimage_node::node::{Node, Site};
 
@@ -35,6 +36,28 @@ enum Leadership {
     Assumed,
     /// For offsets.
     Confirmed,
+}
+
+/// Charges what a request adds to a group, in that group's coordinator.
+struct Charger {
+    objects: Arc<Objects>,
+    partition: Partition,
+    creator: Creator,
+}
+
+impl Charger {
+    fn charge(&self, growth: impl FnOnce() -> Option<Growth>) -> Result<(), KafkaGroupError> {
+        let charged = (self.objects).charge(self.partition, self.creator.as_ref(), growth);
+        charged.map_err(|no_room| {
+            // The retry then sees what has been deleted.
+            self.objects.touch();
+            let why = no_room.explain().to_string();
+            match no_room.is_temporary() {
+                true => KafkaGroupError::CoordinatorNotAvailable(why),
+                false => KafkaGroupError::NoRoom(why),
+            }
+        })
+    }
 }
 
 /// A value for each partition, by topic name.
@@ -84,10 +107,13 @@ impl<'a> KafkaGroups<'a> {
     /// timeouts. Dropping the future leaves the member in the group. Needs `read` on the group.
     pub async fn join(&self, group: &str, join: Join) -> Result<Joined, KafkaGroupError> {
         let fresh = MemberId(Uuid::new_v4().as_u64_pair().1);
-        let request = move |group: &mut ClassicGroup<'_>, ticket, _: &Topics| {
-            group.join(ticket, &join, fresh)
+        let growth = |desk: &mut Desk<'_>, name: &GroupName, join: &Join| {
+            Growth::of_group(desk, name, |group, _| footprint::of_join(group, join))
         };
-        match self.wait(group, request).await? {
+        let run = move |group: &mut ClassicGroup<'_>, ticket, join: &Join, _: &Topics| {
+            group.join(ticket, join, fresh)
+        };
+        match self.wait(group, join, growth, run).await? {
             Reply::Joined(joined) => Ok(joined),
             Reply::Refused(refusal) => Err(refusal.into()),
             Reply::Synced(_) => Err(Refusal::RebalanceInProgress.into()),
@@ -96,10 +122,13 @@ impl<'a> KafkaGroups<'a> {
 
     /// Returns the member's assignment once the leader has sent it and it is stored. Needs `read` on the group.
     pub async fn sync(&self, group: &str, sync: SyncRequest) -> Result<Synced, KafkaGroupError> {
-        let request = move |group: &mut ClassicGroup<'_>, ticket, topics: &Topics| {
-            group.sync(ticket, &sync, topics)
+        let growth = |desk: &mut Desk<'_>, name: &GroupName, sync: &SyncRequest| {
+            Growth::of_existing_group(desk, name, |group, _| footprint::of_sync(group, sync))
         };
-        match self.wait(group, request).await? {
+        let run = |group: &mut ClassicGroup<'_>, ticket, sync: &SyncRequest, topics: &Topics| {
+            group.sync(ticket, sync, topics)
+        };
+        match self.wait(group, sync, growth, run).await? {
             Reply::Synced(synced) => Ok(synced),
             Reply::Refused(refusal) => Err(refusal.into()),
             Reply::Joined(_) => Err(Refusal::RebalanceInProgress.into()),
@@ -222,6 +251,15 @@ impl<'a> KafkaGroups<'a> {
         }
     }
 
+    async fn charger(&self, name: &GroupName) -> Result<Charger, KafkaGroupError> {
+        self.check_level()?;
+        Ok(Charger {
+            objects: self.coordinators.objects.clone(),
+            partition: self.coordinators.coordinator_of(name).await?.1,
+            creator: creator(),
+        })
+    }
+
     /// Runs `work` in the group's coordinator, and returns once all that it changed or saw is committed. `work`
     /// returns none if the name is that of a queue.
     async fn run<T: Send + 'static>(
@@ -257,18 +295,25 @@ impl<'a> KafkaGroups<'a> {
     }
 
     /// Runs a join or sync, and waits outside the coordinator's task for its reply.
-    async fn wait(
+    async fn wait<R: Send + 'static>(
         &self,
         group: &str,
-        request: impl FnOnce(&mut ClassicGroup<'_>, Ticket, &Topics) + Send + 'static,
+        request: R,
+        growth: fn(&mut Desk<'_>, &GroupName, &R) -> Option<Growth>,
+        run: impl FnOnce(&mut ClassicGroup<'_>, Ticket, &R, &Topics) + Send + 'static,
     ) -> Result<Reply, KafkaGroupError> {
         let name = self.authorize(Operation::Read, group).await?;
-        let reply = self.run(name, Leadership::Assumed, |desk, name| {
+        let charger = self.charger(&name).await?;
+        let reply = self.run(name, Leadership::Assumed, move |desk, name| {
+            if let Err(error) = charger.charge(|| growth(desk, name, &request)) {
+                return Some(Err(error));
+            }
             let topics = desk.topics.clone();
-            desk.classic_waiting(name, |group, ticket| request(group, ticket, &topics))
+            desk.classic_waiting(name, |group, ticket| run(group, ticket, &request, &topics))
+                .map(Ok)
         });
         reply
-            .await?
+            .await??
             .await
             .map_err(|_| KafkaGroupError::NotCoordinator)
     }

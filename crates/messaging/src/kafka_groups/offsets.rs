@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ByTopic, KafkaGroupError, KafkaGroups, Leadership, find};
 use crate::groups::requests::hide_unfinished;
+use crate::objects::Growth;
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::TransactionKey;
 use pilgrimage_core::types::{Capability, GroupName, Partition, Shape, TopicId, TopicName};
 use pilgrimage_engine::group::classic::{Commits, Committed, Refusal, Sender, commits_in};
+use pilgrimage_engine::group::{Group, Topics, footprint};
 
 type Found = BTreeMap<(TopicId, Partition), Result<Committed, KafkaGroupError>>;
 
@@ -46,8 +48,13 @@ impl KafkaGroups<'_> {
             results.push((topic_name, partitions.collect()));
         }
         let has_details = self.node.allows(Capability::CommitDetails);
+        let charger = self.charger(&name).await?;
         let committed = self.run(name, Leadership::Confirmed, move |desk, name| {
-            desk.classic(name, |group| {
+            let bytes = |group: &Group, _: &Topics| footprint::of_commits(group, &commits);
+            if let Err(error) = charger.charge(|| Growth::of_group(desk, name, bytes)) {
+                return Some(Err(error));
+            }
+            let committed = desk.classic(name, |group| {
                 if let Some(key) = transaction {
                     return group.commit_in(key, &sender, commits);
                 }
@@ -56,7 +63,8 @@ impl KafkaGroups<'_> {
                     group.store_details_whole();
                 }
                 committed
-            })
+            });
+            Some(committed?.map_err(KafkaGroupError::from))
         });
         committed.await??;
         Ok(results)

@@ -27,8 +27,6 @@ pub use inspect::AbortTransactionError;
 
 /// How long a response waits for the participants to store a decision.
 const COMPLETION_WAIT: Duration = Duration::from_secs(1);
-/// Under a memory limit, a coordinator keeps one idle id for so many bytes of it. All sixteen then take about a tenth.
-const LIMIT_BYTES_PER_ID: u64 = 128 * 1024;
 
 /// Why a producer's request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -168,10 +166,7 @@ impl KafkaTransactions {
         was: Option<ProducerEpoch>,
     ) -> Result<ProducerEpoch, KafkaTransactionError> {
         let (id, mut fresh, mut has_waited) = (self.checked(name)?, None, false);
-        let limit = self.node.memory().limit();
-        let most_idle = limit.map_or(IDLE_IDS, |bytes| {
-            IDLE_IDS.min((bytes / LIMIT_BYTES_PER_ID) as usize)
-        });
+        let most_idle = self.node.memory().idle_ids(IDLE_IDS);
         loop {
             let (name, init) = (
                 name.to_owned(),

@@ -155,6 +155,11 @@ pub(crate) struct Backlogs {
 }
 
 impl Backlogs {
+    /// Drops what earlier counts have found.
+    pub(crate) fn drop_cache(&self) {
+        self.due_summaries.clear();
+    }
+
     pub(super) fn new(
         node: &Arc<Node>,
         coordinators: &Arc<Coordinators>,

@@ -103,6 +103,10 @@ impl DueSummaries {
         Self { cache, capacity }
     }
 
+    pub(super) fn clear(&self) {
+        self.cache.clear();
+    }
+
     /// Among those `offsets` that are in `only`, counts the records that are due after `now`, and the offsets without a record.
     pub(super) async fn count(
         &self,

@@ -76,7 +76,7 @@ pub struct Reader {
     coordinators: Arc<Coordinators>,
     watches: Watches,
     positions: Desks,
-    key_indexes: KeyIndexes,
+    pub(crate) key_indexes: KeyIndexes,
     catch_ups: CatchUps,
     pub(crate) budget: ReadBudget,
 }

@@ -45,6 +45,10 @@ impl SchemaCache {
         })
     }
 
+    pub(super) fn clear(&self) {
+        self.0.clear();
+    }
+
     pub(crate) fn cached(
         &self,
         registry: Registry<'_>,

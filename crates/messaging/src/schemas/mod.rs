@@ -13,7 +13,7 @@ use uuid::Uuid;
 pub(crate) use self::cache::SchemaCache;
 use pilgrimage_core::types::Capability;
 use pilgrimage_metadata::{ApplyError, Catalog};
-use pilgrimage_node::node::{CatalogError, Node};
+use pilgrimage_node::node::{CatalogError, Node, TopicError};
 use pilgrimage_schema::registry::{Entries, Load, Scan, Write};
 use pilgrimage_schema::{Registry, RegistryError, SubjectName, TopicSchema};
 
@@ -87,7 +87,8 @@ impl From<CatalogError> for EditError {
             CatalogError::Apply(ApplyError::Unknown(_)) | CatalogError::Contended => {
                 RegistryError::TIMEOUT
             }
-            CatalogError::Apply(ApplyError::TooLarge { .. }) => RegistryError::TOO_LARGE,
+            CatalogError::Apply(ApplyError::TooLarge { .. })
+            | CatalogError::NoRoom(TopicError::LimitReached(_)) => RegistryError::TOO_LARGE,
             _ => RegistryError::STORE,
         };
         Self(RegistryError::new(code, error.to_string()))
@@ -111,6 +112,11 @@ impl Schemas {
             editing: Semaphore::new(1),
             workers: Arc::new(Semaphore::new(node.memory().concurrency(8 << 20, WORKERS))),
         })
+    }
+
+    /// Drops the compiled schemas.
+    pub(crate) fn drop_cache(&self) {
+        self.cache.clear();
     }
 
     pub(crate) fn schema_cache(&self) -> &Arc<SchemaCache> {

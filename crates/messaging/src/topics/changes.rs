@@ -8,6 +8,7 @@ use uuid::Uuid;
 use super::{TopicDescription, Topics};
 
 use crate::ProduceError;
+use crate::objects::{Purpose, Reserved};
 use pilgrimage_core::types::{
     Capability, CleanupPatch, CleanupSettings, InvalidSettings, Partition, TierPatch, TopicConfig,
     TopicConfigPatch, TopicId, TopicName, TopicPatch, TopicSettings,
@@ -46,6 +47,7 @@ fn failure(name: &TopicName, error: CatalogError) -> TopicError {
     match error {
         CatalogError::Apply(error) => refusal(name, error),
         CatalogError::Contended => TopicError::Metadata(error.to_string()),
+        CatalogError::NoRoom(error) => error,
     }
 }
 
@@ -193,7 +195,18 @@ impl Topics {
         alongside: Alongside<'_>,
     ) -> Result<(bool, TopicDescription), TopicError> {
         self.check_name(name)?;
-        self.create(name, patch, alongside).await
+        self.create(name, patch, alongside, Purpose::New).await
+    }
+
+    /// Creates a dead-letter topic. It may overdraw the memory for objects, because a queue's messages wait for it.
+    pub(crate) async fn put_letter_topic(
+        &self,
+        name: &TopicName,
+        patch: &TopicConfigPatch,
+    ) -> Result<(), TopicError> {
+        self.check_name(name)?;
+        let created = self.create(name, patch, Alongside::default(), Purpose::Upkeep);
+        created.await.map(drop)
     }
 
     /// Refuses the names that users may not give a topic.
@@ -214,7 +227,8 @@ impl Topics {
         name: &TopicName,
         patch: &TopicConfigPatch,
     ) -> Result<(bool, TopicDescription), TopicError> {
-        self.create(name, patch, Alongside::default()).await
+        self.create(name, patch, Alongside::default(), Purpose::New)
+            .await
     }
 
     /// The change that creates a topic.
@@ -246,10 +260,12 @@ impl Topics {
         name: &TopicName,
         patch: &TopicConfigPatch,
         alongside: Alongside<'_>,
+        purpose: Purpose,
     ) -> Result<(bool, TopicDescription), TopicError> {
         let mut change = self.creation(name, patch).await?;
         change.moves = alongside.moves.to_vec();
-        let created = match Box::pin(self.node.change_topic(change, alongside.entry)).await {
+        let reserved = Box::pin(self.reserve(name, &change, purpose)).await?;
+        let created = match Box::pin(self.propose(change, alongside.entry, reserved)).await {
             Ok(()) => true,
             Err(CatalogError::Apply(ApplyError::Rejected(Rejected::TopicExists {
                 same_settings: true,
@@ -262,6 +278,38 @@ impl Topics {
             return Ok((created, self.untier(name).await?));
         }
         Ok((created, topic))
+    }
+
+    /// Reserves the memory that the change needs. One that the metadata refuses needs none.
+    async fn reserve(
+        &self,
+        name: &TopicName,
+        change: &TopicChange,
+        purpose: Purpose,
+    ) -> Result<Reserved, TopicError> {
+        let (objects, before) = (&self.coordinators.objects, self.node.view());
+        let rehearsed = objects.may_refuse().then(|| change.rehearse(&before));
+        let Some(Ok(after)) = rehearsed else {
+            return Ok(Reserved::default());
+        };
+        Ok((objects.reserve_topic(name, (&before, &after.view), purpose)).await?)
+    }
+
+    async fn propose(
+        &self,
+        change: TopicChange,
+        entry: Option<EntryEdit<'_>>,
+        reserved: Reserved,
+    ) -> Result<(), CatalogError> {
+        let changed = self.node.change_topic(change, entry).await;
+        let objects = &self.coordinators.objects;
+        match changed {
+            Ok(()) => objects.confirm(&reserved),
+            Err(CatalogError::Apply(ApplyError::Rejected(_))) => objects.release(reserved).await,
+            // The change may still be applied.
+            Err(_) => {}
+        }
+        changed
     }
 
     /// Changes a topic's settings.
@@ -339,10 +387,11 @@ impl Topics {
         change: TopicChange,
         entry: Option<EntryEdit<'_>>,
     ) -> Result<(), TopicError> {
+        let reserved = Box::pin(self.reserve(name, &change, Purpose::New)).await?;
         if let Some(retention_ms) = patch.settings.retention_ms {
             Box::pin(self.expire_before_extension(change.topic, retention_ms)).await?;
         }
-        let changed = Box::pin(self.node.change_topic(change, entry)).await;
+        let changed = Box::pin(self.propose(change, entry, reserved)).await;
         changed.map_err(|error| failure(name, error))?;
         if patch.cleanup.cleanup.is_some() || patch.settings.partitions.is_some() {
             // Writes check and place keys by the local topic table. A node that lags accepts records

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::Topics;
 use super::changes::refusal;
+use crate::objects::Purpose;
 use pilgrimage_core::types::{Partition, TopicConfigPatch, TopicName};
 use pilgrimage_metadata::{ApplyError, Rejected, ReplicaChange, TopicChange, View};
 use pilgrimage_node::node::{Topic, TopicError};
@@ -16,12 +17,25 @@ impl Topics {
         name: &TopicName,
         patch: &TopicConfigPatch,
     ) -> Result<(), TopicError> {
-        self.view_with(&self.node.view(), name, patch).await?;
+        let before = self.node.view();
+        let after = self.view_with(&before, name, patch).await?;
+        self.check_memory(name, (&before, &after)).await
+    }
+
+    /// Checks that the nodes have the memory for what the topic gains from the first view to the second.
+    async fn check_memory(
+        &self,
+        name: &TopicName,
+        views: (&View, &View),
+    ) -> Result<(), TopicError> {
+        let objects = &self.coordinators.objects;
+        let reserved = objects.reserve_topic(name, views, Purpose::New).await?;
+        objects.release(reserved).await;
         Ok(())
     }
 
     /// Checks that writes to all of `names` would find or create their topics. Returns those that are missing as they
-    /// would be created, without replicas on this node.
+    /// would be created, without replicas on this node. Their memory stays reserved for a few seconds.
     pub async fn plan_missing(
         &self,
         names: &[&TopicName],
@@ -38,7 +52,10 @@ impl Topics {
         }
         let (mut view, mut planned) = (View::clone(&self.node.view()), BTreeMap::new());
         for name in missing {
-            view = (self.view_with(&view, name, &TopicConfigPatch::default())).await?;
+            let after = (self.view_with(&view, name, &TopicConfigPatch::default())).await?;
+            let objects = &self.coordinators.objects;
+            Box::pin(objects.reserve_topic(name, (&view, &after), Purpose::New)).await?;
+            view = after;
             planned
                 .extend(Topic::planned(&view, name).map(|topic| (name.clone(), Arc::new(topic))));
         }
@@ -75,9 +92,9 @@ impl Topics {
             moves: moves.to_vec(),
             ..self.alteration(name, patch).await?
         };
-        match change.rehearse(&self.node.view()) {
-            Ok(rehearsal) => Ok(rehearsal.refused_moves),
-            Err(rejected) => Err(refusal(name, rejected.into())),
-        }
+        let before = self.node.view();
+        let rehearsal = (change.rehearse(&before)).map_err(|it| refusal(name, it.into()))?;
+        self.check_memory(name, (&before, &rehearsal.view)).await?;
+        Ok(rehearsal.refused_moves)
     }
 }

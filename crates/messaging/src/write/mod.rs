@@ -33,11 +33,15 @@ use super::ProduceError;
 use super::enforcement::{Checked, missing_key};
 use crate::budget::{ReadBudget, UNAWAITED_BYTES};
 use crate::enforcement::Enforcement;
+use crate::objects::nearly_reached;
 use crate::topics::Topics;
 use pilgrimage_core::record::{Batch, Header, Mark, Record, TransactionTag};
-use pilgrimage_core::types::{Acks, Offset, Partition, Timestamp, TimestampType, TopicName};
+use pilgrimage_core::types::memory::Pressure;
+use pilgrimage_core::types::{
+    Acks, Offset, Partition, Timestamp, TimestampType, TopicName, limits,
+};
 use pilgrimage_node::node::rpc::{Append, NotLeader};
-use pilgrimage_node::node::{Node, RouteError, Topic};
+use pilgrimage_node::node::{Node, RouteError, Topic, TopicError, name_of};
 use pilgrimage_node::partition::{
     AppendError, AppendRequest, Appended, Enqueued, PartitionHandle, Reservation,
 };
@@ -399,6 +403,10 @@ impl Writer {
             let partition = handle.name().clone();
             return Err(AppendError::NoSpace { partition });
         }
+        if self.node.pressure() == Pressure::High && !request.batches.iter().all(is_part) {
+            let (partition, waiting) = (handle.name().clone(), limits::PARTITION_QUEUE_BYTES);
+            return Err(AppendError::Overloaded { partition, waiting });
+        }
         let batches = request.batches.iter();
         self.node.space().spend(batches.map(BytesMut::len).sum());
         request
@@ -432,11 +440,15 @@ impl Writer {
         }
     }
 
-    /// Fails if the disk is too full for records.
+    /// Fails if the disk or the memory is too full for records.
     pub fn check_space(&self) -> Result<(), ProduceError> {
         if self.node.space().is_short() {
             let free = self.node.space().free.load(Ordering::Relaxed);
             return Err(ProduceError::DiskFull { free });
+        }
+        if self.node.pressure() == Pressure::High {
+            let name = name_of(&self.node.view(), self.node.id());
+            return Err(TopicError::Settings(nearly_reached(&name)).into());
         }
         Ok(())
     }

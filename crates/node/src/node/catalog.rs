@@ -4,10 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
-use super::Node;
 use super::rpc::ask;
+use super::{Node, TopicError};
 use pilgrimage_core::auth::AuthError;
 use pilgrimage_core::types::{Capability, Code};
 use pilgrimage_metadata::{ApplyError, Catalog, CatalogEdit, CatalogEntry};
@@ -25,6 +26,11 @@ pub struct KnowsCatalog {}
 
 ask!(KnowsCatalog, "/cluster/catalog", Control, ());
 
+/// Says whether the nodes have the memory for these writes to the catalog.
+pub type CatalogCheck = Box<
+    dyn Fn(&Catalog, &[CatalogEntry]) -> BoxFuture<'static, Result<(), TopicError>> + Send + Sync,
+>;
+
 /// Why the catalog was not changed.
 #[derive(Debug, thiserror::Error)]
 pub enum CatalogError {
@@ -32,6 +38,9 @@ pub enum CatalogError {
     Apply(#[from] ApplyError),
     #[error("too many requests are changing the same metadata at once; try again")]
     Contended,
+    /// The [`CatalogCheck`] has refused.
+    #[error(transparent)]
+    NoRoom(TopicError),
 }
 
 impl CatalogError {
@@ -39,6 +48,7 @@ impl CatalogError {
         match self {
             Self::Apply(error) => error.code(),
             Self::Contended => Code::Overloaded,
+            Self::NoRoom(error) => error.code(),
         }
     }
 }
@@ -88,6 +98,11 @@ impl Node {
         tokio::time::timeout(timeout, round).await == Ok(Ok(()))
     }
 
+    /// Makes [`edit_catalog`](Self::edit_catalog) ask `check` from now on. Only the first call counts.
+    pub fn check_catalog_with(&self, check: CatalogCheck) {
+        self.catalog_check.get_or_init(|| check);
+    }
+
     /// Stores the writes that `decide` makes of the latest catalog, and starts over if the entry `guard` has
     /// changed meanwhile. Every edit that can invalidate a decision must write `guard`.
     pub async fn edit_catalog<T, E, F>(
@@ -106,6 +121,10 @@ impl Node {
             let (writes, result) = decide(catalog.clone()).await?;
             if writes.is_empty() {
                 return Ok(result);
+            }
+            if let Some(check) = self.catalog_check.get() {
+                let checked = check(&catalog, &writes).await;
+                checked.map_err(CatalogError::NoRoom)?;
             }
             let expected = (guard.to_owned(), catalog.get(guard).cloned());
             let edited = self.store.edit_catalog(CatalogEdit { expected, writes });

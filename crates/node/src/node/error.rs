@@ -15,6 +15,9 @@ use pilgrimage_core::types::{
 use pilgrimage_engine::queue::Uncopied;
 use pilgrimage_metadata as metadata;
 
+/// The setting that [`TopicError::Settings`] names while a node is too near its memory limit for new work.
+pub const MEMORY_LIMIT: &str = "memory_limit";
+
 /// Why a broker could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -161,6 +164,8 @@ impl TopicError {
             Self::Exists(_) => Code::TopicExists,
             Self::InvalidName(_) | Self::Reserved(_) => Code::InvalidName,
             Self::Settings(it) if Uncopied::is_cause_of(it) => Code::Overloaded,
+            // It is no setting of a topic, and the released enum can gain no variant.
+            Self::Settings(it) if it.setting == MEMORY_LIMIT => Code::Overloaded,
             Self::Settings(_) => Code::InvalidSettings,
             Self::LimitReached(_) => Code::LimitReached,
             Self::BeyondEnd { .. } => Code::OffsetOutOfRange,

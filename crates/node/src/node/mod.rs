@@ -24,8 +24,8 @@ mod shutdown_marker;
 mod topic_change;
 mod topics;
 
-pub use catalog::CatalogError;
 pub use catalog::KnowsCatalog;
+pub use catalog::{CatalogCheck, CatalogError};
 pub use catch_up::CatchUp;
 pub use clock::{ClusterClock, Hold, HoldCause, SharedTime};
 pub(crate) use clock::{mark_restored, wall_clock};
@@ -33,7 +33,7 @@ pub(crate) use dir_lock::claim as lock_directory;
 pub(crate) use disk_space::Space;
 pub use disk_space::kept_free;
 pub use encryption::ListMasterKeys;
-pub use error::{OpenError, TopicError, UnknownPartition};
+pub use error::{MEMORY_LIMIT, OpenError, TopicError, UnknownPartition};
 pub use fatal::Fatal;
 pub use handover::{Handover, Pause};
 pub(crate) use keyring::Keyring;
@@ -66,7 +66,7 @@ use crate::partition::ColdStore;
 use pilgrimage_cluster::{Gossip, Hello};
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::telemetry::Stats;
-use pilgrimage_core::types::memory::MemoryPlan;
+use pilgrimage_core::types::memory::{MemoryPlan, Pressure};
 use pilgrimage_core::types::{Clock, Incarnation, NodeId, Timestamp};
 use pilgrimage_metadata::{Store, View};
 use pilgrimage_storage::FileCache;
@@ -92,6 +92,8 @@ pub struct Node {
     contact: Contact,
     space: Arc<Space>,
     memory: MemoryPlan,
+    is_short_of_memory: AtomicBool,
+    catalog_check: OnceLock<CatalogCheck>,
     leaving: AtomicBool,
     fatal: watch::Sender<Option<Fatal>>,
     stop_request: CancellationToken,
@@ -106,6 +108,34 @@ impl Node {
     /// How it divides its memory.
     pub fn memory(&self) -> MemoryPlan {
         self.memory
+    }
+
+    /// Whether the process is too near its memory limit for new work.
+    pub fn pressure(&self) -> Pressure {
+        match self.is_short_of_memory.load(Ordering::Relaxed) {
+            true => Pressure::High,
+            false => Pressure::Normal,
+        }
+    }
+
+    pub fn set_pressure(&self, pressure: Pressure) {
+        (self.is_short_of_memory).store(pressure == Pressure::High, Ordering::Relaxed);
+    }
+
+    /// Frees what the logs can read again from the disk or the object store.
+    pub async fn drop_caches(&self) {
+        self.files.drop_caches();
+        if let Some(cold) = &self.cold_store {
+            cold.reader.drop_cache();
+        }
+        for replica in self.topics().values().flat_map(|topic| topic.hosted()) {
+            let unloaded = replica.with_log(|log| {
+                log.unload_producers();
+                Ok(())
+            });
+            // A replica that is closed or offline has nothing to free.
+            let _ = unloaded.await;
+        }
     }
 
     pub fn id(&self) -> NodeId {

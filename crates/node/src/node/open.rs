@@ -200,6 +200,8 @@ impl Opened {
             contact: Contact::new(),
             space,
             memory,
+            is_short_of_memory: AtomicBool::new(false),
+            catalog_check: std::sync::OnceLock::new(),
             leaving: AtomicBool::new(false),
             fatal: watch::Sender::default(),
             stop_request: CancellationToken::new(),

@@ -77,6 +77,9 @@ pub struct ExtraOptions {
     /// The bytes of memory from which the broker derives its budgets and caches, apart from that of `object_store`. At
     /// least 192 MiB.
     pub memory_limit: Option<u64>,
+    /// The bytes of memory that the whole process may use, with the program that embeds the broker. Near them, the broker
+    /// refuses new work and drops its caches. It has no effect on macOS.
+    pub process_memory_limit: Option<u64>,
 }
 
 /// How a broker meets other nodes.

@@ -82,8 +82,10 @@ pub enum AppendError {
         /// The partition.
         partition: TopicPartition,
     },
-    /// Too many bytes wait for this partition.
-    #[error("{partition} has more than {waiting} bytes of appends waiting")]
+    /// Too many bytes wait for this partition, or its leader has too little memory left.
+    #[error(
+        "{partition} has more than {waiting} bytes of appends waiting, or its leader is near its memory_limit"
+    )]
     Overloaded {
         /// The partition.
         partition: TopicPartition,

@@ -169,6 +169,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("GET /v1/cluster", &["describe cluster"], OK),
     ("GET /v1/cluster/history", &["describe cluster"], OK),
     ("GET /v1/cluster/level", &["describe cluster"], OK),
+    ("GET /v1/cluster/memory", &["describe cluster"], OK),
     ("GET /v1/cluster/time", &["describe cluster"], OK),
     ("GET /v1/encryption", &["describe cluster"], OK),
     ("GET /v1/node", &["describe cluster"], OK),

@@ -7,6 +7,7 @@
 //! Only completed generations are stored. A new coordinator starts from the last one, and members repeat a rebalance
 //! that was under way. No reply may be sent before all [`Effects`] so far are committed.
 
+pub(super) mod footprint;
 mod membership;
 mod messages;
 mod offsets;

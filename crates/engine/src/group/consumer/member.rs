@@ -43,6 +43,10 @@ pub(in crate::group) struct Wanted {
 }
 
 impl Wanted {
+    pub(in crate::group) fn has_pattern(&self) -> bool {
+        self.pattern.is_some()
+    }
+
     /// Those of `topics` that it asks for; some of them twice.
     pub(in crate::group) fn find<'a>(
         &'a self,
@@ -61,7 +65,7 @@ impl Wanted {
 }
 
 /// Our id for the member id that a client chose.
-pub(super) fn member_id(id: &str) -> MemberId {
+pub(in crate::group) fn member_id(id: &str) -> MemberId {
     MemberId(XxHash3_128::oneshot(id.as_bytes()) as u64)
 }
 

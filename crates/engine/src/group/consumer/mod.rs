@@ -11,13 +11,12 @@ mod view;
 
 use std::collections::BTreeSet;
 
-pub(super) use member::{Consumer, Wanted, stored_bytes};
+pub(super) use member::{Consumer, Wanted, member_id, stored_bytes};
 pub use messages::{Assigned, Described, DescribedMember, Heartbeat, Partitions, Pattern};
 pub use view::{describe, subscription};
 
 use pilgrimage_core::types::{Partition, TopicId, limits};
 
-use self::member::member_id;
 use super::classic::{self, Commits, Refusal, Sender};
 use super::state::{Member, Slot};
 use super::{Change, Group, MemberId, Phase, Topics};

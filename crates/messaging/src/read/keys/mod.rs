@@ -121,6 +121,11 @@ impl KeyIndexes {
         }
     }
 
+    /// Drops all indexes. A search that runs keeps its own.
+    pub(crate) fn clear(&self) {
+        self.indexes.clear();
+    }
+
     fn of(&self, partition: PartitionKey) -> SharedIndex {
         if self.budget.available_permits() < self.bytes / 8 {
             self.indexes.retain(|other, index| {

@@ -1,0 +1,111 @@
+//! Reports who uses each part of the nodes' accounts.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use super::Admin;
+use pilgrimage_api::v1::{
+    AccountPart, AccountPartFields, ClusterMemory, ClusterMemoryFields, NodeMemory,
+    NodeMemoryFields, PartUserFields,
+};
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::Capability;
+use pilgrimage_core::types::memory::Pressure;
+use pilgrimage_messaging::budget::{PartUsage, Unit};
+use pilgrimage_node::node::name_of;
+use pilgrimage_node::node::rpc::ask;
+use pilgrimage_storage::platform::anonymous_memory;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// Most users that are listed for a part, which also bounds the labels of metrics.
+const LISTED_USERS: usize = 10;
+/// From this share on, the part for objects is reported as a problem. One user alone is refused a little above it.
+const NEARLY_FULL_PERCENT: usize = 85;
+
+/// Whose names a report may show.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ShownUsers {
+    /// Everybody's.
+    All,
+    /// Only this user's.
+    Only(String),
+}
+
+/// Returns a node's account.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ReadAccount(pub(crate) ShownUsers);
+
+ask!(ReadAccount, "/node/account", Control, NodeMemory);
+
+fn describe(usage: PartUsage, shown: &ShownUsers) -> AccountPart {
+    let mut users = usage.users;
+    if let ShownUsers::Only(name) = shown {
+        users.retain(|(user, _)| **user == **name);
+    }
+    users.sort_by_key(|(_, used)| Reverse(*used));
+    let users = users.into_iter().take(LISTED_USERS).map(|(user, used)| {
+        let (user, used) = (user.to_string(), used as u64);
+        PartUserFields { user, used }.into()
+    });
+    let unit = match usage.part.unit {
+        Unit::Bytes => "bytes",
+        Unit::Count => "count",
+    };
+    AccountPart::from(AccountPartFields {
+        name: usage.part.name.into(),
+        unit: unit.into(),
+        size: usage.size as u64,
+        used: usage.used as u64,
+        users: users.collect(),
+    })
+}
+
+impl Admin {
+    /// The account of this node.
+    #[boxed]
+    pub async fn node_memory(&self, shown: &ShownUsers) -> NodeMemory {
+        let parts = self.messaging.usage().await.into_iter();
+        NodeMemory::from(NodeMemoryFields {
+            node: name_of(&self.node.view(), self.node.id()),
+            limit: self.node.memory().limit(),
+            resident: anonymous_memory(),
+            under_pressure: self.node.pressure() == Pressure::High,
+            parts: parts.map(|part| describe(part, shown)).collect(),
+        })
+    }
+
+    /// The accounts of all nodes that respond in time.
+    #[boxed]
+    pub async fn cluster_memory(&self, shown: &ShownUsers) -> ClusterMemory {
+        let (view, ask) = (self.node.view(), &ReadAccount(shown.clone()));
+        let asks_others = self.node.allows(Capability::MemoryAccounts);
+        let accounts = view.nodes().map(|node| async move {
+            if node.id == self.node.id() {
+                return Some(self.node_memory(shown).await);
+            }
+            let asked = (asks_others && node.status.is_live())
+                .then(|| self.node.peering().ask(node.id, ask, &[]))?;
+            let response = tokio::time::timeout(REQUEST_TIMEOUT, asked).await;
+            Some(response.ok()?.ok()?.0)
+        });
+        let nodes = join_all(accounts).await.into_iter().flatten().collect();
+        ClusterMemoryFields { nodes }.into()
+    }
+
+    /// Says so if new objects are refused, or soon will be.
+    pub(super) fn object_problem(&self) -> Option<String> {
+        let PartUsage { used, size, .. } = self.messaging.object_usage()?;
+        (size / 100 * NEARLY_FULL_PERCENT <= used).then(|| {
+            format!(
+                "its topics, queues, groups, subscriptions and schedules take {} of the {} MiB that memory_limit \
+                 gives them, and those that do not fit are refused; delete some, or raise the limit",
+                used >> 20,
+                size >> 20
+            )
+        })
+    }
+}

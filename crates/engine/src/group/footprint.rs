@@ -1,0 +1,82 @@
+//! The memory of a group, and how much a request adds to it, so that the node can refuse the request first.
+
+use pilgrimage_core::types::memory::cost;
+use pilgrimage_core::types::{Partition, Shape, TopicId, TopicName};
+
+pub use super::classic::footprint::{of_join, of_sync};
+
+use super::classic::{self, Commits, offset_metadata};
+use super::consumer::{self, Heartbeat};
+use super::{Group, Offsets, Poll, Topics};
+
+/// The bytes that the group takes.
+pub fn of_group(group: &Group) -> usize {
+    // The cost of a schedule includes its group.
+    if group.schedule.is_some() {
+        return 0;
+    }
+    let assigned = group.shared.values().map(|it| it.slots.len());
+    let offsets = (group.offsets.values()).map(|it| it.offsets.len() + it.negative.len());
+    let pending = group.pending.iter().map(|it| it.offsets.len());
+    let partitions: usize = assigned.chain(offsets).chain(pending).sum();
+    let metadata = group.offsets.values().flat_map(|it| it.metadata.values());
+    cost::GROUP
+        + partitions * cost::GROUP_PARTITION
+        + metadata.map(String::len).sum::<usize>()
+        + group.pending_metadata_bytes()
+        + group.members.len() * cost::MEMBER
+        + consumer::stored_bytes(group, None)
+        + (group.classic.as_deref()).map_or(0, classic::footprint::of_members)
+}
+
+/// The topics whose new partitions the group assigns by itself; none if a pattern may make it read any topic.
+pub fn assigned_topics(group: &Group) -> Option<impl Iterator<Item = &TopicName>> {
+    let has_patterns = group.members.values().any(|member| match &member.consumer {
+        Some(consumer) => consumer.wanted.has_pattern(),
+        None => member.subscription.has_patterns(),
+    });
+    (!has_patterns).then(|| group.shared.values().map(|it| &it.name))
+}
+
+/// The bytes that this poll adds to the group. Its commits are of partitions that were charged when they were assigned.
+pub fn of_poll(group: &Group, poll: &Poll, topics: &Topics) -> usize {
+    let wanted = poll.subscription.iter().flat_map(|it| it.find(topics));
+    let is_new = !group.members.contains_key(&poll.member);
+    usize::from(is_new) * cost::MEMBER + of_topics(group, wanted.map(|(_, shape)| shape))
+}
+
+/// The bytes that this heartbeat adds to the group. A regular expression counts as if it matched every topic.
+pub fn of_heartbeat(group: &Group, heartbeat: &Heartbeat, topics: &Topics) -> usize {
+    let named = (heartbeat.topics.iter().flatten()).filter_map(|name| topics.get(name));
+    let is_new = !(group.members).contains_key(&consumer::member_id(&heartbeat.member));
+    let pattern = heartbeat.pattern.iter().filter(|_| is_new);
+    let matched = pattern.flat_map(|_| topics.values());
+    usize::from(is_new) * cost::MEMBER + of_topics(group, named.chain(matched))
+}
+
+fn of_topics<'a>(group: &Group, topics: impl Iterator<Item = &'a Shape>) -> usize {
+    let new = topics.filter(|it| !group.shared.contains_key(&it.id));
+    new.map(|it| it.partitions as usize).sum::<usize>() * cost::GROUP_PARTITION
+}
+
+/// The bytes that storing these offsets adds to the group.
+pub fn of_offsets(group: &Group, offsets: &Offsets) -> usize {
+    let each = offsets.iter().flat_map(|(topic, offsets)| {
+        let partitions = offsets.keys();
+        partitions.map(|partition| of_offset(group, *topic, *partition))
+    });
+    each.sum()
+}
+
+/// The same for the offsets of a Kafka client.
+pub fn of_commits(group: &Group, commits: &Commits) -> usize {
+    let each = commits.iter().map(|(&(topic, partition), commit)| {
+        let stored = offset_metadata(group, topic, partition).len();
+        of_offset(group, topic, partition) + commit.metadata.len().saturating_sub(stored)
+    });
+    each.sum()
+}
+
+fn of_offset(group: &Group, topic: TopicId, partition: Partition) -> usize {
+    usize::from(group.offset(topic, partition).is_none()) * cost::GROUP_PARTITION
+}

@@ -1,0 +1,42 @@
+//! What the operator and the watch on resident memory need from all features together.
+
+use std::sync::Arc;
+
+use crate::Messaging;
+use crate::budget::PartUsage;
+use pilgrimage_core::types::memory::Pressure;
+
+impl Messaging {
+    /// Starts to keep the count of objects current.
+    pub fn start_counting_objects(&self) {
+        let objects = Arc::clone(&self.coordinators.objects);
+        self.node.tasks().spawn("objects", objects.keep_counted());
+    }
+
+    /// The use of the part for objects, as of its last count; none without a memory limit.
+    pub fn object_usage(&self) -> Option<PartUsage> {
+        self.coordinators.objects.usage()
+    }
+
+    /// The use of every part of the node's account.
+    pub async fn usage(&self) -> Vec<PartUsage> {
+        self.coordinators.objects.count().await;
+        let mut parts = Vec::from_iter(self.object_usage());
+        parts.extend(self.budgets.account.usage());
+        parts
+    }
+
+    /// Under high pressure, records and new objects are refused, and large requests run one at a time.
+    pub fn set_pressure(&self, pressure: Pressure) {
+        self.node.set_pressure(pressure);
+        self.budgets.account.set_pressure(pressure);
+    }
+
+    /// Frees everything that can be read or computed again.
+    pub async fn drop_caches(&self) {
+        self.schemas.drop_cache();
+        self.reader.key_indexes.clear();
+        self.queues.backlogs.drop_cache();
+        self.node.drop_caches().await;
+    }
+}

@@ -1,0 +1,199 @@
+//! Charges groups and queues to the node that coordinates them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::ledger::{Source, Tally};
+use super::{Books, NoRoom, Objects, Purpose};
+use pilgrimage_core::types::memory::cost;
+use pilgrimage_core::types::{GroupName, Partition, TopicName};
+use pilgrimage_engine::group::{self, Group, Topics, footprint};
+use pilgrimage_engine::queue::Settings;
+use pilgrimage_node::coordinator::{Desk, Held, Subject};
+
+/// How long a count waits for a coordinator. One that is late is counted when its turn comes.
+const COUNT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// What a request is about to add to a group or a queue.
+pub struct Growth {
+    kind: &'static str,
+    name: GroupName,
+    bytes: usize,
+    purpose: Purpose,
+}
+
+impl Growth {
+    /// For a request that adds `bytes` to a group, and creates it if there is none.
+    pub(crate) fn of_group(
+        desk: &mut Desk<'_>,
+        name: &GroupName,
+        bytes: impl FnOnce(&Group, &Topics) -> usize,
+    ) -> Option<Self> {
+        let topics = desk.topics.clone();
+        let (bytes, is_new) = match desk.held(&Subject::Group(name.clone())) {
+            Some(Held::Group(group)) => (bytes(group, &topics), false),
+            Some(Held::Queue(_) | Held::Transaction(_) | Held::Aborted(_)) => return None,
+            None => (cost::GROUP + bytes(&Group::default(), &topics), true),
+        };
+        // The group that records a queue's redrives belongs to that queue.
+        let is_new = is_new && !name.as_str().ends_with(group::REDRIVE);
+        Self::new("group", name, bytes, is_new)
+    }
+
+    /// The same, if the group exists.
+    pub(crate) fn of_existing_group(
+        desk: &mut Desk<'_>,
+        name: &GroupName,
+        bytes: impl FnOnce(&Group, &Topics) -> usize,
+    ) -> Option<Self> {
+        desk.held(&Subject::Group(name.clone()))?;
+        Self::of_group(desk, name, bytes)
+    }
+
+    /// For a request that gives a queue these settings, and creates it if there is none.
+    pub(crate) fn of_queue(
+        desk: &mut Desk<'_>,
+        name: &GroupName,
+        settings: &Settings,
+    ) -> Option<Self> {
+        let topics = desk.topics.clone();
+        let before = match desk.held(&Subject::Group(name.clone())) {
+            Some(Held::Queue(queue)) => queue_cost(queue.settings(), &topics),
+            Some(Held::Group(_) | Held::Transaction(_) | Held::Aborted(_)) => return None,
+            None => 0,
+        };
+        let bytes = queue_cost(settings, &topics).saturating_sub(before);
+        match name.subscription() {
+            // The subscription has been admitted already.
+            Some(_) => Self::new("the queue of subscription", name, bytes, false),
+            None => Self::new("queue", name, bytes, true),
+        }
+    }
+
+    fn new(kind: &'static str, name: &GroupName, bytes: usize, is_new: bool) -> Option<Self> {
+        (bytes != 0).then(|| Self {
+            kind,
+            name: name.clone(),
+            bytes,
+            purpose: if is_new {
+                Purpose::New
+            } else {
+                Purpose::Upkeep
+            },
+        })
+    }
+}
+
+fn queue_cost(settings: &Settings, topics: &Topics) -> usize {
+    let consumed = settings.topics.iter().filter_map(|name| topics.get(name));
+    let partitions: usize = consumed.map(|shape| shape.partitions as usize).sum();
+    cost::QUEUE + partitions * cost::QUEUE_PARTITION
+}
+
+/// What is known about the groups and queues of one coordinator, besides their tally.
+#[derive(Default)]
+pub(super) struct Counted {
+    creators: BTreeMap<GroupName, Arc<str>>,
+    /// What they grow by with each new partition of a topic.
+    per_partition: BTreeMap<TopicName, usize>,
+    /// The same for those that may come to read any topic.
+    per_any_partition: usize,
+}
+
+impl Counted {
+    /// What the groups and queues grow by with each new partition of `topic`.
+    pub(super) fn per_partition_of(&self, topic: &TopicName) -> usize {
+        self.per_any_partition + self.per_partition.get(topic).unwrap_or(&0)
+    }
+
+    fn follow<'a>(&mut self, topics: impl IntoIterator<Item = &'a TopicName>, bytes: usize) {
+        for topic in topics {
+            *self.per_partition.entry(topic.clone()).or_default() += bytes;
+        }
+    }
+}
+
+impl Objects {
+    /// Charges what a request is about to add. It must run in the coordinator of `partition`, as the counts do.
+    pub(crate) fn charge(
+        &self,
+        partition: Partition,
+        creator: Option<&Arc<str>>,
+        growth: impl FnOnce() -> Option<Growth>,
+    ) -> Result<(), NoRoom> {
+        let growth = self.is_limited().then(growth).flatten();
+        let Some((growth, mut books)) = growth.and_then(|it| Some((it, self.books()?))) else {
+            return Ok(());
+        };
+        let (source, pressure) = (Source::Coordinator(partition), self.node.pressure());
+        let Growth { bytes, purpose, .. } = growth;
+        if let Err(lack) = (books.ledger).charge(source, creator, bytes, purpose, pressure) {
+            let name = growth.name.subscription().unwrap_or(growth.name.as_str());
+            return Err(self.no_room(format!("{} {name}", growth.kind), bytes, lack));
+        }
+        if let Some(creator) = creator {
+            let creators = &mut books.coordinators.entry(partition).or_default().creators;
+            creators.entry(growth.name).or_insert(creator.clone());
+        }
+        Ok(())
+    }
+
+    pub(super) async fn count_coordinators(self: &Arc<Self>) {
+        let hosted = self.hosted.load_full();
+        let mut led = BTreeMap::from_iter(hosted.iter());
+        led.retain(|_, (handle, _)| handle.role().leads);
+        if let Some(mut books) = self.books() {
+            let Books {
+                ledger,
+                coordinators,
+                ..
+            } = &mut *books;
+            for (partition, _) in coordinators.extract_if(.., |at, _| !led.contains_key(at)) {
+                ledger.replace(Source::Coordinator(partition), Tally::default());
+            }
+        }
+        let counts = led.into_iter().map(|(&partition, (_, coordinator))| {
+            let objects = self.clone();
+            let count = coordinator.begin(move |desk| objects.count_desk(partition, desk));
+            tokio::time::timeout(COUNT_TIMEOUT, count)
+        });
+        if !(join_all(counts).await.iter()).all(|count| matches!(count, Ok(Ok(_)))) {
+            self.touch();
+        }
+    }
+
+    fn count_desk(&self, partition: Partition, desk: &Desk<'_>) {
+        // Only this coordinator's task uses its creators, so the lock is not held for the count.
+        let creators = self.books().map(|mut books| {
+            std::mem::take(&mut books.coordinators.entry(partition).or_default().creators)
+        });
+        let mut creators = creators.unwrap_or_default();
+        let (mut tally, mut counted) = (Tally::default(), Counted::default());
+        for (name, held) in desk.groups() {
+            let bytes = match held {
+                Held::Group(group) => {
+                    match footprint::assigned_topics(group) {
+                        Some(topics) => counted.follow(topics, cost::GROUP_PARTITION),
+                        None => counted.per_any_partition += cost::GROUP_PARTITION,
+                    }
+                    footprint::of_group(group)
+                }
+                Held::Queue(queue) => {
+                    counted.follow(&queue.settings().topics, cost::QUEUE_PARTITION);
+                    queue_cost(queue.settings(), &desk.topics)
+                }
+                Held::Transaction(_) | Held::Aborted(_) => continue,
+            };
+            let known = creators.remove_entry(name);
+            tally.add(known.as_ref().map(|(_, creator)| creator), bytes);
+            counted.creators.extend(known);
+        }
+        if let Some(mut books) = self.books() {
+            books.ledger.replace(Source::Coordinator(partition), tally);
+            books.coordinators.insert(partition, counted);
+        }
+    }
+}

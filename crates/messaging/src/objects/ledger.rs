@@ -1,0 +1,192 @@
+//! How much of the memory for objects is in use, by whom, and whether there is room for more. Pure.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use pilgrimage_core::types::Partition;
+use pilgrimage_core::types::memory::Pressure;
+
+/// A user gets at most all but one of this many parts of what the others leave.
+const RESERVE_PARTS: usize = 8;
+/// What exists may overdraw by one of this many parts of the size.
+const OVERDRAFT_PARTS: usize = 8;
+
+/// The user who asks for an object, if that is known.
+pub(crate) type Creator = Option<Arc<str>>;
+
+/// What the memory is needed for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Purpose {
+    /// A further object.
+    New,
+    /// To keep what exists working, as when a consumer returns to its group. It may overdraw, so that a full node can
+    /// still be drained.
+    Upkeep,
+}
+
+/// Why there is no room.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Lack {
+    /// The process is near its limit, which passes.
+    Pressure,
+    Full {
+        used: usize,
+        size: usize,
+    },
+    /// What is left is kept for other users.
+    Share {
+        held: usize,
+        size: usize,
+    },
+}
+
+/// Where objects are counted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Source {
+    Metadata,
+    /// The coordinator of this partition of `__groups`.
+    Coordinator(Partition),
+}
+
+/// Bytes in all, and by user.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Tally {
+    pub(super) total: usize,
+    pub(super) users: BTreeMap<Arc<str>, usize>,
+}
+
+impl Tally {
+    pub(super) fn add(&mut self, user: Option<&Arc<str>>, bytes: usize) {
+        self.total += bytes;
+        if let Some(user) = user {
+            *self.users.entry(user.clone()).or_default() += bytes;
+        }
+    }
+}
+
+/// The last count of each source, with what has been charged since.
+#[derive(Debug)]
+pub(super) struct Ledger {
+    pub(super) size: usize,
+    tallies: BTreeMap<Source, Tally>,
+    /// What was charged without room, less what has been freed since. It is relative, so that a node that starts with
+    /// more than fits has an overdraft too.
+    overdraft: usize,
+}
+
+impl Ledger {
+    pub(super) fn new(size: usize) -> Self {
+        Self {
+            size,
+            tallies: BTreeMap::new(),
+            overdraft: 0,
+        }
+    }
+
+    pub(super) fn used(&self) -> usize {
+        self.tallies.values().map(|tally| tally.total).sum()
+    }
+
+    pub(super) fn users(&self) -> BTreeMap<Arc<str>, usize> {
+        let mut sum = Tally::default();
+        for (user, bytes) in self.tallies.values().flat_map(|tally| &tally.users) {
+            sum.add(Some(user), *bytes);
+        }
+        sum.users
+    }
+
+    /// Takes in a new count.
+    pub(super) fn replace(&mut self, source: Source, tally: Tally) {
+        let total = tally.total;
+        let before = self.tallies.insert(source, tally).map_or(0, |it| it.total);
+        self.overdraft = self.overdraft.saturating_sub(before.saturating_sub(total));
+    }
+
+    pub(super) fn charge(
+        &mut self,
+        source: Source,
+        creator: Option<&Arc<str>>,
+        bytes: usize,
+        purpose: Purpose,
+        pressure: Pressure,
+    ) -> Result<(), Lack> {
+        match (purpose, self.check_room(creator, bytes)) {
+            (Purpose::New, Ok(())) if pressure == Pressure::High => return Err(Lack::Pressure),
+            (_, Ok(())) => {}
+            (Purpose::Upkeep, Err(_)) if self.overdraft + bytes <= self.size / OVERDRAFT_PARTS => {
+                self.overdraft += bytes;
+            }
+            (_, Err(lack)) => return Err(lack),
+        }
+        self.tallies.entry(source).or_default().add(creator, bytes);
+        Ok(())
+    }
+
+    fn check_room(&self, creator: Option<&Arc<str>>, bytes: usize) -> Result<(), Lack> {
+        let (used, size) = (self.used(), self.size);
+        let free = size.saturating_sub(used);
+        if free < bytes {
+            return Err(Lack::Full { used, size });
+        }
+        let Some(user) = creator else { return Ok(()) };
+        let held = self.tallies.values().filter_map(|it| it.users.get(user));
+        let held = held.sum();
+        match (free + held) / RESERVE_PARTS <= free - bytes {
+            true => Ok(()),
+            false => Err(Lack::Share { held, size }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GROUPS: Source = Source::Coordinator(Partition(3));
+
+    /// Charges one byte at a time, and returns how many fit and why no more do.
+    fn fill(ledger: &mut Ledger, user: Option<&str>, purpose: Purpose) -> (usize, Lack) {
+        let user = user.map(Arc::from);
+        let mut charge = || ledger.charge(GROUPS, user.as_ref(), 1, purpose, Pressure::Normal);
+        (0..).find_map(|n| Some((n, charge().err()?))).unwrap()
+    }
+
+    fn counted(total: usize) -> Tally {
+        let users = BTreeMap::new();
+        Tally { total, users }
+    }
+
+    #[test]
+    fn each_user_leaves_room_for_the_next() {
+        let (ledger, size) = (&mut Ledger::new(6400), 6400);
+        let share = |held| (held, Lack::Share { held, size });
+        assert_eq!(fill(ledger, Some("ada"), Purpose::New), share(5600));
+        assert_eq!(fill(ledger, Some("bob"), Purpose::New), share(700));
+        let full = Lack::Full { used: size, size };
+        assert_eq!(fill(ledger, None, Purpose::New), (100, full));
+        let users = [("ada".into(), 5600), ("bob".into(), 700)];
+        assert_eq!(ledger.users(), users.into());
+    }
+
+    #[test]
+    fn upkeep_overdraws_by_a_bounded_amount_however_much_was_stored() {
+        let ledger = &mut Ledger::new(800);
+        ledger.replace(Source::Metadata, counted(5000));
+        assert_eq!(fill(ledger, None, Purpose::New).0, 0);
+        assert_eq!(fill(ledger, None, Purpose::Upkeep).0, 100);
+        ledger.replace(GROUPS, counted(70));
+        assert_eq!(fill(ledger, None, Purpose::Upkeep).0, 30);
+    }
+
+    #[test]
+    fn under_pressure_only_upkeep_is_charged() {
+        let mut ledger = Ledger::new(800);
+        let charged = [Purpose::New, Purpose::Upkeep]
+            .map(|purpose| ledger.charge(GROUPS, None, 1, purpose, Pressure::High));
+        assert_eq!(charged, [Err(Lack::Pressure), Ok(())]);
+    }
+}

@@ -1,0 +1,211 @@
+//! The part of a node's account for what users create: topics, partitions, queues, groups, subscriptions, schedules,
+//! schemas and users.
+//!
+//! Its use is counted from the metadata and the coordinators, so it is right after a start, a failover or a deletion,
+//! and none of these is ever refused. A request is charged an estimate before it runs, which the next count replaces.
+//! Creators are kept only in memory. Without a memory limit, nothing is counted.
+
+mod groups;
+mod ledger;
+mod metadata;
+
+pub use groups::Growth;
+pub(crate) use ledger::Creator;
+pub use ledger::Purpose;
+pub(crate) use metadata::{Reserve, Reserved};
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use self::ledger::{Lack, Ledger};
+use crate::budget::{Exhausted, Holder, Part, PartUsage};
+use crate::coordinators::Hosted;
+use pilgrimage_core::types::{InvalidSettings, Partition};
+use pilgrimage_node::node::{MEMORY_LIMIT, Node, TopicError, name_of};
+
+const PART: Part = Part::memory("objects", Exhausted::Requests);
+/// The shortest time between two counts in the background.
+const COUNT_INTERVAL: Duration = Duration::from_secs(1);
+/// After a count, the node waits at least so many times as long as it took.
+const REST_FACTOR: u32 = 20;
+
+/// The user on whose behalf this runs.
+pub(crate) fn creator() -> Creator {
+    Holder::default().user_name().cloned()
+}
+
+/// A node has no room for an object.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct NoRoom {
+    node: String,
+    /// What was asked for, such as `topic orders`.
+    object: String,
+    bytes: usize,
+    lack: Lack,
+}
+
+impl NoRoom {
+    /// Whether the same request may succeed shortly.
+    pub(crate) fn is_temporary(&self) -> bool {
+        self.lack == Lack::Pressure
+    }
+
+    /// The cause and the remedy, as a sentence about the setting.
+    pub(crate) fn explain(&self) -> InvalidSettings {
+        let Self { node, object, .. } = self;
+        let mib = |bytes: usize| format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20));
+        let cause = match self.lack {
+            Lack::Pressure => return nearly_reached(node),
+            Lack::Full { used, size } => {
+                format!("{} of the {} for objects are in use", mib(used), mib(size))
+            }
+            Lack::Share { held, size } => format!(
+                "your objects take {} of {}, and some room is kept for other users",
+                mib(held),
+                mib(size)
+            ),
+        };
+        let why = format!(
+            "of node {node} leaves no room for {object}, which needs {} KiB: {cause}; delete topics, queues, groups, \
+             subscriptions or schedules, or raise the limit",
+            self.bytes.div_ceil(1024)
+        );
+        let setting = MEMORY_LIMIT.into();
+        InvalidSettings { setting, why }
+    }
+}
+
+/// Why a node takes no new work under high pressure.
+pub(crate) fn nearly_reached(node: &str) -> InvalidSettings {
+    InvalidSettings {
+        setting: MEMORY_LIMIT.into(),
+        why: format!(
+            "of node {node} is nearly reached, so it takes no new work; try again shortly"
+        ),
+    }
+}
+
+impl From<NoRoom> for TopicError {
+    fn from(no_room: NoRoom) -> Self {
+        match no_room.is_temporary() {
+            true => Self::Settings(no_room.explain()),
+            false => Self::LimitReached(no_room.explain().to_string()),
+        }
+    }
+}
+
+/// All that is known of the objects, under one lock, so that concurrent requests cannot share the last room.
+struct Books {
+    ledger: Ledger,
+    metadata: metadata::Claims,
+    coordinators: BTreeMap<Partition, groups::Counted>,
+}
+
+/// Counts the objects of a node, and refuses those that do not fit.
+pub(crate) struct Objects {
+    node: Arc<Node>,
+    hosted: Arc<ArcSwap<Hosted>>,
+    /// None without a memory limit.
+    books: Option<Mutex<Books>>,
+    /// Whether groups or queues may have changed since their last count.
+    is_stale: AtomicBool,
+    /// Counts take turns, and all who wait for one share it.
+    counting: Semaphore,
+    counts_begun: AtomicU64,
+}
+
+impl Objects {
+    pub(crate) fn new(node: &Arc<Node>, hosted: &Arc<ArcSwap<Hosted>>) -> Arc<Self> {
+        let books = node.memory().objects().map(|size| Books {
+            ledger: Ledger::new(size),
+            metadata: metadata::Claims::default(),
+            coordinators: BTreeMap::new(),
+        });
+        let objects = Arc::new(Self {
+            node: node.clone(),
+            hosted: hosted.clone(),
+            books: books.map(Mutex::new),
+            is_stale: AtomicBool::new(true),
+            counting: Semaphore::new(1),
+            counts_begun: AtomicU64::new(0),
+        });
+        objects.count_metadata();
+        node.check_catalog_with(metadata::catalog_check(Arc::downgrade(&objects)));
+        objects
+    }
+
+    pub(crate) fn is_limited(&self) -> bool {
+        self.books.is_some()
+    }
+
+    fn books(&self) -> Option<MutexGuard<'_, Books>> {
+        let books = self.books.as_ref()?.lock();
+        Some(books.unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn no_room(&self, object: String, bytes: usize, lack: Lack) -> NoRoom {
+        NoRoom {
+            node: name_of(&self.node.view(), self.node.id()),
+            object,
+            bytes,
+            lack,
+        }
+    }
+
+    /// Notes that a coordinator has been asked something.
+    pub(crate) fn touch(&self) {
+        self.is_stale.store(true, Ordering::Relaxed);
+    }
+
+    /// Counts everything again.
+    pub(crate) async fn count(self: &Arc<Self>) {
+        if !self.is_limited() {
+            return;
+        }
+        let begun = self.counts_begun.load(Ordering::Relaxed);
+        let _turn = self.counting.acquire().await;
+        if self.counts_begun.load(Ordering::Relaxed) == begun {
+            self.counts_begun.fetch_add(1, Ordering::Relaxed);
+            self.count_coordinators().await;
+        }
+        self.count_metadata();
+    }
+
+    /// Keeps the counts current for as long as the node runs.
+    pub(crate) async fn keep_counted(self: Arc<Self>) {
+        let (stop, mut seen) = (self.node.tasks().stopping(), self.node.view());
+        let counting = async {
+            while self.is_limited() {
+                let (started, view) = (Instant::now(), self.node.view());
+                // New partitions and new leaders change what the coordinators hold.
+                let has_changed = !view.same_topics(&seen) || !view.same_partitions(&seen);
+                seen = view;
+                match self.is_stale.swap(false, Ordering::Relaxed) || has_changed {
+                    true => self.count().await,
+                    false => self.count_metadata(),
+                }
+                let rest = REST_FACTOR * started.elapsed();
+                tokio::time::sleep(rest.clamp(COUNT_INTERVAL, 10 * COUNT_INTERVAL)).await;
+            }
+        };
+        stop.run_until_cancelled(counting).await;
+    }
+
+    /// The use as of the last count; none without a memory limit.
+    pub(crate) fn usage(&self) -> Option<PartUsage> {
+        let ledger = &self.books()?.ledger;
+        Some(PartUsage {
+            part: PART,
+            size: ledger.size,
+            used: ledger.used(),
+            users: ledger.users().into_iter().collect(),
+        })
+    }
+}
