@@ -4,37 +4,47 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Buf;
+use hyper::StatusCode;
 use hyper::header::{CONTENT_LENGTH, HeaderValue};
-use hyper::{HeaderMap, StatusCode};
-use reqwest::Url;
 use uuid::Uuid;
 
 use super::payload::Payload;
 use super::selection::Selection;
 use super::store::{Definition, unreadable};
 use super::{SubscriptionError, Subscriptions};
+use crate::pending::Delivery;
+use crate::webhook::capacity::{Need, Permit};
+use crate::webhook::exchange::{Rendered, Source};
 use crate::webhook::sender::{Outcome, parse_url};
 use crate::webhook::settings::extra_headers;
 use crate::webhook::signature::SigningKey;
+use crate::webhook::standing::Lane;
+use crate::webhook::target::Target;
 use pilgrimage_api::v1::{DeliveryAttempt, DeliveryAttemptFields, HEADER_SUBSCRIPTION};
 use pilgrimage_core::record::TRACEPARENT;
 use pilgrimage_core::types::{GroupName, Secret, Timestamp};
-use pilgrimage_messaging::Message;
+use pilgrimage_messaging::budget::Holder;
 
 /// The longest wait for the response to a test, whose caller waits too.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a test waits for its turn.
+const TEST_WAIT: Duration = Duration::from_secs(10);
+/// The memory for the headers that identify and sign a request.
+const SIGNATURE_BYTES: usize = 2048;
 
 pub struct Endpoint {
     subscriptions: Arc<Subscriptions>,
     name: GroupName,
     queue: GroupName,
-    url: Url,
-    headers: HeaderMap,
+    pub(super) target: Target,
+    /// Whether the subscription sets `traceparent` itself.
+    has_trace: bool,
     /// The keys that sign, each with its expiry.
     keys: Vec<(SigningKey, Timestamp)>,
     pub(super) selection: Selection,
     timeout: Duration,
-    is_batched: bool,
+    pub(super) is_batched: bool,
 }
 
 impl Endpoint {
@@ -55,12 +65,14 @@ impl Endpoint {
         if let Ok(name) = HeaderValue::from_str(name.as_str()) {
             headers.insert(HEADER_SUBSCRIPTION, name);
         }
+        let owner = definition.owner.as_ref();
+        let owner = owner.map_or_else(Holder::default, |it| Holder::user(it.name.as_str()));
         Ok(Self {
             subscriptions: subscriptions.clone(),
             name: name.clone(),
             queue: definition.queue.clone(),
-            url: parse_url(&secrets.url)?,
-            headers,
+            has_trace: headers.contains_key(TRACEPARENT),
+            target: Target::new(parse_url(&secrets.url)?, headers, owner, name.as_str()),
             keys,
             selection: Selection::new(definition, &secrets)?,
             timeout: Duration::from_millis(settings.timeout_ms.into()),
@@ -68,40 +80,99 @@ impl Endpoint {
         })
     }
 
-    /// Sends one request with these messages.
-    pub(crate) async fn deliver(&self, messages: &[Message]) -> (Outcome, DeliveryAttempt) {
-        let mut payload = match messages {
-            [message] if !self.is_batched => Payload::single(&self.queue, message),
-            _ => Payload::batch(&self.queue, messages),
+    /// What a request for this delivery needs.
+    pub(crate) fn need(&self, lane: Lane, delivery: &Delivery) -> Need {
+        let bytes = self.target.head_bytes() + SIGNATURE_BYTES + delivery.request_bytes();
+        Need { lane, bytes }
+    }
+
+    pub(crate) async fn permit(&self, need: Need) -> Permit {
+        self.subscriptions.sender.permit(&self.target, need).await
+    }
+
+    /// Sends one request with these messages, or a test without any. None if their records could not be read.
+    pub(crate) async fn deliver(
+        &self,
+        delivery: &mut Delivery,
+        permit: Permit,
+    ) -> Option<(Outcome, DeliveryAttempt)> {
+        let timeout = match delivery.messages.is_empty() {
+            true => self.timeout.min(TEST_TIMEOUT),
+            false => self.timeout,
         };
-        // Two of them would make each other invalid.
-        if !self.headers.contains_key(TRACEPARENT) {
-            payload.continue_trace(messages);
-        }
-        self.send(payload, messages, self.timeout).await
+        let mut request = Request::new(self, delivery);
+        let sender = &self.subscriptions.sender;
+        let outcome = sender
+            .post(&self.target, &mut request, permit, timeout)
+            .await?;
+        let attempt = request.attempt(&outcome);
+        Some((outcome, attempt))
     }
 
     pub(super) async fn test(&self) -> DeliveryAttempt {
-        let payload = Payload::test(&self.name, &Uuid::new_v4().to_string());
-        self.send(payload, &[], self.timeout.min(TEST_TIMEOUT))
-            .await
-            .1
+        let mut nothing = Delivery::new(Vec::new(), |_| None);
+        let permit = self.permit(self.need(Lane::DoubtfulFirst, &nothing));
+        if let Ok(permit) = tokio::time::timeout(TEST_WAIT, permit).await
+            && let Some((_, attempt)) = self.deliver(&mut nothing, permit).await
+        {
+            return attempt;
+        }
+        let why = "it was not sent, because other requests have the node's connections or memory for deliveries";
+        Request::new(self, &mut nothing).attempt(&Outcome::Unreachable(why.to_owned()))
+    }
+}
+
+/// One attempt of a delivery.
+struct Request<'a> {
+    endpoint: &'a Endpoint,
+    delivery: &'a mut Delivery,
+    /// Known once it is rendered.
+    id: String,
+    /// Makes the id of a test.
+    nonce: Option<Uuid>,
+    /// The time with which it is signed.
+    at: Timestamp,
+    began: Instant,
+}
+
+impl<'a> Request<'a> {
+    fn new(endpoint: &'a Endpoint, delivery: &'a mut Delivery) -> Self {
+        Self {
+            endpoint,
+            nonce: delivery.messages.is_empty().then(Uuid::new_v4),
+            delivery,
+            id: String::new(),
+            at: endpoint.subscriptions.node.now(),
+            began: Instant::now(),
+        }
     }
 
-    async fn send(
-        &self,
-        payload: Payload,
-        messages: &[Message],
-        timeout: Duration,
-    ) -> (Outcome, DeliveryAttempt) {
+    fn payload(&self) -> Payload {
+        let (endpoint, messages) = (self.endpoint, &self.delivery.messages[..]);
+        let mut payload = match (self.nonce, messages) {
+            (Some(nonce), _) => Payload::test(&endpoint.name, &nonce.to_string()),
+            (None, [one]) if !endpoint.is_batched => Payload::single(&endpoint.queue, &one.message),
+            (None, _) => Payload::batch(&endpoint.queue, messages),
+        };
+        // Two of them would make each other invalid.
+        if !endpoint.has_trace {
+            payload.continue_trace(messages);
+        }
+        payload
+    }
+
+    fn sign(&mut self, payload: Payload) -> Rendered {
         let Payload {
             id,
             mut headers,
             body,
         } = payload;
-        let (now, began) = (self.subscriptions.node.now(), Instant::now());
-        let seconds = now.0 / 1000;
-        let keys = self.keys.iter().filter(|(_, until)| now < *until);
+        let seconds = self.at.0 / 1000;
+        let keys = self
+            .endpoint
+            .keys
+            .iter()
+            .filter(|(_, until)| self.at < *until);
         let signatures: Vec<String> = keys.map(|(key, _)| key.sign(&id, seconds, &body)).collect();
         for (name, value) in [
             ("webhook-id", &id),
@@ -112,32 +183,44 @@ impl Endpoint {
             }
         }
         headers.insert("webhook-timestamp", seconds.into());
-        // The client leaves it out for an empty body, which some servers refuse.
         headers.insert(CONTENT_LENGTH, body.len().into());
-        for (name, value) in &self.headers {
-            headers.append(name, value.clone());
-        }
-        let sender = &self.subscriptions.sender;
-        let outcome = sender.post(&self.url, headers, body, timeout).await;
-        let (status, error) = match &outcome {
+        self.id = id;
+        self.endpoint.target.head(&headers).chain(body)
+    }
+
+    fn attempt(self, outcome: &Outcome) -> DeliveryAttempt {
+        let (status, error) = match outcome {
             Outcome::Status(status @ 200..300, _) => (Some(*status), None),
             Outcome::Status(status, _) => (Some(*status), Some(refusal(*status))),
             Outcome::Unreachable(why) | Outcome::NoResponse(why) => (None, Some(why.clone())),
         };
-        let first = messages.first();
-        let attempt = DeliveryAttempt::from(DeliveryAttemptFields {
-            timestamp: now.0,
-            id,
+        let messages = self.delivery.messages.iter().map(|it| &it.message);
+        let first = messages.clone().next();
+        DeliveryAttempt::from(DeliveryAttemptFields {
+            timestamp: self.at.0,
+            id: self.id,
             topic: first.map(|message| message.topic.to_string()),
             partition: first.map(|message| message.partition.0),
             offset: first.map(|message| message.record.offset.0),
             records: messages.len() as u32,
-            attempt: messages.iter().map(|it| it.attempt).max().unwrap_or(1),
+            attempt: messages.map(|it| it.attempt).max().unwrap_or(1),
             status,
             error,
-            duration_ms: began.elapsed().as_millis() as u64,
-        });
-        (outcome, attempt)
+            duration_ms: self.began.elapsed().as_millis() as u64,
+        })
+    }
+}
+
+impl Source for Request<'_> {
+    async fn render(&mut self) -> Option<Rendered> {
+        let reader = &self.endpoint.subscriptions.queues.message_reader;
+        let payload = self.delivery.load(reader).await.then(|| self.payload());
+        self.delivery.unload_uncached();
+        Some(self.sign(payload?))
+    }
+
+    fn unload(&mut self) {
+        self.delivery.unload();
     }
 }
 

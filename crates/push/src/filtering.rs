@@ -28,6 +28,7 @@ impl Subscriptions {
         }
         Some(self.router.load_full()?.subscribe(Subscriber {
             queue: of.queue.clone(),
+            owner: of.owner.as_ref().map(|it| it.name.as_str().into()),
             filter: endpoint.selection.filter.clone(),
             earlier: endpoint.selection.earlier.clone(),
             latest_per_key: of.settings.latest_per_key,

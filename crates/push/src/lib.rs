@@ -13,6 +13,7 @@ mod filtering;
 mod operations;
 mod payload;
 pub mod peer_server;
+mod pending;
 mod recovery;
 mod selection;
 mod status;
@@ -41,7 +42,6 @@ pub use crate::webhook::settings::Settings;
 use pilgrimage_core::auth::AuthError;
 use pilgrimage_core::types::{Code, InvalidName};
 use pilgrimage_messaging::auth::Access;
-use pilgrimage_messaging::budget::{Budget, Exhausted};
 use pilgrimage_messaging::consumers::Consumers;
 use pilgrimage_messaging::coordinators::Coordinators;
 use pilgrimage_messaging::dead_letters::DeadLetters;
@@ -65,8 +65,6 @@ pub struct Subscriptions {
     consumers: Arc<Consumers>,
     access: Arc<Access>,
     sender: Sender,
-    /// For the records of all deliveries, under a memory limit.
-    memory: Option<Budget>,
     /// Serialises this node's changes, so that they do not conflict with each other.
     editing: Semaphore,
     activities: ArcSwap<Activities>,
@@ -91,11 +89,11 @@ impl Subscriptions {
             dead_letters: messaging.dead_letters.clone(),
             consumers: messaging.consumers.clone(),
             access: messaging.access.clone(),
-            sender: Sender::new(&options.push_allow, options.push_hosts.clone()),
-            memory: node
-                .memory()
-                .deliveries()
-                .map(|bytes| Budget::within(node.memory(), bytes, Exhausted::Responses)),
+            sender: Sender::new(
+                &options.push_allow,
+                options.push_hosts.clone(),
+                &messaging.budgets,
+            ),
             editing: Semaphore::new(1),
             activities: ArcSwap::default(),
             router: ArcSwapOption::empty(),

@@ -7,6 +7,7 @@ use hyper::HeaderMap;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use serde_json::value::RawValue;
 
+use crate::pending::Pending;
 use pilgrimage_api::v1::{
     CLOUDEVENT_BATCH, HEADER_ATTEMPT, HEADER_KEY, HEADER_OFFSET, HEADER_PARTITION, HEADER_TEST,
     HEADER_TIMESTAMP, HEADER_TOMBSTONE, HEADER_TOPIC,
@@ -20,6 +21,10 @@ use pilgrimage_render::json_out::{Layout, put, put_base64, put_stored};
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const TRUE: HeaderValue = HeaderValue::from_static("true");
+
+/// What a record adds to a batch or to a head besides its own bytes, and what each of its headers does.
+const RECORD_FRAME_BYTES: usize = 256;
+const HEADER_FRAME_BYTES: usize = 192;
 
 /// A request before it is addressed and signed.
 pub(super) struct Payload {
@@ -48,6 +53,37 @@ pub(crate) fn is_event(record: &Record) -> bool {
         .any(|(name, _)| name == "ce-specversion")
 }
 
+/// The most that rendering a message allocates. The value of a single one is sent as it is.
+pub(crate) fn rendered_bytes(message: &Message, is_batched: bool) -> usize {
+    let record = &message.record.record;
+    let value = record.value.as_deref().unwrap_or_default();
+    // JSON writes a byte as up to six. A head has it percent-encoded, in a map and on the wire.
+    let frame = RECORD_FRAME_BYTES
+        + message.topic.as_str().len()
+        + HEADER_FRAME_BYTES * record.headers.len()
+        + 6 * (record.size() - value.len());
+    frame
+        + if is_batched {
+            value_bytes(value, record.format)
+        } else {
+            0
+        }
+}
+
+/// The most that a value takes in JSON, where it is base64 unless it is valid in its format.
+fn value_bytes(value: &[u8], format: Format) -> usize {
+    let escape = |byte: &u8| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 1,
+        ..0x20 => 5,
+        _ => 0,
+    };
+    match (format, std::str::from_utf8(value)) {
+        (Format::Json, Ok(_)) => value.len(),
+        (Format::Text, Ok(_)) => value.len() + value.iter().map(escape).sum::<usize>(),
+        (Format::Binary, _) | (_, Err(_)) => value.len().div_ceil(3) * 4,
+    }
+}
+
 impl Payload {
     fn new(id: String, kind: Option<HeaderValue>, attempt: u32, body: Bytes) -> Self {
         let mut headers = HeaderMap::with_capacity(16);
@@ -57,10 +93,10 @@ impl Payload {
     }
 
     /// Continues the trace of the records, if they all have the same context.
-    pub(super) fn continue_trace(&mut self, messages: &[Message]) {
+    pub(super) fn continue_trace(&mut self, messages: &[Pending]) {
         let mut traces = messages
             .iter()
-            .map(|it| TraceContext::of(&it.record.record));
+            .map(|it| TraceContext::of(&it.message.record.record));
         let Some(Some(first)) = traces.next() else {
             return;
         };
@@ -98,14 +134,16 @@ impl Payload {
     }
 
     /// Several records as JSON; as a CloudEvents batch if all of them are events.
-    pub(super) fn batch(queue: &GroupName, messages: &[Message]) -> Self {
+    pub(super) fn batch(queue: &GroupName, pending: &[Pending]) -> Self {
+        let messages = Vec::from_iter(pending.iter().map(|it| &it.message));
         let ids: Vec<String> = messages.iter().map(|it| record_id(queue, it)).collect();
         let are_events = messages.iter().all(|it| is_event(&it.record.record));
         let (kind, start, end) = match are_events {
             true => (HeaderValue::from_static(CLOUDEVENT_BATCH), "[", "]"),
             false => (JSON, "{\"records\":[", "]}"),
         };
-        let mut out = start.as_bytes().to_vec();
+        let mut out = Vec::with_capacity(pending.iter().map(|it| it.rendered).sum());
+        out.extend_from_slice(start.as_bytes());
         for (index, (message, id)) in messages.iter().zip(&ids).enumerate() {
             if index != 0 {
                 out.push(b',');
@@ -116,6 +154,7 @@ impl Payload {
             }
         }
         out.extend_from_slice(end.as_bytes());
+        out.shrink_to_fit();
         let attempt = messages.iter().map(|it| it.attempt).max().unwrap_or(1);
         Self::new(id_of(&ids.concat()), Some(kind), attempt, out.into())
     }
@@ -196,6 +235,18 @@ fn put_event(out: &mut Vec<u8>, record: &Record) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_value_takes_more_in_a_batch_than_was_reserved() {
+        let control = "\u{1}\"\\\n\u{8}é".repeat(100);
+        let json = Record::json(&control).unwrap();
+        for record in [Record::text(control), Record::binary(vec![255; 700]), json] {
+            let (value, mut out) = (record.value.as_deref().unwrap(), Vec::new());
+            put_event(&mut out, &record);
+            let reserved = value_bytes(value, record.format);
+            assert!(out.len() <= reserved + 20, "{:?}", record.format);
+        }
+    }
 
     #[test]
     fn an_event_without_a_content_type_keeps_its_data_in_a_batch() {

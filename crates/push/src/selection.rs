@@ -6,7 +6,7 @@ use crate::webhook::secrets::Secrets;
 use crate::webhook::settings::compile_filter;
 use crate::{Definition, SubscriptionError};
 use pilgrimage_core::record::RedrivenCopy;
-use pilgrimage_core::types::{GroupName, Timestamp};
+use pilgrimage_core::types::{GroupName, Timestamp, TopicId};
 use pilgrimage_messaging::Message;
 use pilgrimage_messaging::queues::routing::FilterHistory;
 use pilgrimage_metadata::View;
@@ -38,13 +38,14 @@ impl Selection {
         self.filter.is_open() && self.earlier.filters().all(|it| it.is_open())
     }
 
+    /// Whether it may read the whole of a record.
+    pub(crate) fn reads_values(&self) -> bool {
+        self.filter.reads_values() || self.earlier.filters().any(|it| it.reads_values())
+    }
+
     /// Whether the message is to be sent: it matches the filter under which it was written, or is a redriven dead
     /// letter, which has matched before. This removes the mark of the redrive, which the endpoint does not get.
-    pub(crate) fn admit(&self, message: &mut Message, view: &View) -> bool {
-        // The queue is about to drop the messages of a deleted topic.
-        let Some(topic) = view.topic(&message.topic).map(|it| it.id) else {
-            return false;
-        };
+    pub(crate) fn admit(&self, message: &mut Message, topic: TopicId, view: &View) -> bool {
         let stored = &mut message.record;
         let copy = RedrivenCopy::of_record(topic, &stored.record);
         if copy.is_some_and(|it| it.is_for(&self.queue)) {

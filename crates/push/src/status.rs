@@ -33,7 +33,7 @@ const AT_ONCE: usize = 32;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Activity {
     pub is_probing: bool,
-    /// Set if its queue is full, or an outage uses up attempts.
+    /// Set if its queue is full, an outage uses up attempts, or it waits for the node's share.
     #[serde(default)]
     pub warning: Option<String>,
     pub delivered: u64,
@@ -43,6 +43,9 @@ pub struct Activity {
     pub recent: VecDeque<DeliveryAttempt>,
     /// Accepted records by second since the epoch, newest first.
     seconds: VecDeque<(i64, u64)>,
+    /// Since when it has waited for the node's connections or memory.
+    #[serde(skip)]
+    pub(crate) short_since: Option<Instant>,
 }
 
 impl Activity {
@@ -198,7 +201,8 @@ impl Subscriptions {
                 .queues
                 .full
                 .warning(&queue)
-                .or_else(|| activity.outage_warning());
+                .or_else(|| activity.outage_warning())
+                .or_else(|| activity.shortage_warning());
             if !with_attempts {
                 activity.recent = VecDeque::new();
             }

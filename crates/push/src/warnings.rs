@@ -1,11 +1,17 @@
 //! Warns of consequences that a subscription's owner may not expect, at the moment when they arise.
 
+use std::time::Duration;
+
 use crate::webhook::pacing::uses_attempt_while_probing;
 use crate::{Activity, Definition, PutSubscription, Subscriptions};
 use pilgrimage_messaging::From as Start;
 
 const EXCLUDED_RECORDS_CANCEL: &str = "latest_per_key applies before the filter: a record that the filter excludes \
     still cancels the pending record of its key";
+const WAITS_FOR_SHARE: &str = "it waits for its share of the node's connections and memory for deliveries; raise the \
+    node's memory_limit or open-file limit, or pause the subscriptions whose endpoints are slow or down";
+/// A shorter wait for the node's share is not reported.
+const BRIEF_WAIT: Duration = Duration::from_secs(1);
 
 impl Subscriptions {
     /// The warning for a request that changes the definition `before` to `after`.
@@ -39,6 +45,11 @@ impl Subscriptions {
 }
 
 impl Activity {
+    /// Set while the node's share holds the subscription up.
+    pub(crate) fn shortage_warning(&self) -> Option<String> {
+        (BRIEF_WAIT <= self.short_since?.elapsed()).then(|| WAITS_FOR_SHARE.to_owned())
+    }
+
     /// Set during an outage that slowly turns records into dead letters.
     pub(crate) fn outage_warning(&self) -> Option<String> {
         let status = self.recent.front()?.status?;

@@ -75,6 +75,11 @@ impl Filter {
         self.key.is_none() && self.headers.is_empty() && self.json.is_empty() && self.text.is_none()
     }
 
+    /// Whether a comparison may read the whole record, and not only its key and headers.
+    pub fn reads_values(&self) -> bool {
+        !self.json.is_empty() || self.text.is_some()
+    }
+
     /// Bytes that every record that it lets through has as its key or as a header's value, unless keys are decoded.
     pub fn anchor(&self) -> Option<&[u8]> {
         let header = || self.headers.first().map(|(_, value)| &value[..]);

@@ -15,6 +15,7 @@ mod append;
 mod checkpoint;
 mod compaction;
 mod deferred;
+pub mod descriptors;
 mod disk;
 mod encryption;
 mod epochs;

@@ -49,6 +49,16 @@ pub fn trust_only(builder: ClientBuilder, roots: Vec<CertificateDer<'static>>) -
     configure(builder, roots, None, false)
 }
 
+/// The same for a client that opens its connections itself.
+///
+/// # Errors
+/// The installed provider has no usable cipher suite.
+pub fn client_config(roots: Vec<CertificateDer<'static>>) -> Result<ClientConfig, rustls::Error> {
+    let mut config = trusting(roots)?.with_no_client_auth();
+    config.alpn_protocols = vec!["http/1.1".into()];
+    Ok(config)
+}
+
 /// As [`trust_only`], with a client certificate and a choice of HTTP/2.
 pub fn configure(
     builder: ClientBuilder,

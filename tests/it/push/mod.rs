@@ -12,6 +12,8 @@ mod outages;
 mod pausing;
 mod policy;
 mod secrecy;
+mod sharing;
+mod transport;
 mod uncopied_letters;
 mod warnings;
 

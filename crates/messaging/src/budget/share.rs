@@ -171,7 +171,7 @@ impl Budget {
     }
 
     /// A budget of `count` things, of which every holder leaves a reserve.
-    pub(super) fn counted(count: usize, exhausted: Exhausted) -> Self {
+    pub fn counted(count: usize, exhausted: Exhausted) -> Self {
         Self::with(count, count, true, exhausted)
     }
 

@@ -2,6 +2,8 @@
 //! queue is due.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
+mod reread;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +14,7 @@ use tokio::time::Instant;
 
 use super::routing::Route;
 use super::{Configure, Message, Queues, Reserve};
+use crate::budget::Share;
 use crate::read::any_changed;
 use crate::{From, GroupError, TopicError};
 use pilgrimage_core::types::{Capability, Code, GroupName, Offset, Partition, TopicId};
@@ -41,10 +44,6 @@ pub struct Feed {
     /// Whether the ends of some partitions could not be learned.
     is_incomplete: bool,
     due: Instant,
-    /// The most messages at once. It starts over at one when some did not fit in memory.
-    window: usize,
-    /// How often in a row they did not fit.
-    misfits: u32,
     /// Filters the records before they are acquired.
     route: Option<Box<Route>>,
 }
@@ -62,8 +61,6 @@ impl Feed {
             is_stale: true,
             is_incomplete: false,
             due: Instant::now(),
-            window: usize::MAX,
-            misfits: 0,
             route: None,
         }
     }
@@ -82,23 +79,16 @@ impl Feed {
         }
     }
 
-    /// Up to `max` messages, without waiting for any. Cancelling it blocks some for 15 seconds.
-    pub async fn acquire(
-        &mut self,
-        max: usize,
-        mut fits: impl FnMut(usize) -> bool + Send,
-    ) -> Result<Vec<Message>, GroupError> {
-        // Each attempt reads the messages again.
-        if 1 < self.misfits {
-            tokio::time::sleep(POLL_INTERVAL * self.misfits.min(8)).await;
-        }
+    /// Up to `max` messages with their share of the read budget, without waiting for any. Cancelling it blocks some
+    /// for 15 seconds.
+    pub async fn acquire(&mut self, max: usize) -> Result<(Vec<Message>, Share), GroupError> {
         let (mut ends, mut is_refreshed) = (Vec::new(), false);
         loop {
             let stirred = (!self.is_early).then(|| self.queues.coordinators.stirred(&self.queue));
             let stirred = stirred.flatten();
             let reserve = Reserve {
                 queue: self.queue.clone(),
-                max: max.min(self.window),
+                max,
                 ends: std::mem::take(&mut ends),
                 runs: false,
                 uncounted: false,
@@ -123,17 +113,10 @@ impl Feed {
             };
             match reserved {
                 Ok(reservation) => {
-                    let mut fits = |bytes| {
+                    let mut fits = |_| {
                         // The records are read, and the rest may wait for a flush.
                         drop(turn.take());
-                        let fits = fits(bytes);
-                        self.misfits = if fits { 0 } else { self.misfits + 1 };
-                        self.window = if fits {
-                            self.window.saturating_mul(2)
-                        } else {
-                            1
-                        };
-                        fits
+                        true
                     };
                     let taken = self.queues.message_reader.take(
                         &self.queue,
@@ -142,9 +125,9 @@ impl Feed {
                         self.is_early,
                         &mut fits,
                     );
-                    let (messages, _) = taken.await?;
+                    let (messages, share) = taken.await?;
                     if !messages.is_empty() {
-                        return Ok(messages);
+                        return Ok((messages, share));
                     }
                 }
                 Err(nothing) if !is_refreshed && self.may_have_grown() => {
@@ -162,7 +145,7 @@ impl Feed {
                     self.stirred = stirred.filter(|_| nothing.due_in_ms.is_some());
                     let timer = nothing.due_in_ms.map_or(longest, Duration::from_millis);
                     self.due = Instant::now() + timer.clamp(TIMER_MIN, longest);
-                    return Ok(Vec::new());
+                    return Ok(Default::default());
                 }
             }
         }

@@ -14,6 +14,8 @@ pub(super) struct Attempts {
     began_in_outage: bool,
     /// The attempts that records have used under this runner.
     used: BTreeMap<Token, u32>,
+    /// Whether the node had no memory to remember the last record that failed.
+    lacks_memory: bool,
 }
 
 impl Attempts {
@@ -21,11 +23,16 @@ impl Attempts {
         Self {
             began_in_outage,
             used: BTreeMap::new(),
+            lacks_memory: false,
         }
     }
 
+    pub(super) fn remembered(&self) -> usize {
+        self.used.len()
+    }
+
     fn is_full(&self) -> bool {
-        threshold("push_attempts", 1, REMEMBERED) <= self.used.len()
+        self.lacks_memory || threshold("push_attempts", 1, REMEMBERED) <= self.used.len()
     }
 
     /// Whether this runner has seen the record fail. Otherwise its failure says something about the endpoint.
@@ -35,7 +42,8 @@ impl Attempts {
     }
 
     /// Counts a failed attempt, and returns how many the record has used.
-    pub(super) fn fail(&mut self, message: &Message) -> u32 {
+    pub(super) fn fail(&mut self, message: &Message, has_memory: bool) -> u32 {
+        self.lacks_memory = !has_memory;
         let token = message.token.without_attempt();
         if self.is_full() && !self.used.contains_key(&token) {
             return message.attempt;

@@ -4,6 +4,8 @@
 
 mod attempts;
 mod batching;
+mod holding;
+mod next_permit;
 mod runner;
 
 use std::collections::BTreeMap;
@@ -24,7 +26,8 @@ use pilgrimage_core::tuning;
 use pilgrimage_core::types::GroupName;
 use pilgrimage_messaging::queues::routing::Router;
 
-/// How often the assignments are checked for what wakes no watcher: expired API keys and encryption.
+/// How often the assignments are checked for what wakes no watcher: expired API keys and encryption. Idle
+/// connections are closed as often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the queues of deleted subscriptions, and filters that are no longer needed, are looked for.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
@@ -70,6 +73,7 @@ async fn supervise(subscriptions: &Arc<Subscriptions>, tasks: &Tasks, stop: &Can
     let mut running = BTreeMap::<GroupName, Task>::new();
     loop {
         changes.mark_unchanged();
+        subscriptions.sender.close_expired_connections();
         let assigned = subscriptions.assignments(&mut definitions);
         let mut is_changed = false;
         running.retain(|queue, task| {

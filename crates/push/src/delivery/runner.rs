@@ -1,6 +1,7 @@
 //! The loop of one subscription. Acquiring, sending and acknowledging overlap, and each request to the queue covers
 //! everything that has collected meanwhile.
 
+mod acquiring;
 mod outdated;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,34 +15,34 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use self::acquiring::Acquired;
+use self::outdated::GONE;
 use super::RETRY_BACKOFF;
 use super::attempts::Attempts;
-use super::batching::{Batching, Delivery, bytes_of};
+use super::batching::Batching;
+use super::holding::Holding;
+use super::next_permit::NextPermit;
+use crate::pending::{Delivery, Pending};
 use crate::webhook::backoff;
+use crate::webhook::capacity::Permit;
 use crate::webhook::lineup::Lineup;
 use crate::webhook::pacing::{History, Pacing, Sent, Verdict};
+use crate::webhook::standing::{Conduct, Standing};
 use crate::{Activity, Definition, Endpoint, LOCK, Outcome, Subscriptions};
 use pilgrimage_api::v1::DeliveryAttempt;
 use pilgrimage_core::auth::{AuthError, Operation};
 use pilgrimage_core::record::seal::random;
 use pilgrimage_core::tuning::threshold;
-use pilgrimage_core::types::{Timestamp, limits};
+use pilgrimage_core::types::Timestamp;
 use pilgrimage_engine::queue::{Action, LockLost, Token};
-use pilgrimage_messaging::budget::{Budget, SMALL_BYTES, Share};
+use pilgrimage_messaging::GroupError;
 use pilgrimage_messaging::gate::Metering;
 use pilgrimage_messaging::queues::feed::Feed;
 use pilgrimage_messaging::queues::latest::State;
-use pilgrimage_messaging::{GroupError, Message};
 
-/// No more is acquired while this many bytes of records wait or are in flight.
-const HELD_BYTES: usize = 32 * 1024 * 1024;
-/// A record is in memory as a message and in its request.
-const COPIES: usize = 2;
 /// How often locks are checked, and how little may be left of one before it is renewed.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 const RENEW_BELOW: Duration = Duration::from_secs(4);
-/// No more is acquired while an acknowledgement is this late: the node may be cut off.
-const ACKNOWLEDGE_LAG: Duration = Duration::from_secs(1);
 /// How long requests in flight may take to end when the runner stops.
 const STOP_GRACE: Duration = Duration::from_secs(1);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -54,8 +55,10 @@ type Actions = Vec<(Token, Action)>;
 enum Event {
     /// The queue has applied its replacements.
     Scanned(Result<State, GroupError>),
-    Acquired(Feed, Share, Result<Vec<Message>, GroupError>),
+    Acquired(Feed, Result<Acquired, GroupError>),
     Responded(Delivery, Sent, Outcome, DeliveryAttempt),
+    /// The records could not be read again.
+    Unsent(Delivery, Sent),
     /// With the time at which the request began.
     Acknowledged(
         Actions,
@@ -71,6 +74,8 @@ pub(super) struct Runner {
     activity: watch::Sender<Activity>,
     started: Instant,
     pacing: Pacing,
+    conduct: Conduct,
+    permit: NextPermit,
     batching: Batching,
     attempts: Attempts,
     /// When waiting records are next checked against `give_up_after`.
@@ -87,10 +92,13 @@ pub(super) struct Runner {
     blamed: BTreeSet<Token>,
     /// When the lock of each message that waits or is in flight ends.
     locks: BTreeMap<Token, Instant>,
+    /// The size of their records, whether or not those are in memory.
     held_bytes: usize,
-    /// Their share of the memory for deliveries.
-    share: Share,
-
+    holding: Holding,
+    /// Whether the last acquire that was due had to be smaller, for lack of memory.
+    is_cramped: bool,
+    /// When the last request started.
+    sent_at: Instant,
     renew_at: Instant,
     /// What the next acknowledgement says.
     actions: Actions,
@@ -125,6 +133,10 @@ impl Runner {
             settings.key_ordered,
         )
         .with_route(subscriptions.route_of(definition, &endpoint));
+        let memory = subscriptions
+            .sender
+            .capacity
+            .records(&endpoint.target.holder);
         Self {
             subscriptions: subscriptions.clone(),
             definition: definition.clone(),
@@ -132,6 +144,8 @@ impl Runner {
             activity,
             started: now,
             pacing,
+            conduct: Conduct::default(),
+            permit: NextPermit::Unwanted,
             attempts: Attempts::new(is_down),
             give_up_at: now,
             scanned_at: Some(now),
@@ -143,8 +157,9 @@ impl Runner {
             blamed: BTreeSet::new(),
             locks: BTreeMap::new(),
             held_bytes: 0,
-            share: Share::default(),
-
+            holding: Holding::new(memory),
+            is_cramped: false,
+            sent_at: now,
             renew_at: now,
             actions: Vec::new(),
             acknowledging_since: None,
@@ -164,12 +179,16 @@ impl Runner {
             if self.pacing.is_probing() && !self.activity.borrow().is_probing {
                 self.pacing.mark_up(now - self.started);
             }
-            self.give_up(now);
+            let is_tick = self.give_up(now);
             // A probe is chosen after the acquire before it; otherwise sending makes room for one.
             self.acquire(now);
             self.send(now);
             self.acquire(now);
             self.acknowledge(now);
+            if is_tick {
+                self.unload_stalled(now);
+            }
+            self.report_shortage(now);
             let timer = OptionFuture::from(self.next_timer(now).map(sleep_until));
             let is_idle = !self.may_have_more && 0 < self.wanted(now);
             let feed = self.feed.as_mut().filter(|_| is_idle);
@@ -178,6 +197,7 @@ impl Runner {
                 () = stop.cancelled() => break,
                 Some(event) = self.work.next() => Some(event),
                 Some(()) = changed => None,
+                Some(()) = self.permit.granted() => continue,
                 Some(()) = timer => continue,
             };
             match event {
@@ -194,6 +214,8 @@ impl Runner {
 
     /// Lets requests in flight end, and releases the other messages for the next runner.
     async fn finish(&mut self) {
+        self.permit = NextPermit::Unwanted;
+        self.activity.send_modify(|it| it.short_since = None);
         let deadline = Instant::now() + STOP_GRACE;
         while let Ok(Some(event)) = timeout_at(deadline, self.work.next()).await {
             self.handle(event);
@@ -228,49 +250,6 @@ impl Runner {
         timers.filter(|at| now < *at).min()
     }
 
-    /// How many messages to acquire now.
-    fn wanted(&self, now: Instant) -> usize {
-        let is_late = self
-            .acknowledging_since
-            .is_some_and(|at| at + ACKNOWLEDGE_LAG < now);
-        // A few endpoints that are down must leave memory for the others.
-        let memory = self.subscriptions.memory.as_ref();
-        let most = memory.map_or(HELD_BYTES, |it| HELD_BYTES.min(it.size() / 16));
-        let most = threshold("push_held_bytes", 4096, most);
-        if is_late || now < self.retry_at || most <= self.held_bytes {
-            return 0;
-        }
-        let batch = self.definition.settings.batch as usize;
-        let room = limits::QUEUE_ACQUIRE_MAX.saturating_sub(self.locks.len() + self.actions.len());
-        let deliveries = self
-            .pacing
-            .wanted(now - self.started, &self.lineup)
-            .max(self.wanted_to_give_up(now));
-        deliveries.min(room / batch) * batch
-    }
-
-    fn acquire(&mut self, now: Instant) {
-        let max = self.wanted(now);
-        let is_due = self.may_have_more && 0 < max;
-        self.share.shrink(COPIES * self.held_bytes);
-        let Some(mut feed) = self.feed.take_if(|_| is_due) else {
-            return;
-        };
-        self.may_have_more = false;
-        self.pacing.acquiring();
-        let (memory, held) = (self.subscriptions.memory.clone(), self.held_bytes);
-        self.work.push(Box::pin(async move {
-            let mut share = Share::default();
-            let fits = |bytes| {
-                memory
-                    .as_ref()
-                    .is_none_or(|memory| reserve(memory, &mut share, held, bytes))
-            };
-            let acquired = feed.acquire(max, fits).await;
-            Event::Acquired(feed, share, acquired)
-        }));
-    }
-
     fn send(&mut self, now: Instant) {
         let (subscriptions, definition) = (self.subscriptions.clone(), self.definition.clone());
         let (mut gate, topics) = (subscriptions.gate(&definition), &definition.settings.topics);
@@ -293,46 +272,58 @@ impl Runner {
                             }
                             _ => RETRY_BACKOFF,
                         };
-                    return;
+                    break;
                 }
             };
-            let Some((delivery, sent)) = self.next_delivery(now) else {
+            let Some((mut delivery, sent, permit)) = self.next_delivery(now) else {
                 return;
             };
             if let Some((gate, owner)) = gate.as_ref().zip(owner) {
-                gate.count(&owner, bytes_of(&delivery));
+                gate.count(&owner, delivery.size());
             }
             let endpoint = self.endpoint.clone();
             self.work.push(Box::pin(async move {
-                let (outcome, attempt) = endpoint.deliver(&delivery).await;
-                Event::Responded(delivery, sent, outcome, attempt)
+                match endpoint.deliver(&mut delivery, permit).await {
+                    Some((outcome, attempt)) => Event::Responded(delivery, sent, outcome, attempt),
+                    None => Event::Unsent(delivery, sent),
+                }
             }));
         }
+        self.permit.postpone();
     }
 
-    fn next_delivery(&mut self, now: Instant) -> Option<(Delivery, Sent)> {
-        if self.pacing.is_probing() && self.feed.is_none() {
-            return None;
-        }
+    /// Starts the next request, if it is due and has its permit. Waiting for that is no part of the request.
+    fn next_delivery(&mut self, now: Instant) -> Option<(Delivery, Sent, Permit)> {
+        let elapsed = now - self.started;
         loop {
-            let turn = self.pacing.turn(now - self.started, &self.lineup)?;
-            if self.awaits_scan(now) {
+            let Some(turn) = self.pacing.turn(elapsed, &self.lineup) else {
+                self.permit = NextPermit::Unwanted;
+                return None;
+            };
+            // Another node may have the message by now; the renewal will tell.
+            let is_expired = |it: &Pending| {
+                let end = self.locks.get(&it.message.token);
+                end.is_some_and(|end| *end <= now)
+            };
+            let (delivery, _) = self.lineup.peek(turn)?;
+            let is_searching = self.pacing.is_probing() && self.feed.is_none();
+            if is_searching || delivery.messages.iter().any(is_expired) {
+                self.permit.postpone();
                 return None;
             }
-            // Another node may have the message by now; the renewal will tell.
-            let is_expired =
-                |it: &Message| self.locks.get(&it.token).is_some_and(|end| *end <= now);
-            let (mut delivery, history) = self
-                .lineup
-                .take_if(turn, |(delivery, _)| !delivery.iter().any(is_expired))?;
-            self.held_bytes -= bytes_of(&delivery);
-            delivery.retain(|message| self.locks.contains_key(&message.token));
-            self.held_bytes += bytes_of(&delivery);
-            if !delivery.is_empty() {
-                return Some((
-                    delivery,
-                    self.pacing.start(now - self.started, turn, history),
-                ));
+            let need = self.endpoint.need(self.conduct.lane(elapsed), delivery);
+            if !self.permit.request(&self.endpoint, need, now) || self.awaits_scan(now) {
+                return None;
+            }
+            let permit = self.permit.take()?;
+            let (mut delivery, history) = self.lineup.take(turn)?;
+            self.held_bytes -= delivery.size();
+            (delivery.messages).retain(|it| self.locks.contains_key(&it.message.token));
+            self.held_bytes += delivery.size();
+            if !delivery.messages.is_empty() {
+                self.sent_at = now;
+                self.conduct.start(elapsed);
+                return Some((delivery, self.pacing.start(elapsed, turn, history), permit));
             }
         }
     }
@@ -370,11 +361,10 @@ impl Runner {
         let now = Instant::now();
         match event {
             Event::Scanned(state) => self.drop_replaced(state, now),
-            Event::Acquired(feed, share, acquired) => {
-                self.share.add(share);
+            Event::Acquired(feed, acquired) => {
                 self.feed = Some(feed);
                 match acquired {
-                    Ok(messages) => self.admit(messages, now),
+                    Ok(acquired) => self.admit(acquired, now),
                     Err(error) => self.queue_failed(&error, now),
                 }
             }
@@ -389,8 +379,18 @@ impl Runner {
                 let verdict = self
                     .pacing
                     .finish(now - self.started, sent, &outcome, retry_after);
+                let is_up = attempt.status.is_some() && !self.pacing.is_probing();
+                let took = Duration::from_millis(attempt.duration_ms);
+                self.conduct.finish(sent.at(), took, is_up);
                 self.settle(delivery, verdict, &attempt, retry_after);
                 self.report(attempt);
+            }
+            Event::Unsent(delivery, sent) => {
+                self.conduct.cancel(sent.at());
+                let history = self.pacing.cancel(now - self.started, sent);
+                let due = now - self.started + RETRY_BACKOFF;
+                self.lineup.hold((delivery, history), due);
+                self.end_waiting(|it| it.is_gone().then_some(GONE));
             }
             Event::Acknowledged(actions, began, Ok(results)) => {
                 // An accepted message frees the next of its key, and a released one sets a timer.
@@ -426,47 +426,6 @@ impl Runner {
         (self.retry_at, self.may_have_more) = (now + RETRY_BACKOFF, true);
     }
 
-    /// Queues the messages that the subscription wants for sending, and accepts the others.
-    fn admit(&mut self, mut messages: Vec<Message>, now: Instant) {
-        // Taken after the read: a record that was written after a change never meets the old settings.
-        let view = self.subscriptions.node.view();
-        if !self.definition.is_current(&view.catalog) {
-            self.is_replaced = true;
-            let locks = messages.iter().map(|it| (it.token, now + it.lock));
-            return self.locks.extend(locks);
-        }
-        let acquired = messages.len();
-        self.may_have_more |= acquired != 0;
-        if self.lineup.untried() + self.lineup.held() == 0 {
-            self.scanned_at = self.scanned_at.and(Some(now));
-        }
-        let overdue = self.overdue();
-        messages.retain_mut(|message| {
-            let ending = match self.endpoint.selection.admit(message, &view) {
-                true => overdue(message),
-                false => Some(Action::Accept),
-            };
-            let Some(action) = ending else {
-                self.locks.insert(message.token, now + message.lock);
-                return true;
-            };
-            self.actions.push((message.token, action));
-            false
-        });
-        let skipped = (acquired - messages.len()) / self.definition.settings.batch as usize;
-        self.pacing.count_ended(now - self.started, skipped);
-        self.held_bytes += bytes_of(&messages);
-        for delivery in self.batching.group(messages) {
-            let mut is_blamed = true;
-            for message in &delivery {
-                is_blamed &= self.blamed.remove(&message.token.without_attempt());
-            }
-            let is_retry = delivery.iter().any(|it| self.attempts.is_retry(it));
-            let history = History::new(now - self.started, is_retry, is_blamed);
-            self.lineup.push((delivery, history));
-        }
-    }
-
     fn settle(
         &mut self,
         delivery: Delivery,
@@ -474,7 +433,8 @@ impl Runner {
         attempt: &DeliveryAttempt,
         retry_after: Option<Duration>,
     ) {
-        let settings = &self.definition.settings;
+        let notes = self.notes();
+        let (settings, messages) = (&self.definition.settings, &delivery.messages);
         let mut used = Vec::new();
         let delay = match verdict {
             Verdict::Accept => None,
@@ -482,13 +442,18 @@ impl Runner {
                 if threshold("push_blamed", 1, BLAMED) < self.blamed.len() {
                     self.blamed.clear();
                 }
-                used.extend(delivery.iter().map(|it| self.attempts.fail(it)));
+                // Each record may get a note of its attempts, its blame and its batch.
+                let has_memory = self.holding.cover_notes(notes + 3 * messages.len());
+                let failed = messages.iter().map(|it| &it.message);
+                used.extend(failed.clone().map(|it| self.attempts.fail(it, has_memory)));
                 let most = used.iter().copied().max().unwrap_or(1);
-                if is_blamed && most < settings.max_deliveries {
+                if has_memory && is_blamed && most < settings.max_deliveries {
                     self.blamed
-                        .extend(delivery.iter().map(|it| it.token.without_attempt()));
+                        .extend(failed.map(|it| it.token.without_attempt()));
                 }
-                self.batching.remember(&delivery);
+                if has_memory {
+                    self.batching.remember(messages);
+                }
                 let delay = backoff::delay(settings, most, random::<1>()[0]);
                 Some(delay.max(retry_after.unwrap_or_default()))
             }
@@ -501,20 +466,38 @@ impl Runner {
                 return;
             }
         };
-        self.held_bytes -= bytes_of(&delivery);
-        for (index, message) in delivery.iter().enumerate() {
+        self.held_bytes -= delivery.size();
+        for (index, pending) in messages.iter().enumerate() {
             let action = match delay {
                 None => Action::Accept,
                 Some(_) if settings.max_deliveries <= used[index] => Action::Reject {
                     reason: attempt.error.clone().unwrap_or_default(),
                 },
                 Some(delay) => Action::Release {
-                    delay_ms: Some((delay.as_millis() as u64).min(self.millis_left(message))),
+                    delay_ms: Some((delay.as_millis() as u64).min(self.millis_left(pending))),
                 },
             };
-            self.locks.remove(&message.token);
-            self.actions.push((message.token, action));
+            self.locks.remove(&pending.message.token);
+            self.actions.push((pending.message.token, action));
         }
+    }
+
+    /// How many entries about failed records there are.
+    fn notes(&self) -> usize {
+        self.attempts.remembered() + self.blamed.len() + self.batching.remembered()
+    }
+
+    fn standing(&self, now: Instant) -> Standing {
+        self.conduct.standing(now - self.started)
+    }
+
+    /// Shows in the status since when there is work that only the node's share holds up.
+    fn report_shortage(&self, now: Instant) {
+        let is_short = self.permit.is_awaited() || (self.is_cramped && self.lineup.untried() == 0);
+        self.activity.send_if_modified(|activity| {
+            activity.short_since = is_short.then(|| activity.short_since.unwrap_or(now));
+            false
+        });
     }
 
     fn report(&self, attempt: DeliveryAttempt) {
@@ -534,13 +517,4 @@ impl Runner {
             activity.record(attempt);
         });
     }
-}
-
-/// Takes the memory for `bytes` more of a subscription that holds `held`. Endpoints that are down keep theirs, so half of the
-/// budget is only for subscriptions that hold nothing, and small deliveries need none.
-fn reserve(memory: &Budget, share: &mut Share, held: usize, bytes: usize) -> bool {
-    let is_fair = held == 0 || memory.size() / 2 <= memory.free();
-    bytes == 0
-        || held + bytes <= SMALL_BYTES
-        || (is_fair && memory.cover(share, COPIES * bytes).is_ok())
 }

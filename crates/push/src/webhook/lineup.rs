@@ -67,22 +67,33 @@ impl<T> Lineup<T> {
         self.held.retain(|_, delivery| keep(delivery));
     }
 
-    /// Removes the delivery whose turn it is, if `may_send` accepts it.
-    pub(crate) fn take_if(&mut self, turn: Turn, may_send: impl Fn(&T) -> bool) -> Option<T> {
-        let index = match turn {
-            Turn::Held => {
-                let first = self.held.first_entry();
-                return Some(first.filter(|first| may_send(first.get()))?.remove());
-            }
-            Turn::Oldest => 0,
+    /// The delivery whose turn it is.
+    pub(crate) fn peek(&self, turn: Turn) -> Option<&T> {
+        match turn {
+            Turn::Held => self.held.values().next(),
+            _ => self.untried.get(self.index_of(turn)?),
+        }
+    }
+
+    /// Removes the delivery whose turn it is.
+    pub(crate) fn take(&mut self, turn: Turn) -> Option<T> {
+        if turn == Turn::Held {
+            return Some(self.held.pop_first()?.1);
+        }
+        let delivery = self.untried.remove(self.index_of(turn)?);
+        self.untried
+            .shrink_to(4 * self.untried.len().next_power_of_two());
+        delivery
+    }
+
+    /// Where an untried delivery is.
+    fn index_of(&self, turn: Turn) -> Option<usize> {
+        match turn {
+            Turn::Held => None,
+            Turn::Oldest => Some(0),
             // The newest lies behind a run of bad records; the others lie between such runs.
-            Turn::Search(number) if number.is_multiple_of(2) => {
-                self.untried.len().checked_sub(1)?
-            }
-            Turn::Search(number) => number
-                .wrapping_mul(STRIDE)
-                .checked_rem(self.untried.len())?,
-        };
-        may_send(self.untried.get(index)?).then(|| self.untried.remove(index))?
+            Turn::Search(number) if number.is_multiple_of(2) => self.untried.len().checked_sub(1),
+            Turn::Search(number) => number.wrapping_mul(STRIDE).checked_rem(self.untried.len()),
+        }
     }
 }

@@ -2,12 +2,19 @@
 
 mod address;
 pub(crate) mod backoff;
+pub(crate) mod capacity;
+mod connector;
+pub(crate) mod exchange;
 pub(crate) mod lineup;
 pub(crate) mod pacing;
+mod pool;
+mod response;
 pub(crate) mod secrets;
 pub(crate) mod sender;
 pub(crate) mod settings;
 pub(crate) mod signature;
+pub(crate) mod standing;
+pub(crate) mod target;
 
 use self::sender::Outcome;
 use self::settings::Settings;

@@ -184,6 +184,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/messaging/src/read/trimmed.rs", 1),
     // What a long request was allowed: its handler adds to it while its response is checked again.
     ("crates/messaging/src/auth/authenticated.rs", 1),
+    // Idle connections to endpoints: each request takes one, and puts it back.
+    ("crates/push/src/webhook/pool.rs", 1),
     // The points of the segment that grows: the writer adds one per 4 KiB while readers look.
     ("crates/storage/src/segment.rs", 2),
     // The deferred end of a segment: the writer adds to it while readers look and the background flush writes it.

@@ -69,6 +69,11 @@ impl KeyIndex {
         self.claim.hold(self.by_key.len());
     }
 
+    /// Whether this subscriber may have a key with this hint.
+    pub(super) fn holds(&self, id: Id, hint: u32) -> bool {
+        self.by_key.contains(&(Some(hint), id)) || self.by_key.contains(&(None, id))
+    }
+
     /// The subscribers that may have a key with this hint.
     pub(super) fn holders(&self, hint: u32) -> impl Iterator<Item = Id> {
         let of = |key| self.by_key.range((key, 0)..=(key, Id::MAX));

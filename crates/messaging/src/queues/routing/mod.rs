@@ -3,6 +3,9 @@
 //! A node's [`Router`] reads each partition once for all its subscribers, and wakes those that a record matches. Each
 //! subscriber's [`Route`] then tells its queue which offsets to skip. Nothing of this is stored before that, so a crash
 //! only repeats the filtering.
+//!
+//! The router's task makes only as many comparisons as a read pays for. Subscribers that need more are set *apart*, and
+//! compare in slices on blocking threads until they have caught up.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
 mod boundaries;
@@ -11,7 +14,9 @@ mod key_index;
 mod read;
 mod route;
 mod router;
+mod slice;
 mod table;
+mod turns;
 
 pub(crate) use boundaries::FindFinishedSpans;
 pub use history::{FilterHistory, LogEnds, Span};
@@ -30,6 +35,8 @@ use pilgrimage_render::filter::Filter;
 /// The only consumer of a queue, with its filter.
 pub struct Subscriber {
     pub queue: GroupName,
+    /// The user who owns it. Costly comparisons are taken in turns by user.
+    pub owner: Option<Arc<str>>,
     pub filter: Arc<Filter>,
     /// The filters of the records that were written before `filter` was set.
     pub earlier: FilterHistory<Arc<Filter>>,

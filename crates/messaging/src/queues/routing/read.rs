@@ -4,12 +4,16 @@ use super::table::Chunk;
 use crate::Fetched;
 use crate::budget::Share;
 use crate::queues::Queues;
-use pilgrimage_core::record::Batch;
+use pilgrimage_core::record::{Batch, StoredRecord};
 use pilgrimage_core::types::Offset;
 use pilgrimage_node::node::rpc::PartitionKey;
 
 /// What a decoded record costs besides its key, value and headers.
 const RECORD_OVERHEAD: usize = 64;
+
+pub(super) fn memory_of(stored: &StoredRecord) -> usize {
+    size_of::<StoredRecord>() + stored.record.size()
+}
 
 /// About `max_bytes` of records, with their share of the read budget. None if the partition cannot be read now.
 pub(super) async fn read(

@@ -1,5 +1,7 @@
 //! The task that reads partitions for all subscribers of a node, and its handle.
 
+mod slicing;
+
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,8 +13,11 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
+use self::slicing::Turn;
 use super::read::read;
+use super::slice::Compared;
 use super::table::{Chunk, Id, Table};
+use super::turns::Turns;
 use super::{Excluded, Route, Subscriber};
 use crate::budget::Share;
 use crate::queues::Queues;
@@ -75,6 +80,7 @@ impl Router {
             sources: BTreeMap::new(),
             next_serial: 0,
             subscriptions: None,
+            turns: Turns::default(),
             work: FuturesUnordered::new(),
         };
         tasks.spawn("router", task.run(receiver));
@@ -141,6 +147,18 @@ struct Source {
     is_sweeping: bool,
 }
 
+impl Source {
+    /// The queues do not read the excluded records, among which may be cancellations in the wrong partition.
+    fn note_misplaced(&self, queues: &Queues, key: PartitionKey, chunk: Option<&Chunk>) {
+        if let Some(chunk) = chunk.filter(|_| self.table.has_reminders()) {
+            let records = chunk.records.iter().flatten();
+            let written = records.filter(|it| it.offset.0 < chunk.offsets.end && !is_redriven(it));
+            let at = (key.topic, key.partition);
+            queues.reminder_topics.note_misplaced(at, written);
+        }
+    }
+}
+
 #[derive(Clone, Copy)]
 struct Read {
     key: PartitionKey,
@@ -153,6 +171,11 @@ enum Event {
     /// A topic may have more records or partitions, or be gone. There is no receiver if its channel has closed.
     Changed(TopicId, Option<watch::Receiver<u64>>),
     Read(Read, Option<(Chunk, Share)>),
+    /// The records for a slice have been read.
+    TurnRead(Turn, Option<(Chunk, Share)>),
+    Sliced(Turn, Option<(Vec<Compared>, Chunk, Share)>),
+    /// The backoff after a turn that has failed is over.
+    TurnDue(Turn),
 }
 
 struct Task {
@@ -166,6 +189,8 @@ struct Task {
     next_serial: u64,
     /// The revision of all subscriptions at which the members were last checked.
     subscriptions: Option<Arc<str>>,
+    /// The subscribers that are apart. Some may have caught up since, in the turns of others.
+    turns: Turns,
     work: FuturesUnordered<BoxFuture<'static, Event>>,
 }
 
@@ -192,10 +217,14 @@ impl Task {
                 },
                 Some(event) = self.work.next() => match event {
                     Event::Changed(topic, progress) => self.on_change(topic, progress),
-                    Event::Read(read, found) => self.on_read(read, found.as_ref().map(|it| &it.0)),
+                    Event::Read(read, found) => self.on_read(read, found),
+                    Event::TurnRead(turn, found) => self.on_turn_read(turn, found),
+                    Event::Sliced(turn, found) => self.on_sliced(turn, found),
+                    Event::TurnDue(turn) => self.await_turn(turn.key, turn.id),
                 },
                 _ = prune.tick() => self.prune(),
             }
+            self.start_turns();
         }
     }
 
@@ -365,7 +394,7 @@ impl Task {
         }
     }
 
-    fn on_read(&mut self, read: Read, chunk: Option<&Chunk>) {
+    fn on_read(&mut self, read: Read, mut found: Option<(Chunk, Share)>) {
         // Taken after the read: a record that was written after a change of a filter never meets the old one.
         let view = self.queues.node.view();
         self.freeze_outdated(&view.catalog);
@@ -376,6 +405,8 @@ impl Task {
             return;
         };
         source.table.limit(bytes);
+        let matched = found.as_mut().map(|it| source.table.distribute(&mut it.0));
+        let chunk = found.as_ref().map(|it| &it.0);
         if read.is_sweep {
             let end = chunk.map_or(read.from, |it| it.offsets.end);
             source.table.swept(end, chunk.is_none());
@@ -384,18 +415,15 @@ impl Task {
             source.may_have_grown |= chunk.is_none_or(|it| !it.is_last);
             source.is_reading_head = false;
         }
-        // The queues do not read the excluded records, among which may be cancellations in the wrong partition.
-        if source.table.has_reminders() {
-            let records = chunk.iter().filter_map(|it| it.records.as_ref()).flatten();
-            let at = (read.key.topic, read.key.partition);
-            let written = records.filter(|it| !is_redriven(it));
-            self.queues.reminder_topics.note_misplaced(at, written);
-        }
-        let matched = chunk
-            .map(|it| source.table.distribute(it))
-            .unwrap_or_default();
-        let members = matched.iter().filter_map(|id| self.members.get(id));
+        source.note_misplaced(&self.queues, read.key, chunk);
+        let members = matched
+            .iter()
+            .flatten()
+            .filter_map(|id| self.members.get(id));
         members.for_each(Member::wake);
+        for id in source.table.take_newly_apart() {
+            self.await_turn(read.key, id);
+        }
         self.start_reads(read.key);
     }
 

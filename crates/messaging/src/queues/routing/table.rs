@@ -1,7 +1,8 @@
 //! Which records of one partition match which subscribers.
 //!
 //! Subscribers that are up to date share one position, the *head*, so a record touches only those that it may match.
-//! The others catch up in a sweep, which takes along every subscriber that it passes.
+//! The others catch up in a sweep, which takes along every subscriber that it passes. Those whose comparisons cost
+//! too much are set apart, and catch up in [slices](Slice).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -9,9 +10,10 @@ use std::sync::Arc;
 
 use super::Subscriber;
 use super::key_index::KeyIndex;
+use super::slice::{Compared, Filters, Slice};
 use pilgrimage_core::record::{RedrivenCopy, StoredRecord};
 use pilgrimage_core::tuning::threshold;
-use pilgrimage_core::types::{GroupName, Partition, TopicId};
+use pilgrimage_core::types::{Partition, TopicId};
 use pilgrimage_engine::queue::{ParkingBudget, Restart, Stretch, key_hint};
 use pilgrimage_render::Decoded;
 use pilgrimage_render::filter::Filter;
@@ -26,9 +28,18 @@ const FEW_MATCHES: usize = 4;
 const RANGE_BYTES: usize = 2 * size_of::<Range<u64>>();
 /// Reads in a row for one sweep, before subscribers further ahead get their turn.
 const SWEEP_READS: u32 = 16;
-const READ_BYTES: usize = 256 * 1024;
+pub(super) const READ_BYTES: usize = 256 * 1024;
 /// The bytes that one read may cost all filters without an anchor together.
 const COMPARED_BYTES: usize = 8 * 1024 * 1024;
+/// What a chunk pays for in the router's task: comparisons, and bytes that they read. Each of its records adds
+/// `RECORD_COMPARISONS`, and its size up to `INLINE_BYTES`.
+const INLINE_COMPARISONS: usize = 16 * 1024;
+const RECORD_COMPARISONS: usize = 8;
+const INLINE_BYTES: usize = 32 * 1024;
+/// A chunk is cut short once its records have led to so many subscribers.
+const VISITS: usize = 64 * 1024;
+/// The most subscribers in one slice.
+const SLICE_SUBSCRIBERS: usize = 1024;
 
 /// What one read has found.
 pub(super) struct Chunk {
@@ -44,6 +55,8 @@ enum State {
     /// It moves with the head.
     Live,
     Behind,
+    /// It waits for a slice.
+    Apart,
     /// It waits until its matches are taken.
     Full,
     /// Its filter is outdated.
@@ -57,6 +70,37 @@ struct Waiting {
     max_ranges: usize,
 }
 
+/// What is left for comparisons in the router's task.
+struct Allowance {
+    comparisons: usize,
+    bytes: usize,
+}
+
+impl Allowance {
+    fn new() -> Self {
+        Self {
+            comparisons: threshold("router_comparisons", 1, INLINE_COMPARISONS),
+            bytes: threshold("router_inline_bytes", 1, INLINE_BYTES),
+        }
+    }
+
+    fn earn(&mut self, size: usize) {
+        self.comparisons += threshold("router_comparisons", 1, RECORD_COMPARISONS);
+        self.bytes += size.min(threshold("router_inline_bytes", 1, INLINE_BYTES));
+    }
+
+    /// Pays for comparing a record of this size, if enough is left.
+    fn spend(&mut self, filter: &Filter, size: usize) -> bool {
+        let bytes = if filter.reads_values() { size } else { 0 };
+        let is_enough = 0 < self.comparisons && bytes <= self.bytes;
+        if is_enough {
+            self.comparisons -= 1;
+            self.bytes -= bytes;
+        }
+        is_enough
+    }
+}
+
 /// Why a subscriber must read a record.
 #[derive(Clone, Copy)]
 enum Reason {
@@ -67,10 +111,7 @@ enum Reason {
 
 /// One subscriber in this partition. `matches` and `replacing` are complete from `start` to its position.
 struct Lane {
-    queue: GroupName,
-    filter: Arc<Filter>,
-    /// The filters before it that may still be needed, oldest first, each with the offset at which it ends.
-    earlier: Vec<(u64, Arc<Filter>)>,
+    filters: Filters,
     /// That of the restart with which it has joined.
     round: u64,
     state: State,
@@ -84,16 +125,10 @@ struct Lane {
 }
 
 impl Lane {
-    /// The filter under which the record at this offset was written.
-    fn filter_at(&self, offset: u64) -> &Filter {
-        let found = self.earlier.iter().find(|(end, _)| offset < *end);
-        found.map_or(&self.filter, |(_, filter)| filter)
-    }
-
     /// The hashes of its filters' anchors.
     fn anchors(&self) -> BTreeSet<Option<u32>> {
-        let earlier = self.earlier.iter().map(|(_, filter)| filter);
-        let filters = earlier.chain([&self.filter]);
+        let earlier = self.filters.earlier.iter().map(|(_, filter)| filter);
+        let filters = earlier.chain([&self.filters.current]);
         filters.map(|it| it.anchor().map(crc32c::crc32c)).collect()
     }
 
@@ -116,6 +151,10 @@ impl Lane {
     /// Whether the record at `offset`, in a chunk from `start` on, is still to be compared.
     fn awaits(&self, start: u64, offset: u64, head: Option<u64>) -> bool {
         self.is_reading() && (start..=offset).contains(&self.position(head))
+    }
+
+    fn has_matched(&self, offset: u64) -> bool {
+        self.matches.last().is_some_and(|it| offset < it.end)
     }
 
     fn ranges(&self) -> usize {
@@ -163,6 +202,10 @@ pub(super) struct Table {
     keys: KeyIndex,
     /// The subscribers that are behind, by position.
     behind: BTreeSet<(u64, Id)>,
+    /// The same for those that are apart.
+    apart: BTreeSet<(u64, Id)>,
+    /// Those that were set apart since the router last asked.
+    newly_apart: Vec<Id>,
     /// Where the sweep continues, and how many reads it has had.
     sweep: (u64, u32),
     waiting: Waiting,
@@ -178,6 +221,8 @@ impl Table {
             unanchored: 0,
             keys: KeyIndex::new(budget),
             behind: BTreeSet::new(),
+            apart: BTreeSet::new(),
+            newly_apart: Vec::new(),
             sweep: (0, 0),
             waiting: Waiting::default(),
         }
@@ -210,9 +255,11 @@ impl Table {
             self.keys.set(id, restart.keys.as_deref());
         }
         let lane = Lane {
-            queue: subscriber.queue.clone(),
-            filter: subscriber.filter.clone(),
-            earlier,
+            filters: Filters {
+                queue: subscriber.queue.clone(),
+                current: subscriber.filter.clone(),
+                earlier,
+            },
             round: restart.round,
             state: State::Behind,
             start: offset,
@@ -232,11 +279,15 @@ impl Table {
 
     /// Forgets the filters whose records the subscriber has taken, so that their anchors cost nothing more.
     fn drop_passed_filters(&mut self, id: Id) {
-        let Some(lane) = self.lanes.get_mut(&id).filter(|it| !it.earlier.is_empty()) else {
+        let Some(lane) = self
+            .lanes
+            .get_mut(&id)
+            .filter(|it| !it.filters.earlier.is_empty())
+        else {
             return;
         };
         let before = lane.anchors();
-        lane.earlier.retain(|(end, _)| lane.start < *end);
+        lane.filters.earlier.retain(|(end, _)| lane.start < *end);
         let unused = &before - &lane.anchors();
         self.remove_anchors(id, unused);
     }
@@ -254,6 +305,7 @@ impl Table {
             self.keys.remove(id);
             self.waiting.ranges -= lane.ranges();
             self.behind.remove(&(lane.next, id));
+            self.apart.remove(&(lane.next, id));
         }
     }
 
@@ -261,6 +313,7 @@ impl Table {
     pub(super) fn freeze(&mut self, id: Id) {
         if let Some(lane) = self.lanes.get_mut(&id) {
             self.behind.remove(&(lane.next, id));
+            self.apart.remove(&(lane.next, id));
             (lane.next, lane.state) = (lane.position(self.head), State::Frozen);
         }
     }
@@ -310,15 +363,22 @@ impl Table {
     }
 
     /// Advances the subscribers whose position is in the chunk, and returns those that have something to do.
-    pub(super) fn distribute(&mut self, chunk: &Chunk) -> BTreeSet<Id> {
-        let Range { start, end } = chunk.offsets;
+    /// It may cut the chunk short.
+    pub(super) fn distribute(&mut self, chunk: &mut Chunk) -> BTreeSet<Id> {
+        let start = chunk.offsets.start;
         if self.head.is_some_and(|head| head < start) {
             return BTreeSet::new();
         }
-        let mut matched = match &chunk.records {
-            Some(records) => self.compare(start, records),
-            None => self.add_to_all(start..end),
-        };
+        let mut matched = BTreeSet::new();
+        match &chunk.records {
+            Some(records) => {
+                if let Some(end) = self.compare(start, records, &mut matched) {
+                    (chunk.offsets.end, chunk.is_last) = (end, false);
+                }
+            }
+            None => matched = self.add_to_all(chunk.offsets.clone()),
+        }
+        let end = chunk.offsets.end;
         let is_first_end = self.head.is_none() && chunk.is_last;
         if self.head.is_some() || is_first_end {
             self.head = self.head.max(Some(end));
@@ -335,10 +395,20 @@ impl Table {
         matched
     }
 
-    fn compare(&mut self, start: u64, records: &[StoredRecord]) -> BTreeSet<Id> {
-        let (mut matched, decoded) = (BTreeSet::new(), Decoded::default());
+    /// Returns the offset at which it has stopped, unless it has reached the end.
+    fn compare(
+        &mut self,
+        start: u64,
+        records: &[StoredRecord],
+        matched: &mut BTreeSet<Id>,
+    ) -> Option<u64> {
+        let (mut allowance, mut visits, decoded) = (Allowance::new(), 0, Decoded::default());
         for StoredRecord { offset, record, .. } in records {
-            let (offset, key) = (offset.0, record.key.as_deref());
+            let (offset, key, size) = (offset.0, record.key.as_deref(), record.size());
+            if threshold("router_visits", 1, VISITS) <= visits {
+                return Some(offset);
+            }
+            allowance.earn(size);
             let hint = key.filter(|_| self.has_reminders()).map(key_hint);
             let values = record.headers.iter().map(|(_, value)| &value[..]);
             let texts = key.into_iter().chain(values);
@@ -348,15 +418,27 @@ impl Table {
             // A redriven letter has matched before, perhaps a filter that is gone.
             let owners =
                 RedrivenCopy::of_record(self.topic, record).map_or_else(Vec::new, |copy| {
-                    let lanes = self.lanes.iter().filter(|(_, it)| copy.is_for(&it.queue));
+                    let lanes = self
+                        .lanes
+                        .iter()
+                        .filter(|(_, it)| copy.is_for(&it.filters.queue));
                     lanes.map(|(id, _)| *id).collect()
                 });
             for id in anchored.map(|(_, id)| id).chain(&owners) {
-                if let Some(lane) = self.lanes.get_mut(id)
-                    && lane.awaits(start, offset, self.head)
-                    && (owners.contains(id)
-                        || lane.filter_at(offset).lets_through(record, &decoded))
-                {
+                visits += 1;
+                let lane = self.lanes.get_mut(id);
+                let is_due =
+                    |it: &Lane| it.awaits(start, offset, self.head) && !it.has_matched(offset);
+                let Some(lane) = lane.filter(|it| is_due(it)) else {
+                    continue;
+                };
+                let filter = lane.filters.at(offset);
+                if !allowance.spend(filter, size) {
+                    behind.remove(&(lane.next, *id));
+                    (lane.state, lane.next) = (State::Apart, offset);
+                    self.apart.insert((offset, *id));
+                    self.newly_apart.push(*id);
+                } else if owners.contains(id) || filter.lets_through(record, &decoded) {
                     lane.add((*id, Reason::Matches), offset..offset + 1, behind, waiting);
                     if let Some(hint) = hint {
                         self.keys.add(*id, hint);
@@ -365,16 +447,91 @@ impl Table {
                 }
             }
             for id in hint.into_iter().flat_map(|hint| self.keys.holders(hint)) {
+                visits += 1;
                 if let Some(lane) = self.lanes.get_mut(&id)
                     && lane.awaits(start, offset, self.head)
-                    && lane.matches.last().is_none_or(|it| it.end <= offset)
+                    && !lane.has_matched(offset)
                 {
                     lane.add((id, Reason::Replaces), offset..offset + 1, behind, waiting);
                     matched.insert(id);
                 }
             }
         }
-        matched
+        None
+    }
+
+    /// The subscribers that were set apart since the last call.
+    pub(super) fn take_newly_apart(&mut self) -> Vec<Id> {
+        std::mem::take(&mut self.newly_apart)
+    }
+
+    /// Where a subscriber is, if it is apart.
+    pub(super) fn apart_at(&self, id: Id) -> Option<u64> {
+        let lane = self.lanes.get(&id)?;
+        (lane.state == State::Apart).then_some(lane.next)
+    }
+
+    /// The slice for the turn of `first`. Others that are apart within these offsets use the time that it leaves.
+    pub(super) fn slice(&self, first: Id, offsets: &Range<u64>) -> Slice {
+        let own = self.apart_at(first).filter(|at| offsets.contains(at));
+        let others = self.apart.range((offsets.start, 0)..(offsets.end, 0));
+        let others = others.copied().filter(|(_, id)| *id != first);
+        let all = own.map(|at| (at, first)).into_iter().chain(others);
+        let all = all.map(|(at, id)| (id, at, self.lanes[&id].filters.clone()));
+        Slice {
+            topic: self.topic,
+            subscribers: all.take(SLICE_SUBSCRIBERS).collect(),
+        }
+    }
+
+    /// Advances a subscriber by what a slice has found in the chunk, and returns whether it has something to do.
+    pub(super) fn advance(&mut self, compared: &Compared, chunk: &Chunk) -> bool {
+        let (id, Range { start, end }) = (compared.id, compared.offsets.clone());
+        let is_current = |it: &Lane| (it.state, it.next) == (State::Apart, start);
+        let Some(lane) = self.lanes.get_mut(&id).filter(|it| is_current(it)) else {
+            return false;
+        };
+        self.apart.remove(&(start, id));
+        let (behind, waiting, has_keys) =
+            (&mut self.behind, &mut self.waiting, self.keys.contains(id));
+        if chunk.records.is_none() {
+            lane.add((id, Reason::Matches), start..end, behind, waiting);
+            if has_keys {
+                self.keys.set(id, None);
+            }
+        }
+        let mut matches = compared.matches.iter().peekable();
+        let records = chunk.records.iter().flatten();
+        for StoredRecord { offset, record, .. } in
+            records.filter(|it| (start..end).contains(&it.offset.0))
+        {
+            let hint = record.key.as_deref().filter(|_| has_keys).map(key_hint);
+            let reason = match matches.next_if_eq(&&offset.0) {
+                Some(_) => Reason::Matches,
+                None if hint.is_some_and(|hint| self.keys.holds(id, hint)) => Reason::Replaces,
+                None => continue,
+            };
+            lane.add((id, reason), offset.0..offset.0 + 1, behind, waiting);
+            if let Some(hint) = hint {
+                self.keys.add(id, hint);
+            }
+            if lane.state == State::Full {
+                break;
+            }
+        }
+        let has_matches = 0 < lane.ranges();
+        if lane.state == State::Full {
+            return true;
+        }
+        let is_inside = end < chunk.offsets.end;
+        if self.head.map_or(is_inside, |head| end < head) {
+            lane.next = end;
+            self.apart.insert((end, id));
+            return has_matches;
+        }
+        self.resume(id, end);
+        // With keys, its deliveries have waited until it caught up.
+        has_matches || has_keys
     }
 
     fn add_to_all(&mut self, offsets: Range<u64>) -> BTreeSet<Id> {
@@ -437,7 +594,7 @@ impl Table {
             offsets: start..lane.start,
             matches,
             replacing,
-            clear_to: (lane.state != State::Behind).then_some(clear_to),
+            clear_to: (!matches!(lane.state, State::Behind | State::Apart)).then_some(clear_to),
         })
     }
 

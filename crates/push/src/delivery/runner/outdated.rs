@@ -6,12 +6,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Event, Runner};
-use pilgrimage_core::record::due;
+use crate::pending::Pending;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::Timestamp;
 use pilgrimage_engine::queue::Action;
+use pilgrimage_messaging::GroupError;
 use pilgrimage_messaging::queues::latest::State;
-use pilgrimage_messaging::{GroupError, Message};
 
 const GIVE_UP_INTERVAL: Duration = Duration::from_millis(250);
 /// Deliveries that are acquired at a time only to see whether they are overdue.
@@ -19,16 +19,12 @@ const LOOK_AHEAD: usize = 256;
 /// How long after a scan a record is sent without another.
 const SCAN_MAX_AGE: Duration = Duration::from_millis(50);
 
+/// For a record that the log no longer has. The queue finds that too, and counts it.
+pub(super) const GONE: Action = Action::Release { delay_ms: Some(0) };
+
 /// Milliseconds until a message is `after_ms` past its due time.
-fn millis_left(message: &Message, after_ms: u64, now: Timestamp) -> u64 {
-    let (sent, headers) = (
-        message.record.timestamp,
-        message.record.record.headers.iter(),
-    );
-    let due = headers
-        .filter_map(|(name, value)| due(name, value, sent))
-        .fold(sent, Timestamp::max);
-    due.0
+fn millis_left(pending: &Pending, after_ms: u64, now: Timestamp) -> u64 {
+    (pending.due.0)
         .saturating_add_unsigned(after_ms)
         .saturating_sub(now.0)
         .try_into()
@@ -37,7 +33,7 @@ fn millis_left(message: &Message, after_ms: u64, now: Timestamp) -> u64 {
 
 impl Runner {
     /// Milliseconds until the subscription gives up on a message.
-    pub(super) fn millis_left(&self, message: &Message) -> u64 {
+    pub(super) fn millis_left(&self, message: &Pending) -> u64 {
         let after = self.definition.settings.give_up_after_ms;
         after.map_or(u64::MAX, |after| {
             millis_left(message, after, self.subscriptions.node.now())
@@ -45,7 +41,7 @@ impl Runner {
     }
 
     /// A function that returns the rejection of a message that is overdue now.
-    pub(super) fn overdue(&self) -> impl Fn(&Message) -> Option<Action> + use<> {
+    pub(super) fn overdue(&self) -> impl Fn(&Pending) -> Option<Action> + use<> {
         let limit = self.definition.settings.give_up_after_ms.map(|after| {
             let mut reason = "it was not delivered within give_up_after".to_owned();
             if let Some(error) = self
@@ -71,18 +67,21 @@ impl Runner {
         (0 < self.lineup.untried() + self.lineup.held()).then_some(self.give_up_at)
     }
 
-    pub(super) fn give_up(&mut self, now: Instant) {
-        if self.give_up_timer().is_some_and(|at| at <= now) {
+    /// Ends overdue and trimmed records, if it is time for that. Returns whether it was.
+    pub(super) fn give_up(&mut self, now: Instant) -> bool {
+        let is_due = self.give_up_timer().is_some_and(|at| at <= now);
+        if is_due {
             self.give_up_at = now + GIVE_UP_INTERVAL;
             let (node, overdue) = (self.subscriptions.node.clone(), self.overdue());
-            self.end_waiting(|it| {
+            self.end_waiting(|pending| {
+                let it = &pending.message;
                 match it.record.offset < node.committed_start(&it.topic, it.partition) {
-                    // The queue finds the record gone, and counts it.
-                    true => Some(Action::Release { delay_ms: Some(0) }),
-                    false => overdue(it),
+                    true => Some(GONE),
+                    false => overdue(pending),
                 }
             });
         }
+        is_due
     }
 
     /// How many deliveries to acquire although none can be sent, because only an acquired one can be given up.
@@ -123,26 +122,32 @@ impl Runner {
         self.scanned_at = Some(if is_complete { now } else { self.started });
         self.may_have_more = true;
         match state {
-            Ok(state) => {
-                self.end_waiting(|it| state.replaced.contains(&it.token).then_some(Action::Accept))
-            }
+            Ok(state) => self.end_waiting(|it| {
+                state
+                    .replaced
+                    .contains(&it.message.token)
+                    .then_some(Action::Accept)
+            }),
             Err(error) => self.queue_failed(&error, now),
         }
     }
 
-    /// Takes the messages out of the lineup for which `ending` has an action.
-    fn end_waiting(&mut self, ending: impl Fn(&Message) -> Option<Action>) {
+    /// Takes the messages out of the lineup for which `ending` has an action, and those whose locks are lost.
+    pub(super) fn end_waiting(&mut self, ending: impl Fn(&Pending) -> Option<Action>) {
         self.lineup.retain(|(delivery, _)| {
-            delivery.retain(|message| {
-                let Some(action) = ending(message) else {
-                    return true;
-                };
-                self.held_bytes -= message.record.record.size();
-                self.locks.remove(&message.token);
-                self.actions.push((message.token, action));
+            delivery.messages.retain(|pending| {
+                let token = pending.message.token;
+                if self.locks.contains_key(&token) {
+                    let Some(action) = ending(pending) else {
+                        return true;
+                    };
+                    self.locks.remove(&token);
+                    self.actions.push((token, action));
+                }
+                self.held_bytes -= pending.size;
                 false
             });
-            !delivery.is_empty()
+            !delivery.messages.is_empty()
         });
     }
 }

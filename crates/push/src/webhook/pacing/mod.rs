@@ -105,6 +105,13 @@ pub(crate) struct Sent {
     history: History,
 }
 
+impl Sent {
+    /// When it started.
+    pub(crate) fn at(&self) -> Duration {
+        self.at
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Pacing {
     concurrency: usize,
@@ -328,6 +335,15 @@ impl Pacing {
             },
             due: now + retry_after.max(self.probe_intervals.0),
         }
+    }
+
+    /// Ends a request that the node could not send, and returns the history of its delivery.
+    pub(crate) fn cancel(&mut self, now: Duration, sent: Sent) -> History {
+        self.in_flight -= 1;
+        if let Some(probing) = self.probing.as_mut().filter(|_| sent.is_probe) {
+            probing.next = Some(now + PROBE_INTERVAL_MIN);
+        }
+        sent.history
     }
 
     pub(crate) fn mark_up(&mut self, now: Duration) {

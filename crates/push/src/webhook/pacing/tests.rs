@@ -53,7 +53,7 @@ impl Run {
                 self.now = timers.filter(|at| self.now < *at).fold(end, Duration::min);
                 continue;
             };
-            let (record, history) = self.lineup.take_if(turn, |_| true).unwrap();
+            let (record, history) = self.lineup.take(turn).unwrap();
             self.requests.push(self.now);
             let sent = self.pacing.start(self.now, turn, history);
             self.now += Duration::from_millis(1);

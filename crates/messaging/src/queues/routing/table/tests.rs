@@ -6,7 +6,10 @@ use pilgrimage_core::types::{Offset, Timestamp};
 use pilgrimage_engine::queue::{Claim, Position};
 
 fn record(offset: u64) -> StoredRecord {
-    let record = Record::text(format!("v{}", offset % 5))
+    // The large ones set text filters apart.
+    let mut value = format!("v{}", offset % 5);
+    value.extend((offset % 601 == 600).then(|| " ".repeat(3 * INLINE_BYTES)));
+    let record = Record::text(value)
         .with_key(format!("k{}", offset % 3))
         .with_header("tenant", format!("k{}", offset % 7));
     StoredRecord {
@@ -35,6 +38,7 @@ fn table() -> Table {
 fn join(table: &mut Table, id: Id, filter: &Arc<Filter>, offset: u64, keys: Option<&[&str]>) {
     let subscriber = Subscriber {
         queue: "queue".parse().unwrap(),
+        owner: None,
         filter: filter.clone(),
         earlier: Default::default(),
         latest_per_key: keys.is_some(),
@@ -56,6 +60,21 @@ fn join(table: &mut Table, id: Id, filter: &Arc<Filter>, offset: u64, keys: Opti
 fn take(table: &mut Table, id: Id) -> (Range<u64>, Vec<Range<u64>>) {
     let stretch = table.stretch(id, AT, true).unwrap();
     (stretch.offsets, stretch.matches)
+}
+
+/// Gives a subscriber that is apart a turn, which ends after so many comparisons.
+fn run_slice(table: &mut Table, id: Id, log_end: u64, mut comparisons: u64) {
+    let Some(from) = table.apart_at(id) else {
+        return;
+    };
+    let read = chunk(from..from + 500, log_end);
+    let found = table.slice(id, &read.offsets).run(&read, || {
+        comparisons -= 1;
+        comparisons == 0
+    });
+    for compared in found {
+        table.advance(&compared, &read);
+    }
 }
 
 fn offsets(ranges: Vec<Range<u64>>) -> Vec<u64> {
@@ -104,16 +123,19 @@ fn every_subscriber_gets_exactly_its_matches_wherever_it_joins_and_however_late_
                 1 if !is_draining => log_end += random(100),
                 2 | 3 => {
                     if let Some(head) = table.head() {
-                        table.distribute(&chunk(head..head + 1 + random(400), log_end));
+                        table.distribute(&mut chunk(head..head + 1 + random(400), log_end));
                     }
                 }
                 _ => {
                     if let Some(from) = table.next_sweep() {
-                        let read = chunk(from..from + 1 + random(900), log_end);
-                        table.distribute(&read);
+                        let mut read = chunk(from..from + 1 + random(900), log_end);
+                        table.distribute(&mut read);
                         table.swept(read.offsets.end, false);
                     }
                 }
+            }
+            if is_draining || random(4) == 0 {
+                run_slice(&mut table, 3 + 4 * random(2), log_end, 1 + random(900));
             }
             let ranges: usize = table.lanes.values().map(Lane::ranges).sum();
             assert_eq!(ranges, table.waiting.ranges);
@@ -143,12 +165,37 @@ fn every_subscriber_gets_exactly_its_matches_wherever_it_joins_and_however_late_
 }
 
 #[test]
+fn a_costly_filter_is_set_apart_and_holds_up_no_other_subscriber() {
+    let (mut table, text) = (table(), Arc::new(Filter::default().containing(Some("v0"))));
+    join(&mut table, 1, &text, 599, None);
+    join(&mut table, 2, &by_key("k0"), 599, None);
+    table.distribute(&mut chunk(599..606, 606));
+    assert_eq!(table.take_newly_apart(), [1]);
+    assert_eq!(table.stretch(1, AT, false).unwrap().clear_to, None);
+    assert_eq!(offsets(take(&mut table, 2).1), [600, 603]);
+    run_slice(&mut table, 1, 606, 2);
+    assert_eq!(table.apart_at(1), Some(602));
+    run_slice(&mut table, 1, 606, 100);
+    assert_eq!(table.apart_at(1), None);
+    assert_eq!(take(&mut table, 1), (599..606, vec![600..601, 605..606]));
+}
+
+#[test]
+fn a_chunk_that_leads_to_too_many_subscribers_is_cut_short() {
+    let (mut table, filter) = (table(), by_key("k0"));
+    (0..1024).for_each(|id| join(&mut table, id, &filter, 0, None));
+    let mut read = chunk(0..500, 500);
+    table.distribute(&mut read);
+    assert_eq!((read.offsets, read.is_last), (0..190, false));
+}
+
+#[test]
 fn a_frozen_subscriber_excludes_no_later_record() {
     let mut table = table();
     join(&mut table, 1, &by_key("other"), 0, None);
-    table.distribute(&chunk(0..10, 10));
+    table.distribute(&mut chunk(0..10, 10));
     table.freeze(1);
-    table.distribute(&chunk(10..20, 20));
+    table.distribute(&mut chunk(10..20, 20));
     assert_eq!(take(&mut table, 1), (0..10, Vec::new()));
     assert_eq!(take(&mut table, 1), (10..10, Vec::new()));
 }
@@ -157,11 +204,11 @@ fn a_frozen_subscriber_excludes_no_later_record() {
 fn deleted_records_count_as_matches() {
     let mut table = table();
     join(&mut table, 1, &by_key("other"), 4, None);
-    let deleted = Chunk {
+    let mut deleted = Chunk {
         records: None,
         ..chunk(2..10, 20)
     };
-    assert_eq!(table.distribute(&deleted), [1].into());
+    assert_eq!(table.distribute(&mut deleted), [1].into());
     let (offsets, matches) = take(&mut table, 1);
     assert_eq!((&offsets, matches.first()), (&(4..10), Some(&(4..10))));
 }
@@ -173,8 +220,8 @@ fn a_record_touches_only_the_subscribers_that_hold_its_key() {
     join(&mut table, 2, &filter, 0, Some(&["elsewhere"]));
     assert_eq!(table.stretch(1, AT, false).unwrap().clear_to, None);
     // Both have caught up.
-    assert_eq!(table.distribute(&chunk(0..1, 1)), [1, 2].into());
-    assert_eq!(table.distribute(&chunk(1..7, 7)), [1].into());
+    assert_eq!(table.distribute(&mut chunk(0..1, 1)), [1, 2].into());
+    assert_eq!(table.distribute(&mut chunk(1..7, 7)), [1].into());
     let clear_to = [1, 2].map(|id| table.stretch(id, AT, false).unwrap().clear_to);
     assert_eq!(clear_to, [Some(2), Some(7)]);
     assert_eq!(
@@ -190,7 +237,7 @@ fn without_memory_for_its_keys_a_subscriber_gets_every_key() {
     let (mut table, others) = (Table::new(AT.0, &budget), Claim::new(&budget));
     join(&mut table, 1, &by_header("tenant:k3"), 0, Some(&["a", "b"]));
     assert!(!others.can_spare(1));
-    table.distribute(&chunk(0..6, 6));
+    table.distribute(&mut chunk(0..6, 6));
     let stretch = table.stretch(1, AT, true).unwrap();
     let lists = [stretch.matches, stretch.replacing].map(offsets);
     assert_eq!(lists, [vec![3], vec![4, 5]]);

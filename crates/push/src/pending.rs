@@ -1,0 +1,154 @@
+//! The acquired messages of one request. Their records are only cached: a message keeps its lock and its attempt when
+//! its record is unloaded, and the record is read again before it is sent.
+
+use crate::payload::rendered_bytes;
+use pilgrimage_core::record::{Record, RedrivenCopy, StoredRecord, due};
+use pilgrimage_core::types::{Timestamp, TopicId};
+use pilgrimage_engine::queue::Position;
+use pilgrimage_messaging::Message;
+use pilgrimage_messaging::budget::Share;
+use pilgrimage_messaging::queues::MessageReader;
+
+/// The memory of an acquired message in its runner, with a record of up to `INLINE_BYTES`.
+pub(crate) const MESSAGE_BYTES: usize = 768;
+/// Records that take no more memory are never unloaded.
+const INLINE_BYTES: usize = 128;
+/// What a record takes besides its bytes, and what each of its headers does.
+const RECORD_OVERHEAD: usize = 48;
+const HEADER_OVERHEAD: usize = 128;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Contents {
+    Loaded,
+    Unloaded,
+    /// The log no longer has the record.
+    Gone,
+}
+
+pub(crate) struct Pending {
+    /// Its record is empty unless it is loaded.
+    pub(crate) message: Message,
+    topic: TopicId,
+    contents: Contents,
+    /// The bytes of its key, value and headers.
+    pub(crate) size: usize,
+    /// Its timestamp, or its due time if it is delayed.
+    pub(crate) due: Timestamp,
+    /// The memory of its record, or 0 if that is inline.
+    pub(crate) memory: usize,
+    /// The most that rendering it allocates.
+    pub(crate) rendered: usize,
+}
+
+impl Pending {
+    pub(crate) fn new(message: Message, topic: TopicId, is_batched: bool) -> Self {
+        let StoredRecord {
+            timestamp, record, ..
+        } = &message.record;
+        let delays = record.headers.iter();
+        let delays = delays.filter_map(|(name, value)| due(name, value, *timestamp));
+        let size = record.size();
+        let memory = size + RECORD_OVERHEAD + HEADER_OVERHEAD * record.headers.len();
+        Self {
+            topic,
+            contents: Contents::Loaded,
+            size,
+            due: delays.fold(*timestamp, Timestamp::max),
+            memory: if memory <= INLINE_BYTES { 0 } else { memory },
+            rendered: rendered_bytes(&message, is_batched),
+            message,
+        }
+    }
+
+    pub(crate) fn is_gone(&self) -> bool {
+        self.contents == Contents::Gone
+    }
+
+    /// Takes what the log has at its position.
+    fn restore(&mut self, found: Option<StoredRecord>) {
+        self.contents = Contents::Gone;
+        let Some(mut stored) = found else { return };
+        // The mark of a redrive was removed when it was acquired.
+        if stored.record.size() != self.size {
+            let headers = &mut stored.record.headers;
+            headers.retain(|(name, _)| !RedrivenCopy::is_header(name));
+        }
+        // After an unclean election, another record may have the offset.
+        if (stored.timestamp, stored.record.size()) == (self.message.record.timestamp, self.size) {
+            (self.message.record, self.contents) = (stored, Contents::Loaded);
+        }
+    }
+}
+
+pub(crate) struct Delivery {
+    pub(crate) messages: Vec<Pending>,
+    /// The memory of their records, while those are cached.
+    cached: Option<Share>,
+}
+
+impl Delivery {
+    /// `cache` may grant the memory to keep the records loaded.
+    pub(crate) fn new(
+        mut messages: Vec<Pending>,
+        cache: impl FnOnce(usize) -> Option<Share>,
+    ) -> Self {
+        messages.shrink_to_fit();
+        let memory = messages.iter().map(|it| it.memory).sum();
+        let cached = if memory == 0 { None } else { cache(memory) };
+        let mut delivery = Self { messages, cached };
+        delivery.unload_uncached();
+        delivery
+    }
+
+    /// The bytes of their keys, values and headers.
+    pub(crate) fn size(&self) -> usize {
+        self.messages.iter().map(|it| it.size).sum()
+    }
+
+    pub(crate) fn cached_bytes(&self) -> usize {
+        self.cached.as_ref().map_or(0, Share::bytes)
+    }
+
+    /// The most memory that loading and rendering them takes.
+    pub(crate) fn request_bytes(&self) -> usize {
+        self.messages.iter().map(|it| it.memory + it.rendered).sum()
+    }
+
+    pub(crate) fn unload(&mut self) {
+        for pending in &mut self.messages {
+            if pending.memory != 0 && pending.contents == Contents::Loaded {
+                pending.message.record.record = Record::default();
+                pending.contents = Contents::Unloaded;
+            }
+        }
+        self.cached = None;
+    }
+
+    pub(crate) fn unload_uncached(&mut self) {
+        if self.cached.is_none() {
+            self.unload();
+        }
+    }
+
+    /// Reads the unloaded records, and returns whether all records are there.
+    pub(crate) async fn load(&mut self, reader: &MessageReader) -> bool {
+        let is_unloaded = |it: &Pending| it.contents == Contents::Unloaded;
+        let unloaded = self.messages.iter().filter(|it| is_unloaded(it));
+        let positions = Vec::from_iter(unloaded.map(|it| Position {
+            topic: it.topic,
+            partition: it.message.partition,
+            offset: it.message.record.offset,
+        }));
+        if !positions.is_empty()
+            && let Some(found) = Box::pin(reader.reread(&positions)).await
+        {
+            let unloaded = self.messages.iter_mut().filter(|it| is_unloaded(it));
+            unloaded
+                .zip(found)
+                .for_each(|(it, found)| it.restore(found));
+        }
+        self.messages
+            .iter()
+            .all(|it| it.contents == Contents::Loaded)
+    }
+}

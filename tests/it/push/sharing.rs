@@ -1,0 +1,122 @@
+//! Subscriptions share a node's file descriptors, memory and filter comparisons.
+
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+
+use serde_json::json;
+
+use super::{bodies, numbered, path};
+use crate::support::caller::Caller;
+use crate::support::receiver::{Receiver, status};
+use crate::support::{BINARY, Node, wait_until};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hanging_endpoints_leave_descriptors_to_the_logs_and_to_other_subscriptions() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut limited = Command::new("sh");
+    limited.args(["-c", r#"ulimit -n 512 && exec "$0" start "$@""#, BINARY]);
+    limited.env("PILGRIMAGE_STATE_DIR", dir.path().join("state"));
+    let node = Node::start_as(limited, &dir.path().join("data"), "127.0.0.1:0").await;
+    let caller = Caller::anonymous(&node);
+    let (hanging, healthy) = (Receiver::start(|_| None), Receiver::start(|_| status(200)));
+    caller.append("t", numbered(0..256)).await;
+    let names = ["a", "b", "c"];
+    for name in names {
+        let settings = json!({"topics": ["t"], "concurrency": 256, "timeout": "10m"});
+        let created = caller.subscribe(name, &hanging, settings).await;
+        created.expect(201);
+    }
+    for name in names {
+        wait_until("the warning", || async {
+            let described = caller.get(&path(name)).await;
+            described.body.contains("waits for its share")
+        })
+        .await;
+    }
+    let requests = names.map(|name| hanging.at(&format!("/{name}")).len());
+    assert!(!requests.contains(&0), "{requests:?}");
+    assert!(requests.iter().sum::<usize>() <= 512 / 8, "{requests:?}");
+
+    caller.append("new", numbered(0..100)).await;
+    let created = caller.subscribe("new", &healthy, json!({})).await;
+    created.expect(201);
+    assert_eq!(caller.drained("new").await["failed"], 0);
+    assert_eq!(healthy.at("/new").len(), 100);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outage_holds_up_nobody_and_its_records_arrive_whole_as_first_attempts() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start_in(&dir.path().join("data"), &["--memory-limit", "192MiB"]).await;
+    let caller = Caller::anonymous(&node);
+    let code = Arc::new(AtomicU16::new(503));
+    let shared = code.clone();
+    let down = Receiver::start(move |_| status(shared.load(Ordering::Relaxed)));
+    let healthy = Receiver::start(|_| status(200));
+    let documents = ["a", "b"].map(|letter| letter.repeat(400_000));
+    let records = documents
+        .iter()
+        .map(|it| json!({"value": it, "headers": {"kind": "report"}}));
+    caller.append("t", records).await;
+    let names = Vec::from_iter((0..8).map(|number| format!("s{number}")));
+    for (name, batch) in names.iter().zip([1, 2].into_iter().cycle()) {
+        let settings =
+            json!({"topics": ["t"], "batch": batch, "max_backoff": "250ms", "max_deliveries": 1});
+        caller.subscribe(name, &down, settings).await.expect(201);
+    }
+    for name in &names {
+        caller
+            .subscription_with(name, "/state", json!("probing"))
+            .await;
+    }
+    let created = caller
+        .subscribe("up", &healthy, json!({"topics": ["t"]}))
+        .await;
+    created.expect(201);
+    healthy.wait("/up", 2).await;
+
+    code.store(200, Ordering::Relaxed);
+    for name in &names {
+        caller.subscription_with(name, "/delivered", json!(2)).await;
+    }
+    for request in down.at("/s0") {
+        assert!(documents.iter().any(|it| it == request.text()));
+        assert_eq!(request.header("pilgrimage-header-kind"), "report");
+        assert_eq!(request.attempt(), 1);
+    }
+    let batches = down.at("/s1");
+    assert!(batches.iter().all(|it| it.body == batches[0].body));
+    assert!(batches[0].json()["records"][1]["value"] == documents[1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn costly_filters_hold_up_no_other_subscription_of_their_topic() {
+    let (node, receiver) = (Node::start().await, Receiver::start(|_| status(200)));
+    let caller = Caller::anonymous(&node);
+    caller.topic("t", &[]).await;
+    let texts = (0..30).map(|number| {
+        (
+            format!("s{number}"),
+            json!({"text": format!("wanted-{number}.")}),
+        )
+    });
+    for (name, filter) in texts.chain([("pager".to_owned(), json!({"key": "fire"}))]) {
+        let settings = json!({"topics": ["t"], "filter": filter});
+        caller
+            .subscribe(&name, &receiver, settings)
+            .await
+            .expect(201);
+    }
+    let all = Vec::from_iter((0..30).map(|number| format!("wanted-{number}.")));
+    let records = [
+        json!({"value": "é".repeat(1_000_000)}),
+        json!({"value": all.concat()}),
+        json!({"key": "fire", "value": "alarm"}),
+    ];
+    caller.append("t", records).await;
+    let alarms = receiver.wait("/pager", 1).await;
+    assert_eq!(bodies(&alarms), ["alarm"]);
+    let served = (0..30).flat_map(|number| receiver.at(&format!("/s{number}")));
+    assert!(served.filter(|it| it.at < alarms[0].at).count() < 10);
+}
