@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use pilgrimage_core::record::{Format, Record, check_json, check_millis};
+use pilgrimage_core::record::{Format, InvalidRecord, Record, check_json, check_millis};
 use pilgrimage_core::types::{Partition, Timestamp, limits, parse_date};
 
 /// A record and the partition that it asks for.
@@ -187,7 +187,13 @@ impl<'de> Visitor<'de> for ValuesOf<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<(), A::Error> {
+        let mut copied = 0;
         while let Some(value) = seq.next_element::<String>()? {
+            // Each value gets a copy of the name, however long that is.
+            if limits::HEADER_BYTES < copied {
+                return Err(de::Error::custom(InvalidRecord::TooManyHeaders));
+            }
+            copied += self.name.len();
             push_header(self.headers, self.name.clone(), value)?;
         }
         Ok(())
