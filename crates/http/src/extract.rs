@@ -16,9 +16,11 @@ use super::App;
 use super::codec::body::{announced_length, read_admitted};
 use super::codec::json_in::not_json;
 use super::codec::{query, text};
+use super::conn::holding::ParsedBody;
 use super::error::ApiError;
 use crate::AdmittedApp;
 use pilgrimage_api::v1::NDJSON;
+use pilgrimage_broker::budget::Budgets;
 use pilgrimage_core::types::{
     Code, GroupName, Offset, Partition, TopicName, duration_hint, limits, parse_span,
 };
@@ -211,7 +213,7 @@ impl<T: DeserializeOwned> FromRequest<Arc<App>> for Json<T> {
     async fn from_request(request: Request<Body>, app: &Arc<App>) -> Result<Self, ApiError> {
         let (parts, body) = request.into_parts();
         expect_json(&parts.headers)?;
-        let bytes = read_small(&parts.headers, body, app).await?;
+        let bytes = read_small(&parts, body, app).await?;
         parse(&text::as_utf8(bytes)?).map(Self)
     }
 }
@@ -234,7 +236,7 @@ pub(super) async fn json_body(
     app: &App,
 ) -> Result<Option<Bytes>, ApiError> {
     let (parts, body) = request.into_parts();
-    let bytes = read_small(&parts.headers, body, app).await?;
+    let bytes = read_small(&parts, body, app).await?;
     if bytes.is_empty() {
         return Ok(None);
     }
@@ -242,25 +244,35 @@ pub(super) async fn json_body(
     text::as_utf8(bytes).map(Some)
 }
 
-/// Reads a body that is no list of records. One of the usual size is read even when the request budget is spent.
-pub(super) async fn read_small(
-    headers: &HeaderMap,
-    body: Body,
-    app: &App,
-) -> Result<Bytes, ApiError> {
+/// A parsed body usually takes so many times the bytes of its text.
+const PARSED_GROWTH: usize = 4;
+
+/// Whether a body that is no list of records is charged. One of the usual size is read even when the request budget is
+/// spent.
+pub(super) fn is_charged(budgets: &Budgets, headers: &HeaderMap, body: &Body) -> bool {
+    let is_usual = || {
+        announced_length(headers).is_some_and(|length| length <= 32 * 1024)
+            && !headers.contains_key(header::CONTENT_ENCODING)
+    };
+    budgets.is_limited() && !hyper::body::Body::is_end_stream(body) && !is_usual()
+}
+
+/// Reads a body that is no list of records.
+pub(super) async fn read_small(parts: &Parts, body: Body, app: &App) -> Result<Bytes, ApiError> {
     // Some clients set Content-Encoding on all requests, also on those without a body.
     if hyper::body::Body::is_end_stream(&body) {
         return Ok(Bytes::new());
     }
-    let budgets = app.admission.budgets();
-    let is_usual = announced_length(headers).is_some_and(|length| length <= 32 * 1024)
-        && !headers.contains_key(header::CONTENT_ENCODING);
-    let budget = (budgets.is_limited() && !is_usual).then_some(&budgets.requests);
-    Ok(
-        read_admitted(headers, body, limits::ADMIN_BODY_BYTES, budget)
-            .await?
-            .0,
-    )
+    let charge = parts.extensions.get::<ParsedBody>();
+    let budget = charge.map(|_| app.admission.budgets().requests.of_caller());
+    let (limit, payer) = (limits::ADMIN_BODY_BYTES, parts.extensions.get());
+    let (bytes, mut share) =
+        read_admitted(&parts.headers, body, limit, budget.as_ref(), payer).await?;
+    if let Some((parsed, budget)) = charge.zip(budget) {
+        budget.cover(&mut share, PARSED_GROWTH * bytes.len())?;
+        parsed.keep(share);
+    }
+    Ok(bytes)
 }
 
 /// The object that a body is. A list would do for serde, its elements taken for the fields in their order.

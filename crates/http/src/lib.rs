@@ -34,12 +34,16 @@ mod warnings;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use axum::http::HeaderValue;
+use axum::body::Body;
+use axum::http::{HeaderMap, HeaderValue};
+use bytes::Bytes;
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio_util::sync::CancellationToken;
 
+use self::codec::body::read_admitted;
 use self::conn::tcp_acks;
-use pilgrimage_broker::budget::{Budget, Exhausted, Share};
+use self::error::ApiError;
+use pilgrimage_broker::budget::{Budget, Exhausted, Part, Share};
 use pilgrimage_broker::{Admission, Admitted, Authenticated};
 use pilgrimage_core::auth::Policy;
 use pilgrimage_core::auth::guard::{AllowedHosts, InvalidEntry};
@@ -72,7 +76,8 @@ pub struct App {
     cors: Vec<HeaderValue>,
     sockets: tcp_acks::Sockets,
     /// For decompressing NDJSON streams. They may stay open for days, so they must not hold the budget of other requests.
-    zstd_windows: Budget,
+    /// Not counted without a memory limit.
+    zstd_windows: Option<Budget>,
     sqs: pilgrimage_sqs::Sqs,
     sqs_meter: router::Meter,
     /// Fires when the node begins to shut down: long answers end.
@@ -84,9 +89,6 @@ pub struct App {
     /// The connections that wait for the outcome of the shutdown.
     pub after_drain: pilgrimage_core::tasks::Tasks,
 }
-
-/// The memory of a decoded record, of its place in a batch and of its position in the response.
-const DECODED_RECORD_BYTES: usize = 256;
 
 /// What a handler works with. Only an admitted request has one.
 #[derive(Clone)]
@@ -104,15 +106,26 @@ impl AdmittedApp {
         }
     }
 
-    /// Takes the memory of decoded records beyond their bodies. `common` is what the request's headers add to each.
-    fn take_decoded(&self, records: usize, common: usize) -> Result<Share, Exhausted> {
-        match records {
-            ..=1 => Ok(Share::default()),
-            _ => self
-                .budgets
-                .decoded
-                .try_take(records * (DECODED_RECORD_BYTES + common)),
-        }
+    /// The budget for request bodies, on the caller's account.
+    fn requests(&self) -> Budget {
+        self.budgets.requests.of_caller()
+    }
+
+    /// Reads a whole body of at most `limit` bytes on the caller's account.
+    async fn read_body(
+        &self,
+        headers: &HeaderMap,
+        body: Body,
+        limit: usize,
+    ) -> Result<(Bytes, Share), ApiError> {
+        read_admitted(
+            headers,
+            body,
+            limit,
+            Some(&self.requests()),
+            self.user.as_ref(),
+        )
+        .await
     }
 
     /// The caller, if it has a limit on bytes.
@@ -149,10 +162,13 @@ impl App {
             .origins()
             .filter_map(|origin| HeaderValue::try_from(origin).ok())
             .collect();
-        let limit = admission.budgets().plan.limit();
-        let window_bytes = limit.map_or(usize::MAX, |bytes| bytes as usize / 8);
+        let (budgets, windows) = (
+            admission.budgets(),
+            Part::memory("zstd_windows", Exhausted::Requests),
+        );
+        let open_windows = |limit| budgets.account.open(windows, limit as usize / 8);
         Ok(Self {
-            zstd_windows: Budget::new(window_bytes, Exhausted::Requests),
+            zstd_windows: budgets.plan.limit().map(open_windows),
             sqs: pilgrimage_sqs::Sqs::new(admission.for_sqs(), stop.clone()),
             sqs_meter: router::Meter::new("sqs".into()),
             admission,

@@ -21,13 +21,15 @@ use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 
 use super::App;
 use super::auth::gate;
+use super::conn::holding::{ParsedBody, claim, keep_while_streamed, take_stream};
 use super::conn::middleware::Peer;
 use super::error::ApiError;
-use super::extract::{cut, group_name, path_param, path_topic};
+use super::extract::{cut, group_name, is_charged, path_param, path_topic};
 use super::produce::publish;
 use crate::AdmittedApp;
 use crate::codec::misplaced::RouteOptions;
 use crate::codec::response_encoding::Encoders;
+use pilgrimage_broker::budget::{Holder, Share};
 use pilgrimage_broker::{Admission, Admitted, Authenticated};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::telemetry;
@@ -279,8 +281,16 @@ impl Service<Request<Body>> for Gated {
         Service::<Request<Body>>::poll_ready(&mut self.route, cx)
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let (gate, mut route) = (self.gate.clone(), self.route.clone());
+        let parsed = (gate.admission.as_ref())
+            .filter(|it| is_charged(it.budgets(), request.headers(), request.body()))
+            .map(|_| {
+                request
+                    .extensions_mut()
+                    .get_or_insert_default::<ParsedBody>()
+                    .clone()
+            });
         let peer = request.extensions().get().cloned();
         let handler = move |mut request: Request<Body>,
                             resource,
@@ -300,7 +310,10 @@ impl Service<Request<Body>> for Gated {
             }
             route.call(request).map(|Ok(response)| response)
         };
-        Box::pin(async move { Ok(gate.serve(peer, request, handler).await) })
+        Box::pin(async move {
+            let _parsed = parsed;
+            Ok(gate.serve(peer, request, handler).await)
+        })
     }
 }
 
@@ -315,6 +328,7 @@ impl GateInner {
     ) -> Response<Body> {
         let (began, method) = (Instant::now(), request.method().clone());
         let (mut parts, body) = request.into_parts();
+        let mut stream = Share::default();
         let response = 'response: {
             let Some(admission) = &self.admission else {
                 break 'response unknown_sender().into_response();
@@ -330,13 +344,8 @@ impl GateInner {
                 Ok(resource) => resource,
                 Err(error) => break 'response error.into_response(),
             };
-            if let Some(user) = caller {
-                let request = Request::from_parts(parts, body);
-                let served =
-                    gate::serve(admission, user, (self.access, resource), request, handler);
-                break 'response Box::pin(served).await;
-            }
             let admitted = match &peer {
+                _ if caller.is_some() => Ok(None),
                 Some(peer) => {
                     gate::admit_anonymous(admission, peer, &mut parts, self.access, &resource)
                 }
@@ -347,15 +356,51 @@ impl GateInner {
                     .map(Some)
                     .ok_or_else(unknown_sender),
             };
-            match admitted {
-                Ok(admitted) => {
-                    handler(Request::from_parts(parts, body), resource, admitted, None).await
-                }
-                Err(error) => error.into_response(),
+            let admitted = match admitted {
+                Ok(admitted) => admitted,
+                Err(error) => break 'response error.into_response(),
+            };
+            let holder;
+            (holder, stream) = match self.hold(admission, peer.as_deref(), caller.as_ref(), &parts)
+            {
+                Ok(held) => held,
+                Err(refusal) => break 'response *refusal,
+            };
+            let request = Request::from_parts(parts, body);
+            if let Some(user) = caller {
+                let served =
+                    gate::serve(admission, user, (self.access, resource), request, handler);
+                break 'response Box::pin(holder.scope(served)).await;
             }
+            holder
+                .scope(handler(request, resource, admitted, None))
+                .await
         };
         self.meter.count(method.as_str(), response.status(), began);
-        response
+        keep_while_streamed(response, stream)
+    }
+
+    /// Who pays for a request, and its share of the streams. A public route claims no connection, and a probe takes nothing.
+    fn hold(
+        &self,
+        admission: &Admission,
+        peer: Option<&Peer>,
+        user: Option<&Authenticated>,
+        parts: &Parts,
+    ) -> Result<(Holder, Share), Box<Response<Body>>> {
+        let holder = match (peer, self.access.resource) {
+            (None, _) => return Ok((Holder::current(), Share::default())),
+            (_, On::Public) if matches!(parts.uri.path(), "/healthz" | "/readyz") => {
+                return Ok(Default::default());
+            }
+            (_, On::Public) => Holder::unauthenticated(),
+            (Some(peer), _) => claim(peer, user.map(Authenticated::name), parts.version)?,
+        };
+        let stream = take_stream(admission.budgets(), &holder, parts.version);
+        Ok((
+            holder,
+            stream.map_err(|error| Box::new(error.into_response()))?,
+        ))
     }
 
     /// What the request is about.

@@ -9,6 +9,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::Abortable;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use hyper::service::service_fn;
@@ -26,7 +27,8 @@ use super::conn::timeouts::{Activity, Patience, PatientIo};
 use super::conn::tls;
 use super::error::ApiError;
 use super::{App, Router};
-use pilgrimage_broker::connections::{Connections, Slot, accept};
+use pilgrimage_broker::budget::Slot;
+use pilgrimage_broker::connections::accept;
 use pilgrimage_core::auth::Principal;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry;
@@ -63,8 +65,6 @@ pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 #[derive(Debug, Clone)]
 pub struct Settings {
     patience: Patience,
-    /// Connections served at once.
-    connections: usize,
     /// How long requests may take to end once the node shuts down.
     drain: Duration,
     tls: Option<Tls>,
@@ -80,7 +80,6 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             patience: Patience::default(),
-            connections: Connections::limit(),
             drain: Duration::from_secs(10),
             tls: None,
         }
@@ -89,13 +88,6 @@ impl Default for Settings {
 
 #[cfg(test)]
 impl Settings {
-    pub(super) fn with_connections(self, connections: usize) -> Self {
-        Self {
-            connections,
-            ..self
-        }
-    }
-
     pub(super) fn with_patience(self, patience: Patience) -> Self {
         Self { patience, ..self }
     }
@@ -111,7 +103,6 @@ pub async fn serve(
     stop: CancellationToken,
 ) {
     let mut connections = JoinSet::new();
-    let mut refusals = JoinSet::new();
     let gauge = metrics::gauge!(telemetry::CONNECTIONS);
     let mut stopped = pin!(stop.cancelled().then(|()| sockets_polled()));
     loop {
@@ -119,26 +110,18 @@ pub async fn serve(
         let (stream, from) = tokio::select! {
             biased;
             Some(_) = connections.join_next() => continue,
-            Some(_) = refusals.join_next() => continue,
             accepted = accept(&listener) => accepted,
             () = &mut stopped => break,
         };
-        let Some(slot) = app
-            .admission
-            .budgets()
-            .connections
-            .try_take(settings.connections)
-        else {
-            turn_away(stream, settings.tls.as_ref(), &mut refusals);
-            continue;
-        };
+        let (slot, closable) = app.admission.budgets().connections.arrive(from.ip()).await;
         gauge.increment(1.0);
         let (app, router, gauge, stop) = (app.clone(), router.clone(), gauge.clone(), stop.clone());
         let (tls, patience) = (settings.tls.clone(), settings.patience);
-        connections.spawn(async move {
-            // Counts the connection out however its task ends.
-            let _counted = Counted { _slot: slot, gauge };
-            let Some(mut peer) = meet(&app, &stream, from) else {
+        // Counts the connection out however its task ends, even before it has begun.
+        let counted = Counted { slot, gauge };
+        let serving = async move {
+            let counted = counted;
+            let Some(mut peer) = meet(&app, &stream, from, &counted.slot) else {
                 return;
             };
             let Some(tls) = tls else {
@@ -153,7 +136,8 @@ pub async fn serve(
                 }
             })
             .await;
-        });
+        };
+        connections.spawn(Abortable::new(serving, closable));
     }
     drop(listener);
     let drained = async { while connections.join_next().await.is_some() {} };
@@ -175,7 +159,7 @@ async fn sockets_polled() {
 }
 
 struct Counted {
-    _slot: Slot,
+    slot: Slot,
     gauge: metrics::Gauge,
 }
 
@@ -258,26 +242,6 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node that is starting waits for what a connection wants.
 const HEAD_WAIT: Duration = Duration::from_millis(100);
 
-/// TLS connections beyond the limit that get a response at the same time; further ones are closed. Each takes a
-/// handshake and a file descriptor.
-const TLS_REFUSALS: usize = 16;
-
-fn turn_away(stream: TcpStream, tls: Option<&Tls>, refusals: &mut JoinSet<()>) {
-    let refused = ApiError::new(
-        Code::NotReady,
-        "the node has reached its connection limit; try again shortly",
-    );
-    let response = refused.last_words();
-    match tls.cloned() {
-        // A peer that does not take the answer sees the connection close.
-        None => drop(stream.try_write(&response)),
-        Some(tls) if refusals.len() < TLS_REFUSALS => {
-            refusals.spawn(async move { respond_once(stream, Some(&tls), |_| response).await });
-        }
-        Some(_) => {}
-    }
-}
-
 /// The TLS handshake of a connection that is served; none if it fails or the node stops.
 async fn handshake(
     tls: &Tls,
@@ -295,7 +259,7 @@ async fn handshake(
 }
 
 /// Sees who is at the other end of a new connection.
-fn meet(app: &App, stream: &TcpStream, from: SocketAddr) -> Option<Peer> {
+fn meet(app: &App, stream: &TcpStream, from: SocketAddr, slot: &Slot) -> Option<Peer> {
     let here = stream.local_addr().ok()?;
     Some(Peer {
         principal: Principal::Anonymous {
@@ -303,6 +267,7 @@ fn meet(app: &App, stream: &TcpStream, from: SocketAddr) -> Option<Peer> {
         },
         policy: app.policy.clone(),
         allowed: app.allowed_on(here.ip().to_canonical()),
+        connection: slot.connection().clone(),
         untaken: Arc::default(),
         ends: (here, from),
         is_tls: false,

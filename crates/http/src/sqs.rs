@@ -11,12 +11,14 @@ use hyper::{Method, Request, Response, header};
 use crate::App;
 use crate::auth::caller::check_anonymous;
 use crate::codec::body::read_admitted;
+use crate::conn::holding::take_stream;
 use crate::conn::middleware::Peer;
 use crate::conn::response_budget::Desk;
 use crate::error::ApiError;
 use crate::router::Router;
+use pilgrimage_broker::budget::{BRIEF_TIMEOUT, Holder, SMALL_BYTES, Share};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_sqs::{ACCOUNT, BODY_BYTES, Error, TARGET};
+use pilgrimage_sqs::{ACCOUNT, BODY_BYTES, Client, Error, TARGET};
 
 /// Marks a response whose errors are not problem documents.
 #[derive(Clone)]
@@ -24,6 +26,12 @@ pub(crate) struct SqsResponse;
 
 /// The most that is read of an unsigned form, to see whether it is a call.
 const FORM_BYTES: usize = 16 * 1024;
+
+/// A parsed call has a copy of its texts. Its JSON values take up to so many times its bytes, and about so much in all.
+const VALUE_GROWTH: usize = 16;
+const VALUES_BYTES: usize = 256 * 1024;
+/// The parsed form of a call up to this size is not charged, so that receives and deletes never wait for writes.
+const UNCOUNTED_BYTES: usize = 4 * 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Protocol {
@@ -82,26 +90,38 @@ async fn call(app: &App, peer: &Peer, request: Request<Body>) -> Result<Body, Er
     if !app.admission.requires_auth() {
         check_anonymous(peer, Operation::Write, &Resource::Cluster)?;
     }
-    let (head, body) = request.into_parts();
+    let ((head, body), budgets) = (request.into_parts(), app.admission.budgets());
+    let (mut _stream, mut _parsed) = (Share::default(), Share::default());
+    // The service runs this in the scope of the key's user.
     let body = async {
-        Ok(read_admitted(
-            &head.headers,
-            body,
-            BODY_BYTES,
-            Some(&app.admission.budgets().requests),
-        )
-        .await?)
+        let (requests, holder) = (budgets.requests.of_caller(), Holder::current());
+        _stream = take_stream(budgets, &holder, head.version)?;
+        let read = read_admitted(&head.headers, body, BODY_BYTES, Some(&requests), None);
+        let (bytes, share) = read.await?;
+        if budgets.is_limited() && UNCOUNTED_BYTES < bytes.len() {
+            let parsed = bytes.len() + (VALUE_GROWTH * bytes.len()).min(VALUES_BYTES);
+            _parsed = (budgets
+                .decoded
+                .of(&holder)
+                .take_within(parsed, BRIEF_TIMEOUT))
+            .await?;
+        }
+        Ok((bytes, share))
     };
-    let reply = app.sqs.serve(&head, peer.ends.1, peer.is_tls, body).await?;
+    let client = Client {
+        address: peer.ends.1,
+        is_tls: peer.is_tls,
+        connection: &peer.connection,
+    };
+    let reply = app.sqs.serve(&head, client, body).await?;
     let json = Bytes::from(reply.json);
     // The call has had its effect, so its response goes out in any case.
-    if json.len() <= pilgrimage_broker::budget::SMALL_BYTES {
+    if json.len() <= SMALL_BYTES {
         return Ok(json.into());
     }
-    Ok(Desk::new(app, peer)
-        .body(reply.memory, vec![json.clone()])
-        .await
-        .unwrap_or_else(|_| json.into()))
+    let desk = peer.connection.holder().enter(|| Desk::new(app, peer));
+    let body = desk.body(reply.memory, vec![json.clone()]).await;
+    Ok(body.unwrap_or_else(|_| json.into()))
 }
 
 async fn refuse_query(router: &Router, peer: Arc<Peer>, request: Request<Body>) -> Response<Body> {

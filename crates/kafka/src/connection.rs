@@ -23,7 +23,7 @@ use crate::limits::{
 use crate::response::{Decoded, decode};
 use crate::sasl::Login;
 use crate::server::Shared;
-use pilgrimage_broker::budget::{RESPONSE_TIMEOUT, Share};
+use pilgrimage_broker::budget::{RESPONSE_TIMEOUT, Share, Slot};
 use pilgrimage_broker::{AuthError, Authenticated};
 use pilgrimage_kafka_wire::{ApiKey, Request, RequestHeader};
 
@@ -35,7 +35,7 @@ type Due<'a> = (BoxFuture<'a, Result<Reply, Closed>>, SemaphorePermit<'a>);
 pub(crate) async fn serve(
     shared: &Shared,
     stream: Stream,
-    peer: SocketAddr,
+    (peer, slot): (SocketAddr, &Slot),
     certificate: Option<String>,
     closing: CancellationToken,
 ) {
@@ -53,6 +53,10 @@ pub(crate) async fn serve(
             user = Some(in_time(&closing, first.boxed()).await?);
         }
         loop {
+            let claimed = slot
+                .connection()
+                .claim(user.as_ref().map(Authenticated::name));
+            let holder = claimed.map_err(Closed::refused)?;
             let session = Session {
                 shared,
                 peer,
@@ -60,8 +64,15 @@ pub(crate) async fn serve(
                 closing: closing.child_token(),
                 has_sent_unreadable_delay: false.into(),
             };
-            let (header, request) =
-                exchange(&session, &login, &mut input, &mut output, &mut fetches).await?;
+            let (header, request) = holder
+                .scope(exchange(
+                    &session,
+                    &login,
+                    &mut input,
+                    &mut output,
+                    &mut fetches,
+                ))
+                .await?;
             let handled = login.handle(&header, request, (&mut input, &mut output));
             user = in_time(&closing, handled.boxed()).await?.or(session.user);
         }
@@ -212,13 +223,13 @@ async fn receive(
         let why = format!("a request of {len} bytes exceeds the limit of {FRAME_BYTES}");
         return Err(Closed::refused(why));
     }
-    let requests = &session.shared.admission.budgets().requests;
+    let requests = || session.shared.admission.budgets().requests.of_caller();
     if SMALL_FRAME_BYTES < len {
         let entry = admit(session, api, len).await;
         if let Err(error @ AuthError::Unauthenticated(_)) = &entry {
             return Err(session.refuse(api, error));
         }
-        let share = requests.take(len.min(FRAME_BYTES)).await;
+        let share = requests().take(len.min(FRAME_BYTES)).await;
         let frame = match FRAME_BYTES < len {
             true => input.finish_oversized(start).boxed().await?,
             false => input.finish(start, true).await?,
@@ -237,7 +248,7 @@ async fn receive(
         () = left => Err(AuthError::Throttled("the client left while it was throttled".into(), Duration::ZERO)),
     };
     let share = match api {
-        Some(ApiKey::Produce) => requests.take(len).await,
+        Some(ApiKey::Produce) => requests().take(len).await,
         _ => Share::default(),
     };
     Ok((entry, frame, len, share))
@@ -275,11 +286,8 @@ async fn attend(
 async fn budgeted(shared: &Shared, mut reply: Reply) -> Result<Reply, Closed> {
     let len = reply.frame.remaining();
     if SMALL_FRAME_BYTES < len && reply.share.bytes() == 0 {
-        let share = shared
-            .admission
-            .budgets()
-            .responses
-            .take_within(len.min(FRAME_BYTES), RESPONSE_TIMEOUT);
+        let responses = shared.admission.budgets().responses.of_caller();
+        let share = responses.take_within(len.min(FRAME_BYTES), RESPONSE_TIMEOUT);
         reply.share = share.await.map_err(Closed::refused)?;
     }
     Ok(reply)

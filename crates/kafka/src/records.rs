@@ -55,6 +55,18 @@ impl Excerpt {
         batches.map(work).sum()
     }
 
+    /// The size of the largest batch that [`write`](Self::write) decompresses.
+    pub(crate) fn largest_decompressed(&self) -> usize {
+        let mut rest = self.batches.clone();
+        let batches = std::iter::from_fn(|| Batch::take(&mut rest).ok());
+        let decompressed =
+            batches.filter(|it| it.header.is_compressed() && self.as_it_came(it).is_none());
+        decompressed
+            .map(|it| it.header.unpacked_len as usize)
+            .max()
+            .unwrap_or(0)
+    }
+
     /// The batch with its producer's compression, if the client can take that. It must not get records before `from`,
     /// which may have been deleted.
     fn as_it_came(&self, batch: &Batch) -> Option<wire::Batch> {

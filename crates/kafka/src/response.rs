@@ -26,7 +26,10 @@ pub(crate) enum Decoded {
 
 /// Also returns the memory that the request takes beyond its frame, for which it may wait.
 pub(crate) async fn decode(shared: &Shared, frame: Bytes) -> Result<(Decoded, Share), Closed> {
-    let (budget, mut share) = (&shared.admission.budgets().decoded, Share::default());
+    let (budget, mut share) = (
+        shared.admission.budgets().decoded.of_caller(),
+        Share::default(),
+    );
     let decoded = loop {
         let (decoded, bytes) = decode_within(&frame, budget.size())?;
         if budget.cover(&mut share, bytes).is_ok() {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{Abortable, Aborted};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -14,7 +15,7 @@ use crate::connection;
 use crate::frames::{BUFFER_BYTES, Closed, Stream};
 use crate::limits::{DRAIN_TIMEOUT, LOGIN_TIMEOUT};
 use crate::telemetry::Telemetry;
-use pilgrimage_broker::connections::{Connections, Slot, accept};
+use pilgrimage_broker::connections::accept;
 use pilgrimage_broker::{Admission, KafkaAddress, KafkaFeatures};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_tls::{Tls, client_name, starts_handshake};
@@ -105,41 +106,46 @@ impl Server {
     async fn accept_all(
         &self,
         listener: TcpListener,
-        connections: &mut JoinSet<()>,
+        connections: &mut JoinSet<Result<(), Aborted>>,
         stop: &CancellationToken,
     ) -> Infallible {
-        let limit = Connections::limit();
         loop {
             let (stream, peer) = tokio::select! {
                 accepted = accept(&listener) => accepted,
                 Some(_) = connections.join_next() => continue,
             };
             // The protocol has no way to give the client a reason.
-            let slot = match self.admit(peer, limit) {
-                Ok(slot) => slot,
-                Err(why) => {
-                    self.0.telemetry.closed(peer, &Closed::Refused(why));
-                    continue;
-                }
-            };
+            if let Err(why) = self.admit(peer) {
+                self.0.telemetry.closed(peer, &Closed::Refused(why));
+                continue;
+            }
+            let (slot, closable) = self
+                .0
+                .admission
+                .budgets()
+                .connections
+                .arrive(peer.ip())
+                .await;
             let (shared, closing) = (self.0.clone(), stop.child_token());
-            connections.spawn(async move {
-                let _counted = (slot, shared.telemetry.connection());
+            let serving = async move {
+                let _counted = shared.telemetry.connection();
                 // Boxed, so that the task does not have the size of the TLS state.
                 let secured = Box::pin(secure(shared.options.tls.as_ref(), stream));
                 let secured = closing.run_until_cancelled(timeout(LOGIN_TIMEOUT, secured));
                 match secured.await {
                     Some(Ok(Ok((stream, certificate)))) => {
-                        connection::serve(&shared, stream, peer, certificate, closing).await;
+                        connection::serve(&shared, stream, (peer, &slot), certificate, closing)
+                            .await;
                     }
                     Some(Ok(Err(closed))) => shared.telemetry.closed(peer, &closed),
                     Some(Err(_)) | None => {}
                 }
-            });
+            };
+            connections.spawn(Abortable::new(serving, closable));
         }
     }
 
-    fn admit(&self, peer: SocketAddr, limit: usize) -> Result<Slot, String> {
+    fn admit(&self, peer: SocketAddr) -> Result<(), String> {
         let Shared {
             admission, options, ..
         } = &*self.0;
@@ -149,14 +155,7 @@ impl Server {
         }
         admission
             .check_kafka_level(options.name.as_deref())
-            .map_err(|error| error.to_string())?;
-        let slot = admission.budgets().connections.try_take(limit);
-        slot.ok_or_else(|| {
-            format!(
-                "the node has reached its limit of {} connections",
-                admission.budgets().connections.open()
-            )
-        })
+            .map_err(|error| error.to_string())
     }
 }
 

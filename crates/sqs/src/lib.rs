@@ -13,4 +13,4 @@ pub use protocol::error::Error;
 pub use protocol::names::ACCOUNT;
 pub use protocol::requests::BODY_BYTES;
 pub use response::{query_protocol_refusal, response};
-pub use service::{Reply, Sqs, TARGET};
+pub use service::{Client, Reply, Sqs, TARGET};

@@ -11,10 +11,11 @@ use crate::protocol::error::{Error, Result};
 use crate::protocol::names::Endpoint;
 use crate::protocol::requests::{Action, Request};
 use crate::signature::{Signature, header, host};
-use pilgrimage_broker::budget::Share;
+use pilgrimage_broker::budget::{Connection, Holder, Share};
 use pilgrimage_broker::gate::{Ending, Gate, Metering, Need};
 use pilgrimage_broker::{Admission, AuthError, Authenticated, Logins, SqsFeatures};
 use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::types::Code;
 
 /// The header that names the call.
 pub const TARGET: &str = "x-amz-target";
@@ -26,6 +27,24 @@ pub struct Reply {
     pub json: Vec<u8>,
     /// The memory of the records that were read for it.
     pub memory: Share,
+}
+
+/// Where a request comes from.
+#[derive(Debug, Clone, Copy)]
+pub struct Client<'a> {
+    /// Its address.
+    pub address: SocketAddr,
+    /// Whether its connection has TLS.
+    pub is_tls: bool,
+    /// Its connection, which a call claims for its user.
+    pub connection: &'a Connection,
+}
+
+impl Client<'_> {
+    fn claim(self, user: Option<&str>) -> Result<Holder> {
+        let claimed = self.connection.claim(user);
+        claimed.map_err(|error| Error::from_code(Code::NotReady, error.to_string()))
+    }
 }
 
 /// One node's SQS service.
@@ -49,8 +68,7 @@ impl Sqs {
     pub async fn serve(
         &self,
         head: &Parts,
-        from: SocketAddr,
-        is_tls: bool,
+        client: Client<'_>,
         body: impl Future<Output = Result<(Bytes, Share)>>,
     ) -> Result<Reply> {
         let (signature, target) = (
@@ -59,7 +77,7 @@ impl Sqs {
         );
         let name = target.strip_prefix("AmazonSQS.").unwrap_or(target);
         let endpoint = Endpoint {
-            is_https: is_tls || header(head, "x-forwarded-proto") == Some("https"),
+            is_https: client.is_tls || header(head, "x-forwarded-proto") == Some("https"),
             host: host(head),
             region: signature.as_ref().map_or("us-east-1", |it| it.region),
         };
@@ -67,6 +85,7 @@ impl Sqs {
             Request::parse(name, body).map(|it| it.traced(header(head, "x-amzn-trace-id")))
         };
         if !self.admission.requires_auth() {
+            client.claim(None)?;
             let (request, _memory) = body.await.map(|(body, memory)| (parse(&body), memory))?;
             let features = self.admission.admit_anonymous()?;
             return Call {
@@ -78,7 +97,7 @@ impl Sqs {
             .run(request?)
             .await;
         }
-        let logins = self.admission.logins(from);
+        let logins = self.admission.logins(client.address);
         let (mut user, (body, _memory)) = authenticate(logins, signature?, body)
             .await
             .inspect_err(|error| {
@@ -90,10 +109,13 @@ impl Sqs {
                     );
                 }
             })?;
+        let holder = client.claim(Some(user.name()))?;
         user.remember_grants();
         let (request, bytes) = (parse(&body), body.len());
         drop(body);
-        self.serve_user(&user, endpoint, name, request, bytes).await
+        holder
+            .scope(self.serve_user(&user, endpoint, name, request, bytes))
+            .await
     }
 
     /// A malformed request counts against the quota too.
@@ -152,7 +174,7 @@ async fn authenticate(
 ) -> Result<(Authenticated, (Bytes, Share))> {
     let key = logins.access_key(signature.key_id).await?;
     signature.check_age(key.now())?;
-    let body = body.await?;
+    let body = Holder::user(key.user_name()).scope(body).await?;
     Ok((key.verify(|secret| signature.check(secret, &body.0))?, body))
 }
 

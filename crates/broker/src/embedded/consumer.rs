@@ -6,6 +6,7 @@ use uuid::Uuid;
 
 use crate::{Broker, FinishedOffsets, GroupError, Place, Poll, Skipped};
 use pilgrimage_core::record::StoredRecord;
+use pilgrimage_core::record::largest_compressed_in;
 use pilgrimage_core::tasks::in_key_order;
 use pilgrimage_core::tasks::member::{self, Member};
 use pilgrimage_core::types::{Code, GroupName, InvalidName, Partition, TopicName};
@@ -191,6 +192,9 @@ impl Member for Consumer {
         };
         self.request.wait = wait;
         let polled = self.broker.poll(&self.group, &self.request).await?;
+        let decompression = &self.broker.features.budgets.decompression;
+        let largest = largest_compressed_in(polled.portions.iter().map(|it| &it.batches));
+        let _turn = decompression.take(largest).await;
         let records = polled.records()?;
         self.request.generation = polled.generation;
         self.next = polled.next();

@@ -96,7 +96,7 @@ type Answer<T> = Result<axum::Json<T>, Failed>;
 async fn body<T: DeserializeOwned>(app: &AdmittedApp, request: Request<Body>) -> Result<T, Failed> {
     let (parts, body) = request.into_parts();
     expect_json(&parts.headers).map_err(Failed::Problem)?;
-    let bytes = read_small(&parts.headers, body, &app.shared)
+    let bytes = read_small(&parts, body, &app.shared)
         .await
         .map_err(Failed::Problem)?;
     serde_json::from_slice(&bytes).map_err(Failed::because)
@@ -192,8 +192,7 @@ pub(crate) async fn send(
         .await
         .map_err(Failed::Problem)?;
     let _share = app
-        .budgets
-        .requests
+        .requests()
         .try_take(wanted.message.len())
         .map_err(|error| Failed::Problem(error.into()))?;
     let mut record = Record::text(wanted.message);

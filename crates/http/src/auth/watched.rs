@@ -18,6 +18,7 @@ use tokio::time::{Instant, Sleep};
 use crate::codec::response_encoding::WasWhole;
 use crate::error::ApiError;
 use pilgrimage_broker::Authenticated;
+use pilgrimage_broker::budget::Holder;
 use pilgrimage_core::auth::Operation;
 use pilgrimage_core::types::Outcome;
 
@@ -94,6 +95,8 @@ fn recheck(user: &Authenticated) -> Result<(), ApiError> {
 struct Watched {
     body: Body,
     user: Arc<Authenticated>,
+    /// A response is made while it is sent, after the scope of its request has ended.
+    holder: Holder,
     is_paced: bool,
     /// When the byte quota allows the next piece.
     resume_at: Option<Instant>,
@@ -106,6 +109,7 @@ impl Watched {
         Body::new(Self {
             body,
             user: user.clone(),
+            holder: Holder::current(),
             is_paced,
             resume_at: None,
             timer: None,
@@ -143,7 +147,8 @@ impl hyper::body::Body for Watched {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let frame = loop {
             if self.resume_at.is_none()
-                && let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx)
+                && let Poll::Ready(frame) =
+                    (self.holder.clone()).enter(|| Pin::new(&mut self.body).poll_frame(cx))
             {
                 break frame;
             }

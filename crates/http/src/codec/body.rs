@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use tokio::time::{Instant, Sleep};
 
 use super::pieces::Pieces;
 use crate::error::ApiError;
+use pilgrimage_broker::Authenticated;
 use pilgrimage_broker::budget::{BRIEF_TIMEOUT, Budget, SMALL_BYTES, Share};
 use pilgrimage_core::copy::append;
 use pilgrimage_core::types::Code;
@@ -261,18 +263,19 @@ pub(crate) fn too_large(limit: usize) -> ApiError {
 const AHEAD: usize = 1024 * 1024;
 
 /// Reads a whole body of at most `limit` bytes (decoded) and takes memory for it as it comes in: one that is
-/// announced and never sent keeps nobody out.
+/// announced and never sent keeps nobody out. The quota of `payer` counts what decompression adds.
 pub(crate) async fn read_admitted(
     headers: &HeaderMap,
     body: Body,
     limit: usize,
     admission: Option<&Budget>,
+    payer: Option<&Arc<Authenticated>>,
 ) -> Result<(Bytes, Share), ApiError> {
     let announced = announced_length(headers);
     if announced.is_some_and(|length| limit as u64 <= length && length != limit as u64) {
         return Err(too_large(limit));
     }
-    let mut pieces = Pieces::new(headers, body)?;
+    let mut pieces = Pieces::new(headers, body)?.paid_by(payer);
     let mut share = Share::default();
     let mut admitted = 0;
     if let (Some(admission), Some(length)) = (admission, announced) {
@@ -302,7 +305,12 @@ pub(crate) async fn read_admitted(
         if let Some(admission) = admission
             && admitted < length
         {
-            admission.cover(&mut share, length)?;
+            let window = if admission.is_limited() {
+                pieces.window_bytes()
+            } else {
+                0
+            };
+            admission.cover(&mut share, length + window)?;
             admitted = length;
         }
         let next = match admission {
@@ -379,7 +387,7 @@ mod tests {
     }
 
     async fn read(body: Body, limit: usize) -> Result<Bytes, Code> {
-        let whole = read_admitted(&HeaderMap::new(), body, limit, None)
+        let whole = read_admitted(&HeaderMap::new(), body, limit, None, None)
             .await
             .map(|(bytes, _)| bytes);
         whole.map_err(|error| error.code())
@@ -478,14 +486,14 @@ mod tests {
     async fn memory_is_taken_as_a_body_grows_and_given_back_with_it() {
         let admission = Budget::new(10, Exhausted::Requests);
         let body = paced(&["12345", "67890"], false, Pace::WHOLE);
-        let (bytes, share) = read_admitted(&HeaderMap::new(), body, 100, Some(&admission))
+        let (bytes, share) = read_admitted(&HeaderMap::new(), body, 100, Some(&admission), None)
             .await
             .unwrap();
         assert_eq!((bytes.len(), admission.free()), (10, 0));
         drop(share);
         assert_eq!(admission.free(), 10);
         let body = paced(&["12345", "678901"], false, Pace::WHOLE);
-        let refused = read_admitted(&HeaderMap::new(), body, 100, Some(&admission)).await;
+        let refused = read_admitted(&HeaderMap::new(), body, 100, Some(&admission), None).await;
         assert_eq!(refused.unwrap_err().code(), Code::Overloaded);
         assert_eq!(admission.free(), 10);
     }

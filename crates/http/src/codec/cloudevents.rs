@@ -9,13 +9,15 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use percent_encoding::percent_decode;
+use serde::de::{self, Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
+use super::growth::Keep;
 use super::json_in::{Listed, not_json, too_many};
 use crate::error::ApiError;
 use crate::extract::cut;
 use pilgrimage_api::v1::parse::{slice_of, value_of};
-use pilgrimage_core::record::{Format, Record, check_json};
+use pilgrimage_core::record::{Format, InvalidRecord, Record, check_json};
 use pilgrimage_core::types::{Code, limits};
 
 /// The attribute in a header: unquoted, then percent-decoded, and UTF-8 (HTTP binding, 3.1.3.2).
@@ -50,7 +52,39 @@ fn check_version(version: &[u8]) -> Result<(), String> {
     }
 }
 
-type Event<'a> = BTreeMap<Cow<'a, str>, &'a RawValue>;
+/// The most attributes that are parsed of one event. A record has far fewer headers.
+const ATTRIBUTES: usize = 16 * limits::HEADERS;
+
+struct Event<'a>(BTreeMap<Cow<'a, str>, &'a RawValue>);
+
+impl<'de> Deserialize<'de> for Event<'de> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        struct Attributes;
+        impl<'de> Visitor<'de> for Attributes {
+            type Value = Event<'de>;
+
+            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str("a map")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Event<'de>, A::Error> {
+                let mut attributes = BTreeMap::new();
+                while let Some((name, raw)) = map.next_entry::<Cow<'de, str>, &RawValue>()? {
+                    // An attribute that is null is one that is not there.
+                    match raw.get() == "null" && name != "data" {
+                        true => attributes.remove(&name),
+                        false => attributes.insert(name, raw),
+                    };
+                    if ATTRIBUTES < attributes.len() {
+                        return Err(de::Error::custom(InvalidRecord::TooManyHeaders));
+                    }
+                }
+                Ok(Event(attributes))
+            }
+        }
+        from.deserialize_map(Attributes)
+    }
+}
 
 /// The record of a body that is one event.
 pub(crate) fn event_of(body: &Bytes) -> Result<Record, ApiError> {
@@ -59,11 +93,13 @@ pub(crate) fn event_of(body: &Bytes) -> Result<Record, ApiError> {
 }
 
 /// The records of a body that is a list of events.
-pub(crate) fn events_of(body: &Bytes) -> Result<Vec<Record>, ApiError> {
+pub(crate) fn events_of(body: &Bytes, keep: Keep<'_>) -> Result<Vec<Record>, ApiError> {
     let events: Listed<'_> = serde_json::from_slice(body).map_err(|error| not_json(&error))?;
     let events = events.0.into_iter().enumerate();
     let records = events.map(|(index, raw)| event_at(index, &slice_of(body, raw.get())));
-    records.collect()
+    records
+        .filter(|record| record.as_ref().map_or(true, &mut *keep))
+        .collect()
 }
 
 /// The record of the event that stands at `index` of such a list; `text` is all of it and nothing else.
@@ -77,7 +113,7 @@ pub(crate) fn event_at(index: usize, text: &Bytes) -> Result<Record, ApiError> {
     record.map_err(|error| error.with_record(Some(index)))
 }
 
-fn record_of(body: &Bytes, event: &Event<'_>) -> Result<Record, String> {
+fn record_of(body: &Bytes, Event(event): &Event<'_>) -> Result<Record, String> {
     for required in ["specversion", "id", "source", "type"] {
         match event.get(required) {
             Some(raw) if raw.get().starts_with('"') && raw.get() != "\"\"" => {}
@@ -87,9 +123,7 @@ fn record_of(body: &Bytes, event: &Event<'_>) -> Result<Record, String> {
         }
     }
     let mut record = Record::default();
-    // An attribute that is null is one that is not there.
-    let given = event.iter().filter(|(_, raw)| raw.get() != "null");
-    for (name, raw) in given {
+    for (name, raw) in event {
         match name.as_ref() {
             "data" | "data_base64" => {}
             "datacontenttype" => record
@@ -114,7 +148,7 @@ fn record_of(body: &Bytes, event: &Event<'_>) -> Result<Record, String> {
             }
         }
     }
-    let binary = event.get("data_base64").filter(|raw| raw.get() != "null");
+    let binary = event.get("data_base64");
     let data = event
         .get("data")
         .filter(|raw| binary.is_none() || raw.get() != "null");
@@ -228,7 +262,8 @@ mod tests {
     fn events_of_a_batch_are_refused_by_number() {
         let good =
             r#"{"specversion":"1.0","id":"1","source":"/s","type":"t","data_base64":"AP8="}"#;
-        let batch = |second: &str| events_of(&Bytes::from(format!("[{good},{second}]")));
+        let batch =
+            |second: &str| events_of(&Bytes::from(format!("[{good},{second}]")), &mut |_| true);
         assert_eq!(
             batch(good).unwrap()[1].value.as_deref(),
             Some(&b"\0\xff"[..])

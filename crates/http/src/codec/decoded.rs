@@ -13,7 +13,7 @@ use crate::conn::response_budget::Desk;
 use crate::error::ApiError;
 use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::{Admitted, Decoder, Features, FetchError, Polled, Portion};
-use pilgrimage_core::record::{Record, RecordRef};
+use pilgrimage_core::record::{Record, RecordRef, largest_compressed_in};
 use pilgrimage_core::types::{Offset, TopicName};
 use pilgrimage_render::Decoded;
 
@@ -62,7 +62,10 @@ pub(crate) async fn decode_portions(
     let Some(topic) = portions.first().map(|first| first.topic.clone()) else {
         return Ok(Prefix::default());
     };
+    let largest = largest_compressed_in(portions.iter().map(|it| &it.batches));
+    let turn = features.budgets.decompression.take(largest).await;
     let pass = move |decoder: &mut Decoder<'_>| -> Result<Prefix, FetchError> {
+        let _turn = &turn;
         let (mut prefix, mut left) = (Prefix::default(), max_bytes.clamp(1, PASS_BYTES));
         for (index, portion) in portions.iter().enumerate() {
             portion.each(|record: &RecordRef<'_>| {
@@ -82,6 +85,12 @@ pub(crate) async fn decode_portions(
         Ok(prefix)
     };
     features.enforcement.decode_topic(&topic, pass).await?
+}
+
+/// Waits for a turn to decompress the records of a poll.
+pub(crate) async fn turn_for(features: &Features, polled: &Polled) -> Share {
+    let largest = largest_compressed_in(polled.portions.iter().map(|it| &it.batches));
+    features.budgets.decompression.take(largest).await
 }
 
 /// Decodes the records of a poll. Those beyond `max_bytes` of JSON are left to the next poll.

@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
+use super::growth::Keep;
 use crate::error::ApiError;
 use pilgrimage_api::v1::ProducerStamp;
 use pilgrimage_api::v1::parse::{self, Addressed, WireRecord, plain};
@@ -34,17 +35,18 @@ pub(crate) fn value_of_line(line: &Bytes) -> Result<Addressed, ApiError> {
 pub(crate) type Asked = (Vec<Addressed>, Option<ProducerStamp>);
 
 /// Takes a `{"records": [...]}` body apart.
-pub(crate) fn records_of(body: &Bytes) -> Result<Asked, ApiError> {
+pub(crate) fn records_of(body: &Bytes, keep: Keep<'_>) -> Result<Asked, ApiError> {
     match std::str::from_utf8(body) {
         // Validating the whole body at once is faster than validating each of its strings.
-        Ok(text) => parse_request(body, serde_json::Deserializer::from_str(text)),
+        Ok(text) => parse_request(body, keep, serde_json::Deserializer::from_str(text)),
         // This one's error says where the invalid bytes are.
-        Err(_) => parse_request(body, serde_json::Deserializer::from_slice(body)),
+        Err(_) => parse_request(body, keep, serde_json::Deserializer::from_slice(body)),
     }
 }
 
 fn parse_request<'b>(
     body: &'b Bytes,
+    keep: Keep<'_>,
     mut from: serde_json::Deserializer<impl serde_json::de::Read<'b>>,
 ) -> Result<Asked, ApiError> {
     let at = &Cell::new(None);
@@ -52,7 +54,7 @@ fn parse_request<'b>(
     let refused = |error: serde_json::Error| {
         not_json(&error).with_record(at.get().filter(|_| !error.is_eof()))
     };
-    let records = Request { body, at }
+    let records = Request { body, at, keep }
         .deserialize(&mut from)
         .map_err(refused)?;
     from.end().map_err(|error| not_json(&error))?;
@@ -84,11 +86,11 @@ pub(crate) fn not_json(error: &serde_json::Error) -> ApiError {
     )
 }
 
-#[derive(Clone, Copy)]
 struct Request<'b> {
     body: &'b Bytes,
     /// The index of the record that is being parsed.
     at: &'b Cell<Option<usize>>,
+    keep: Keep<'b>,
 }
 
 impl<'de> DeserializeSeed<'de> for Request<'_> {
@@ -117,7 +119,9 @@ impl<'de> Visitor<'de> for Request<'_> {
                     return Err(de::Error::duplicate_field("records"));
                 }
                 "records" => {
-                    records = Some(map.next_value_seed(Records(self))?);
+                    let (body, at, keep) = (self.body, self.at, &mut *self.keep);
+                    let request = Request { body, at, keep };
+                    records = Some(map.next_value_seed(Records(request))?);
                 }
                 "producer" if producer.is_some() => {
                     return Err(de::Error::duplicate_field("producer"));
@@ -185,18 +189,21 @@ impl<'de> Visitor<'de> for Records<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
-        let (Request { body, at }, mut records) = (self.0, Vec::new());
+        let (Request { body, at, keep }, mut records) = (self.0, Vec::new());
+        let mut index = 0;
         at.set(Some(0));
         while let Some(wire) = seq.next_element::<WireRecord<'de>>()? {
-            let index = records.len();
             if index == limits::JSON_RECORDS {
                 return Err(de::Error::custom(too_many_for_json()));
             }
             let record = wire.into_record(body);
-            records.push(
-                record.map_err(|why| de::Error::custom(format_args!("record {index}: {why}")))?,
-            );
-            at.set(Some(index + 1));
+            let record =
+                record.map_err(|why| de::Error::custom(format_args!("record {index}: {why}")))?;
+            if keep(&record.1) {
+                records.push(record);
+            }
+            index += 1;
+            at.set(Some(index));
         }
         at.set(None);
         Ok(records)
@@ -210,7 +217,8 @@ mod tests {
     use pilgrimage_core::types::{Partition, Timestamp};
 
     fn records(json: &str) -> Result<Vec<Addressed>, ApiError> {
-        records_of(&Bytes::copy_from_slice(json.as_bytes())).map(|(records, _)| records)
+        records_of(&Bytes::copy_from_slice(json.as_bytes()), &mut |_| true)
+            .map(|(records, _)| records)
     }
 
     fn record(value: Option<&'static str>, format: Format) -> Record {
@@ -355,7 +363,10 @@ mod tests {
             );
         }
         let not_utf8 = Bytes::from_static(b"{\"records\":[{\"value\":\"\xff\"}]}");
-        assert_eq!(records_of(&not_utf8).unwrap_err().code(), Code::InvalidBody);
+        assert_eq!(
+            records_of(&not_utf8, &mut |_| true).unwrap_err().code(),
+            Code::InvalidBody
+        );
     }
 
     #[test]

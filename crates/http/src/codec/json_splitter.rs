@@ -6,6 +6,7 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use super::body::{Progress, announced_length, too_large};
 use super::cloudevents::{event_at, events_of};
+use super::growth::Keep;
 use super::json_in::{Asked, record_at, records_of};
 use super::pieces::Pieces;
 use crate::AdmittedApp;
@@ -28,11 +29,13 @@ pub(crate) enum Form {
 
 impl Form {
     /// Takes a whole body apart.
-    pub(crate) fn whole(self, body: &Bytes) -> Result<Asked, ApiError> {
+    pub(crate) fn whole(self, body: &Bytes, keep: Keep<'_>) -> Result<Asked, ApiError> {
         match self {
-            Self::Records => records_of(body),
+            Self::Records => records_of(body, keep),
             Self::Events => {
-                let records = events_of(body)?.into_iter().map(|record| (None, record));
+                let records = events_of(body, keep)?
+                    .into_iter()
+                    .map(|record| (None, record));
                 Ok((records.collect(), None))
             }
         }
@@ -51,7 +54,8 @@ impl Form {
             Self::Records if begun.trim_ascii_start() != b"[" => b"]}",
             Self::Records | Self::Events => b"]",
         };
-        self.whole(&[begun, end].concat().into()).is_ok()
+        self.whole(&[begun, end].concat().into(), &mut |_| false)
+            .is_ok()
     }
 }
 
@@ -75,11 +79,8 @@ pub(crate) async fn read_into(
     }
     let (mut pieces, mut progress) = (Pieces::of_text(headers, body)?, Progress::new());
     let (mut splitter, mut length) = (Splitter::new(form), 0);
-    let (mut share, mut admitted) = (Share::default(), 0);
-    while let Some(mut piece) = progress
-        .next(&mut pieces, admitted, &app.budgets.requests)
-        .await?
-    {
+    let (requests, mut share, mut admitted) = (app.requests(), Share::default(), 0);
+    while let Some(mut piece) = progress.next(&mut pieces, admitted, &requests).await? {
         length += piece.len();
         app.count_written(|| piece.len());
         if LIMIT < length {
@@ -87,7 +88,7 @@ pub(crate) async fn read_into(
         }
         let held = splitter.held() + list.held() + piece.len();
         if admitted < held {
-            app.budgets.requests.cover(&mut share, held)?;
+            requests.cover(&mut share, held)?;
             admitted = held;
         }
         while let Some(element) = splitter.next(&mut piece) {
@@ -100,7 +101,7 @@ pub(crate) async fn read_into(
             }
         }
     }
-    let (_, stamp) = form.whole(&splitter.envelope.freeze())?;
+    let (_, stamp) = form.whole(&splitter.envelope.freeze(), &mut |_| false)?;
     Ok((stamp, share))
 }
 
@@ -248,13 +249,16 @@ mod tests {
                 records.push(form.element(records.len(), &element).ok()?);
             }
         }
-        let (left, stamp) = form.whole(&splitter.envelope.freeze()).ok()?;
+        let (left, stamp) = form
+            .whole(&splitter.envelope.freeze(), &mut |_| true)
+            .ok()?;
         assert_eq!(left, [], "records in the envelope");
         Some((records, stamp))
     }
 
     fn whole(form: Form, text: &[u8]) -> Option<Asked> {
-        form.whole(&Bytes::copy_from_slice(text)).ok()
+        form.whole(&Bytes::copy_from_slice(text), &mut |_| true)
+            .ok()
     }
 
     const GOOD: [(Form, &str); 6] = [

@@ -5,6 +5,7 @@ pub(super) mod body;
 pub(super) mod cloudevents;
 pub(super) mod content_encoding;
 pub(super) mod decoded;
+pub(super) mod growth;
 pub(super) mod json_in;
 pub(super) mod json_splitter;
 pub(super) mod misplaced;

@@ -13,7 +13,8 @@ pub(crate) async fn native(app: &AdmittedApp, batches: Bytes) -> Result<Bytes, A
     if !kafka::has_payloads(&batches) {
         return Ok(batches);
     }
-    let (turn, user) = (app.budgets.reads.conversion().await, app.user.clone());
+    let turn = app.budgets.decompression.for_batches(&batches).await;
+    let user = app.user.clone();
     let convert = move || {
         let (_turn, mut converted) = (turn, Vec::with_capacity(batches.len()));
         for batch in split_batches(batches)? {

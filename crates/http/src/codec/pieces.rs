@@ -1,5 +1,7 @@
 //! Reads a request body in bounded pieces, decompressed and, if it is text, as UTF-8.
 
+use std::sync::Arc;
+
 use axum::body::Body;
 use axum::http::HeaderMap;
 use bytes::Bytes;
@@ -9,6 +11,7 @@ use super::body::read_error;
 use super::content_encoding::{Decoder, Encoding};
 use super::text::TextDecoder;
 use crate::error::ApiError;
+use pilgrimage_broker::Authenticated;
 
 /// Decompressed bytes after which other tasks get the thread: little input may expand to gigabytes.
 const YIELD_BYTES: usize = 4 * 1024 * 1024;
@@ -19,6 +22,10 @@ pub(crate) struct Pieces {
     decoder: Option<Decoder>,
     text: Option<TextDecoder>,
     since_yield: usize,
+    /// Whose quota pays for what the body grows by when it is decompressed, whatever becomes of the request.
+    payer: Option<Arc<Authenticated>>,
+    /// Compressed bytes that the quota has counted on their arrival, and that no piece has used up.
+    prepaid: usize,
 }
 
 impl Pieces {
@@ -34,7 +41,17 @@ impl Pieces {
             decoder,
             text: None,
             since_yield: 0,
+            payer: None,
+            prepaid: 0,
         })
+    }
+
+    /// Counts the decompressed body against this user's quota, as if it had been sent that way.
+    pub(crate) fn paid_by(self, user: Option<&Arc<Authenticated>>) -> Self {
+        let payer = user
+            .filter(|it| self.decoder.is_some() && it.has_byte_quota())
+            .cloned();
+        Self { payer, ..self }
     }
 
     /// For JSON, which may have a byte order mark or be UTF-16.
@@ -82,6 +99,11 @@ impl Pieces {
                 && let Some(piece) = decoder.next_piece()?
             {
                 self.since_yield += piece.len();
+                let paid = self.prepaid.min(piece.len());
+                self.prepaid -= paid;
+                if let Some(payer) = &self.payer {
+                    payer.count_received((piece.len() - paid) as u64);
+                }
                 return Ok(Some(piece));
             }
             let Some(frame) = self.body.frame().await else {
@@ -94,7 +116,10 @@ impl Pieces {
                 continue;
             };
             match &mut self.decoder {
-                Some(decoder) => decoder.feed(data),
+                Some(decoder) => {
+                    self.prepaid += data.len();
+                    decoder.feed(data);
+                }
                 None if data.is_empty() => {}
                 None => return Ok(Some(data)),
             }

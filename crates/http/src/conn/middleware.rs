@@ -26,6 +26,7 @@ use crate::error::ApiError;
 use crate::extract::records_type;
 use crate::{App, Router, assets, registry, sqs};
 use pilgrimage_api::v1::{NDJSON, PROBLEM};
+use pilgrimage_broker::budget::Connection;
 use pilgrimage_core::auth::guard::{AllowedHosts, Provenance, check};
 use pilgrimage_core::auth::{Policy, Principal};
 use pilgrimage_core::types::Code;
@@ -36,6 +37,7 @@ pub(crate) struct Peer {
     pub(crate) principal: Principal,
     pub(crate) policy: Policy,
     pub(crate) allowed: Arc<AllowedHosts>,
+    pub(crate) connection: Arc<Connection>,
     pub(crate) untaken: Arc<Untaken>,
     pub(crate) ends: Ends,
     pub(crate) is_tls: bool,

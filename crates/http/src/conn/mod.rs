@@ -1,5 +1,6 @@
 //! What applies to every connection and request: middleware, timeouts and memory budgets.
 
+pub(super) mod holding;
 pub(super) mod middleware;
 pub(super) mod proxy_hints;
 pub(super) mod response_budget;

@@ -111,7 +111,7 @@ impl Desk {
             reads: app.admission.budgets().reads.clone(),
             timeout: RESPONSE_TIMEOUT,
             has_begun: false.into(),
-            memory: app.admission.budgets().responses.clone(),
+            memory: app.admission.budgets().responses.of_caller(),
             connection: peer.untaken.clone(),
         }
     }

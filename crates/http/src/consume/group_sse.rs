@@ -21,7 +21,7 @@ use super::groups::{membership, start};
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::codec::body::flowing;
-use crate::codec::decoded::decode_polled;
+use crate::codec::decoded::{decode_polled, turn_for};
 use crate::conn::response_budget::Desk;
 use crate::conn::tcp_acks::Ends;
 use crate::error::ApiError;
@@ -375,7 +375,9 @@ impl Events {
                 })
             });
         }
+        let turn = turn_for(&self.features, &polled).await;
         let events = self.write(&polled, &decoded)?;
+        drop(turn);
         let events = self.line.send(read, events).await?;
         self.poll.go_on(&polled);
         let mut sent = std::mem::take(&mut self.poll.commit);

@@ -14,7 +14,7 @@ use super::params::PollParams;
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::codec::accept::prefers_to_json;
-use crate::codec::decoded::{DecodeParams, batches_are_not_decoded, decode_polled};
+use crate::codec::decoded::{DecodeParams, batches_are_not_decoded, decode_polled, turn_for};
 use crate::codec::native_batches::native;
 use crate::conn::response_budget::Desk;
 use crate::error::ApiError;
@@ -207,10 +207,9 @@ pub(crate) async fn poll(
         }
         let (mut polled, read) = app.groups.poll(&group, &poll).await?;
         let decoded = decode_polled(&app.features, &mut polled, poll.max_bytes).await;
-        Ok((
-            answer(polled, &decoded.map_err(|error| unknown(error.into()))?)?,
-            read,
-        ))
+        let decoded = decoded.map_err(|error| unknown(error.into()))?;
+        let _turn = turn_for(&app.features, &polled).await;
+        Ok((answer(polled, &decoded)?, read))
     };
     let (((mut headers, mut pieces), assigned), read) = tokio::select! {
         answer = answered => answer?,

@@ -9,23 +9,25 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
 use utoipa::IntoParams;
 
 use super::actions::QueueActions;
 use super::groups::{place, who};
+use crate::AdmittedApp;
 use crate::auth::caller::Caller;
-use crate::codec::body::read_admitted;
 use crate::codec::content_encoding::is_compressed;
+use crate::codec::growth::Growth;
 use crate::codec::json_in::{Listed, record_of_line, too_many};
 use crate::error::ApiError;
 use crate::extract::{Params, expect_json, group_name, parse};
 use crate::produce::copies::place_by_key;
 use crate::produce::headers::{CommonHeaders, TraceHeaders, trace};
 use crate::produce::idempotency::{once, put_replayed};
-use crate::{AdmittedApp, DECODED_RECORD_BYTES};
 use pilgrimage_api::v1::{
     Ack, Position, Problem, Transacted, TransactionGroup, TransactionRequest,
 };
+use pilgrimage_broker::budget::SMALL_BYTES;
 use pilgrimage_broker::{self as broker, FinishedOffsets, GroupError, Once, ProduceError};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{Durability, TopicName, limits};
@@ -39,6 +41,18 @@ struct Wire<'a> {
     group: Option<TransactionGroup>,
     queue: Option<QueueActions>,
 }
+
+/// The parts of a body that are not records, unparsed.
+#[derive(Deserialize)]
+struct Lists<'a> {
+    #[serde(borrow)]
+    group: Option<&'a RawValue>,
+    #[serde(borrow)]
+    queue: Option<&'a RawValue>,
+}
+
+/// A parsed list of offsets or tokens takes up to so many times the bytes of its text.
+const LIST_GROWTH: usize = 32;
 
 /// Whether to encode. This route has always ignored parameters that name none of its options.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -64,7 +78,7 @@ fn each_once<'de, D: Deserializer<'de>>(
             let (mut topics, mut count) = (BTreeMap::new(), 0);
             while let Some((topic, records)) = map.next_entry::<String, Listed<'de>>()? {
                 count += records.0.len();
-                if limits::JSON_RECORDS < count {
+                if limits::JSON_RECORDS < count.max(topics.len()) {
                     return Err(serde::de::Error::custom(too_many()));
                 }
                 if let Some(twice) = topics.insert(topic.clone(), records).map(|_| topic) {
@@ -108,8 +122,16 @@ pub(crate) async fn transact(
     let (parts, body) = request.into_parts();
     expect_json(&parts.headers)?;
     let max = limits::JSON_BODY_BYTES;
-    let (bytes, _share) =
-        read_admitted(&parts.headers, body, max, Some(&app.budgets.requests)).await?;
+    let (bytes, _share) = app.read_body(&parts.headers, body, max).await?;
+    let common = CommonHeaders::without_event(&parts.headers)?;
+    let mut growth = Growth::new(&app, common.size());
+    // The records are copied out of the body, and into the coordinator's state and log.
+    growth.reserve_copies(4 * bytes.len())?;
+    if app.budgets.is_limited() && SMALL_BYTES < bytes.len() {
+        let Lists { group, queue } = parse(&bytes)?;
+        let lists = [group, queue].into_iter().flatten();
+        growth.reserve(LIST_GROWTH * lists.map(|it| it.get().len()).sum::<usize>())?;
+    }
     let wire: Wire<'_> = parse(&bytes)?;
     let key = match once(&parts.headers, None)? {
         Once::No => None,
@@ -120,15 +142,11 @@ pub(crate) async fn transact(
             ));
         }
     };
-    let common = CommonHeaders::without_event(&parts.headers)?;
     let count = wire.records.values().map(|listed| listed.0.len()).sum();
     common.check_size(count)?;
-    // The records are copied out of the body, and into the coordinator's state and log.
-    let decoded = count * (DECODED_RECORD_BYTES + common.size()) + 4 * bytes.len();
-    let _decoded = app.budgets.decoded.try_take(decoded)?;
     let asked = broker::TransactionRequest {
         key,
-        records: records(&app, &wire.records, &common).await?,
+        records: records(&app, &wire.records, &common, &mut growth).await?,
         offsets: wire.group.map(offsets).transpose()?,
         messages: match wire.queue {
             Some(queue) => Some(queue.parse(&app, &caller).await?),
@@ -187,6 +205,7 @@ async fn records(
     app: &AdmittedApp,
     topics: &BTreeMap<String, Listed<'_>>,
     common: &CommonHeaders,
+    growth: &mut Growth,
 ) -> Result<Records, ApiError> {
     let mut records = Records::new();
     for (name, of_topic) in topics {
@@ -202,10 +221,14 @@ async fn records(
             if is_compacted == Some(true) {
                 place_by_key(&mut record, &json);
             }
+            if !growth.add_record(&record.1) {
+                growth.check()?;
+            }
             common.add_to(&mut record.1);
             records.push((topic.clone(), record.0, record.1));
         }
     }
+    growth.check()?;
     Ok(records)
 }
 

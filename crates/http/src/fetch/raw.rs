@@ -299,7 +299,15 @@ impl Batches {
         {
             fetched.next = rest.next;
         }
-        match seamless(fetched.batches, self.at.offset, fetched.next) {
+        let turn = self
+            .app
+            .budgets
+            .decompression
+            .for_batches(&fetched.batches)
+            .await;
+        let joined = seamless(fetched.batches, self.at.offset, fetched.next);
+        drop(turn);
+        match joined {
             Some(batches) => Ok(Fetched { batches, ..fetched }),
             None => self.source.fetch(self.at, max_bytes).await,
         }
@@ -319,6 +327,7 @@ impl Batches {
         };
         let mut batches = fetched.batches;
         let (mut kept, mut converted) = (0, 0);
+        let turn = self.app.budgets.decompression.for_sparse(&batches).await;
         while let Ok(header) = Header::parse(&batches[kept..]) {
             let unpacked = header.unpacked_len as usize * usize::from(header.has_kafka_payload());
             let fits = converted + unpacked <= self.bytes_left.min(CONVERTED_CHUNK);
@@ -344,6 +353,7 @@ impl Batches {
             };
             kept += header.batch_len as usize;
         }
+        drop(turn);
         batches.truncate(kept);
         self.high_watermark = fetched.high_watermark;
         self.bytes_left = self.bytes_left.saturating_sub(kept.max(converted));

@@ -166,6 +166,12 @@ impl Scan {
                     true => Some(self.decode(turn, &batches).await?),
                     false => None,
                 };
+                let _share = self
+                    .features
+                    .budgets
+                    .decompression
+                    .for_batches(&batches)
+                    .await;
                 self.take(turn, batches, decoded, sink)?;
                 return Ok(Step::Went);
             }

@@ -17,9 +17,11 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::auth::caller::PRINCIPAL;
 use crate::codec::body::{announced_length, is_longer, read_error};
 use crate::error::ApiError;
 use crate::{AdmittedApp, Router};
+use pilgrimage_broker::budget::Holder;
 use pilgrimage_broker::{Admitted, Forwarded, Once, Passed, PassedAnswer, PassedRequest};
 use pilgrimage_cluster::BodyError;
 use pilgrimage_core::tasks::boxed;
@@ -87,7 +89,7 @@ async fn pass_on_if_long(
     request: Request<Body>,
 ) -> Result<ControlFlow<Response<Body>, Request<Body>>, ApiError> {
     let (parts, body) = request.into_parts();
-    let (longer, body) = is_longer(&parts.headers, body, HELD, &app.budgets.requests).await?;
+    let (longer, body) = is_longer(&parts.headers, body, HELD, &app.requests()).await?;
     if !longer {
         return Ok(ControlFlow::Continue(Request::from_parts(parts, body)));
     }
@@ -224,7 +226,10 @@ async fn answer(router: Router, (passed, admitted): (Passed, Admitted)) {
             let chosen = passed.request.chosen;
             request.extensions_mut().insert(Judged { chosen });
             request.extensions_mut().insert(admitted);
-            router.serve(None, request).await
+            let user = request.headers().get(PRINCIPAL);
+            let user = user.and_then(|name| str::from_utf8(name.as_bytes()).ok());
+            let holder = user.map_or_else(Holder::default, Holder::user);
+            holder.scope(router.serve(None, request)).await
         }
         Err(error) => ApiError::invalid(error.to_string()).into_response(),
     };

@@ -29,7 +29,7 @@ use crate::codec::json_in::{record_of_line, value_of_line};
 use crate::codec::pieces::Pieces;
 use crate::error::ApiError;
 use pilgrimage_api::v1::{Ack, Addressed, NDJSON, Position, StreamAck};
-use pilgrimage_broker::budget::Share;
+use pilgrimage_broker::budget::{Budget, DECODED_RECORD_BYTES, Share, header_memory};
 use pilgrimage_broker::{Once, Produce, ProduceError, Produced};
 use pilgrimage_core::record::TraceContext;
 use pilgrimage_core::types::{Acks, Code, Offset, Outcome, TopicName, limits};
@@ -52,6 +52,8 @@ fn uncounted_bytes(app: &AdmittedApp) -> usize {
 /// Takes lines off a body.
 struct Lines {
     pieces: Pieces,
+    /// The budget for request bodies, on the caller's account.
+    requests: Budget,
     piece: Bytes,
     /// The line that the piece begins in the middle of.
     partial: BytesMut,
@@ -67,9 +69,10 @@ struct Lines {
 }
 
 impl Lines {
-    fn new(pieces: Pieces) -> Self {
+    fn new(pieces: Pieces, requests: Budget) -> Self {
         Self {
             pieces,
+            requests,
             piece: Bytes::new(),
             partial: BytesMut::new(),
             share: Share::default(),
@@ -102,7 +105,7 @@ impl Lines {
             let next = self.progress.next(
                 &mut self.pieces,
                 self.admitted + self.group_share.bytes(),
-                &app.budgets.requests,
+                &self.requests,
             );
             match next.await? {
                 Some(piece) => self.piece = piece,
@@ -113,11 +116,17 @@ impl Lines {
     }
 
     fn admit_window(&mut self, app: &AdmittedApp) -> Result<(), ApiError> {
-        let (budget, bytes) = (&app.shared.zstd_windows, self.pieces.window_bytes());
-        budget.cover(&mut self.window_share, bytes).map_err(|_| {
-            let why = "other streams have all the memory for zstd windows; retry, or use gzip";
-            ApiError::new(Code::Overloaded, why)
-        })
+        let (Some(budget), bytes @ 1..) = (&app.shared.zstd_windows, self.pieces.window_bytes())
+        else {
+            return Ok(());
+        };
+        budget
+            .of_caller()
+            .cover(&mut self.window_share, bytes)
+            .map_err(|_| {
+                let why = "other streams have all the memory for zstd windows; retry, or use gzip";
+                ApiError::new(Code::Overloaded, why)
+            })
     }
 
     fn admit_partial(&mut self, app: &AdmittedApp) -> Result<(), ApiError> {
@@ -126,7 +135,7 @@ impl Lines {
             return Err(ApiError::new(Code::TooLarge, detail));
         }
         self.admitted = self.partial.len().saturating_sub(uncounted_bytes(app));
-        Ok(app.budgets.requests.cover(&mut self.share, self.admitted)?)
+        Ok(self.requests.cover(&mut self.share, self.admitted)?)
     }
 
     fn complete(&mut self, end: Bytes) -> Bytes {
@@ -151,6 +160,8 @@ struct Group {
     /// The line of each record, from 1.
     lines: Vec<u64>,
     bytes: usize,
+    /// Its bytes, and under a memory limit what its records have grown by.
+    memory: usize,
     /// Lines up to and with its last, counted from the first of the body.
     last_line: u64,
 }
@@ -281,6 +292,10 @@ impl Intake {
                     if self.is_compacted {
                         place_by_key(&mut record, &line);
                     }
+                    self.group.memory += line.len() + self.common.size();
+                    if self.app.budgets.is_limited() {
+                        self.group.memory += DECODED_RECORD_BYTES + header_memory(&record.1);
+                    }
                     self.common.add_to(&mut record.1);
                     self.group.bytes += line.len() + self.common.size();
                     self.group.records.push(record);
@@ -289,10 +304,8 @@ impl Intake {
                 self.group.last_line = self.line;
                 if GROUP_BYTES <= self.group.bytes || GROUP_RECORDS <= self.group.records.len() {
                     self.append_group().await;
-                } else if uncounted_bytes(&self.app) < self.group.bytes
-                    && self.lines.group_share.bytes() == 0
-                {
-                    self.lines.group_share = self.take_memory(GROUP_BYTES).await;
+                } else if uncounted_bytes(&self.app) < self.group.memory {
+                    self.cover_group().await?;
                 }
                 Ok(None)
             }
@@ -323,11 +336,29 @@ impl Intake {
         Ok(self.acknowledged)
     }
 
+    /// Takes the memory of the group that is being collected.
+    async fn cover_group(&mut self) -> Result<(), Refused> {
+        if self.lines.group_share.bytes() == 0 {
+            self.lines.group_share = self.take_memory(GROUP_BYTES).await;
+        }
+        let lines = &mut self.lines;
+        match lines
+            .requests
+            .cover(&mut lines.group_share, self.group.memory)
+        {
+            Ok(()) => {}
+            // A retry must form the same groups.
+            Err(error) if self.key.is_some() => return Err((error.into(), None)),
+            Err(_) => self.append_group().await,
+        }
+        Ok(())
+    }
+
     async fn take_memory(&mut self, bytes: usize) -> Share {
         loop {
             tokio::select! {
                 biased;
-                share = self.app.budgets.requests.take(bytes) => break share,
+                share = self.lines.requests.take(bytes) => break share,
                 // What is under way has memory, too, and gives it back only while somebody polls it.
                 Some(done) = self.under_way.next() => self.done.push_back(done),
             }
@@ -341,6 +372,7 @@ impl Intake {
             mut records,
             lines,
             bytes,
+            memory,
             last_line,
         } = std::mem::take(&mut self.group);
         if records.is_empty() {
@@ -349,15 +381,15 @@ impl Intake {
         self.app.count_written(|| bytes);
         self.at_once = self.most_under_way();
         // The next line might not fit beside a very long one.
-        if self.app.budgets.requests.size() / 8 < bytes {
+        if self.lines.requests.size() / 8 < memory {
             self.at_once = 1;
         }
         address(&mut records, &self.params);
-        let mut share = std::mem::take(&mut self.lines.group_share).split(bytes);
+        let mut share = std::mem::take(&mut self.lines.group_share).split(memory);
         // The line that fills a group usually exceeds its share by little.
-        if share.bytes() + share.bytes() / 4 < bytes {
+        if share.bytes() + share.bytes() / 4 < memory {
             drop(share);
-            share = self.take_memory(bytes).await;
+            share = self.take_memory(memory).await;
         }
         let (app, topic) = (self.app.clone(), self.topic.clone());
         let before = self.records;
@@ -476,7 +508,8 @@ pub(crate) async fn produce(
             "lines with expected_offset need an acknowledgement: use acks=all or acks=leader",
         ));
     }
-    let lines = Lines::new(Pieces::of_text(headers, body)?);
+    let pieces = Pieces::of_text(headers, body)?.paid_by(app.user.as_ref());
+    let lines = Lines::new(pieces, app.requests());
     let mut intake = Intake {
         common: CommonHeaders::without_event(headers)?,
         trace: trace(headers),

@@ -15,8 +15,8 @@ use super::forward::{Unnamed, pass_on};
 use super::headers::{CommonHeaders, TraceHeaders, trace};
 use super::idempotency::{OnceHeaders, once, put_replayed};
 use crate::AdmittedApp;
-use crate::codec::body::read_admitted;
 use crate::codec::content_encoding::is_compressed;
+use crate::codec::growth::Growth;
 use crate::codec::text::as_utf8;
 use crate::codec::{cloudevents, query};
 use crate::conn::middleware::protect;
@@ -224,20 +224,22 @@ pub(crate) async fn publish(
     };
     let (parts, body) = request.into_parts();
     let limit = limits::RECORD_BYTES_MAX as usize;
-    let (value, _share) =
-        read_admitted(&parts.headers, body, limit, Some(&app.budgets.requests)).await?;
-    let records = match kind.as_deref() {
-        Some(CLOUDEVENT) => vec![cloudevents::event_of(&as_utf8(value)?)?],
-        Some(CLOUDEVENT_BATCH) => cloudevents::events_of(&as_utf8(value)?)?,
-        kind => vec![record(&parts.headers, kind, value)?],
-    };
+    let (value, _share) = app.read_body(&parts.headers, body, limit).await?;
     let is_structured = matches!(kind.as_deref(), Some(CLOUDEVENT | CLOUDEVENT_BATCH));
-    let (headers, timestamp) = (
-        CommonHeaders::of(&parts.headers, !is_structured)?,
-        timestamp(&params)?,
-    );
+    let headers = CommonHeaders::of(&parts.headers, !is_structured)?;
+    let (records, _decoded) = match kind.as_deref() {
+        Some(CLOUDEVENT) => (
+            vec![cloudevents::event_of(&as_utf8(value)?)?],
+            Share::default(),
+        ),
+        Some(CLOUDEVENT_BATCH) => {
+            let (text, growth) = (as_utf8(value)?, Growth::new(&app, headers.size()));
+            Box::pin(growth.decode(|keep| cloudevents::events_of(&text, keep))).await?
+        }
+        kind => (vec![record(&parts.headers, kind, value)?], Share::default()),
+    };
+    let timestamp = timestamp(&params)?;
     headers.check_size(records.len())?;
-    let _decoded = app.take_decoded(records.len(), headers.size())?;
     let records = records
         .into_iter()
         .map(|mut record| {

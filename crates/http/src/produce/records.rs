@@ -17,9 +17,9 @@ use super::ndjson;
 use super::publish::{AcksParam, acknowledge, acknowledge_holding, append, position, proof};
 use crate::AdmittedApp;
 use crate::auth::caller::scope;
-use crate::codec::body::read_admitted;
 use crate::codec::cloudevents;
 use crate::codec::content_encoding::is_compressed;
+use crate::codec::growth::Growth;
 use crate::codec::json_splitter::{Form, may_be_long, read_into};
 use crate::codec::text::as_utf8;
 use crate::error::ApiError;
@@ -33,7 +33,7 @@ use pilgrimage_api::v1::{
 use pilgrimage_broker::Appended;
 use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::{self as broker, Once, Produce, ProduceError};
-use pilgrimage_core::record::{Batch, BatchError, split_batches};
+use pilgrimage_core::record::{Batch, BatchError, Header, split_batches};
 use pilgrimage_core::types::{Code, Offset, Partition, TopicName, limits};
 
 /// Parameters of a produce request.
@@ -192,13 +192,9 @@ async fn whole(
     headers: &HeaderMap,
     body: Body,
 ) -> Result<(Bytes, Share), ApiError> {
-    let (bytes, share) = read_admitted(
-        headers,
-        body,
-        limits::JSON_BODY_BYTES,
-        Some(&app.budgets.requests),
-    )
-    .await?;
+    let (bytes, share) = app
+        .read_body(headers, body, limits::JSON_BODY_BYTES)
+        .await?;
     Ok((as_utf8(bytes)?, share))
 }
 
@@ -229,9 +225,9 @@ async fn produce_list(
         return answer(app, topic, params, &produced, share);
     }
     let (bytes, _share) = whole(app, headers, body).await?;
-    let (mut records, stamp) = form.whole(&bytes)?;
+    let decoding = Growth::new(app, common.size()).decode(|keep| form.whole(&bytes, keep));
+    let ((mut records, stamp), decoded) = decoding.await?;
     common.check_size(records.len())?;
-    let decoded = app.take_decoded(records.len(), common.size())?;
     place_list_by_key(app, topic, &mut records, &bytes).await?;
     for (_, record) in &mut records {
         common.add_to(record);
@@ -325,6 +321,17 @@ pub(crate) fn address(records: &mut [Addressed], params: &ProduceParams) {
 /// Each group of lines has the stream's key and its place as its own.
 const STREAM_KEY_BYTES: usize = limits::IDEMPOTENCY_KEY_BYTES - 25;
 
+/// The memory of a parsed batch, of its copies on the way to the log and of its position in the response.
+const DECODED_BATCH_BYTES: usize = 1024;
+
+fn count_batches(mut batches: &[u8]) -> usize {
+    let next = || {
+        batches = batches.get(Header::parse(batches).ok()?.batch_len as usize..)?;
+        Some(())
+    };
+    std::iter::from_fn(next).count()
+}
+
 async fn produce_batches(
     app: &AdmittedApp,
     topic: &TopicName,
@@ -338,13 +345,11 @@ async fn produce_batches(
             "binary batches are stored as they are: put deliver-after, deliver-at and Pilgrimage-Header-* into their records",
         ));
     }
-    let (bytes, _share) = read_admitted(
-        headers,
-        body,
-        limits::BATCH_BYTES,
-        Some(&app.budgets.requests),
-    )
-    .await?;
+    let (bytes, _share) = app.read_body(headers, body, limits::BATCH_BYTES).await?;
+    let mut growth = Growth::new(app, 0);
+    if app.budgets.is_limited() {
+        growth.reserve(count_batches(&bytes).saturating_sub(1) * DECODED_BATCH_BYTES)?;
+    }
     let mut batches = split_batches(bytes)
         .map_err(|error| ApiError::new(Code::InvalidBody, crate::error::chain(&error)))?;
     if let Some(scope) = scope(headers) {

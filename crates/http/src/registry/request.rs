@@ -44,7 +44,8 @@ impl<T: DeserializeOwned> FromRequest<Arc<App>> for Json<T> {
             &parts.headers,
             body,
             BODY_BYTES,
-            Some(&app.admission.budgets().requests),
+            Some(&app.admission.budgets().requests.of_caller()),
+            parts.extensions.get(),
         )
         .await
         {

@@ -241,28 +241,6 @@ async fn slow_heads_silent_connections_and_unread_answers_are_cut_off() {
         .expect("a reader that reads nothing is kept");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connections_beyond_the_bound_are_turned_away_and_others_served() {
-    let node = Node::with(Options::default(), Settings::default().with_connections(2)).await;
-    let mut kept = Vec::new();
-    for _ in 0..2 {
-        let mut stream = node.connect().await;
-        stream
-            .write_all(b"GET /healthz HTTP/1.1\r\nhost: localhost\r\n\r\n")
-            .await
-            .unwrap();
-        let mut first = [0; 12];
-        stream.read_exact(&mut first).await.unwrap();
-        assert_eq!(&first, b"HTTP/1.1 200");
-        kept.push(stream);
-    }
-    let mut third = node.connect().await;
-    assert_eq!(Answer::read(&mut third).await.problem(), "not_ready");
-    kept.clear();
-    let served = async { while node.get("/healthz").await.status != 200 {} };
-    tokio::time::timeout(PATIENCE, served).await.unwrap();
-}
-
 /// A frame of HTTP/2.
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let mut frame = (payload.len() as u32).to_be_bytes()[1..].to_vec();

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
-use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 use super::transactions::Verifier;
@@ -32,6 +31,11 @@ const FIRST_VERSION: i16 = 3;
 
 /// Refusals of one request that keep their messages. Those of thousands of partitions would outweigh it.
 const MESSAGES: usize = 32;
+
+/// Compressed records are converted on the connection's own thread if they expand to no more than this.
+const INLINE_DECOMPRESSED_BYTES: usize = 4 * INLINE_BYTES;
+/// How many times larger a batch is taken to be than its compressed form, or than the last guess.
+const GUESSED_RATIO: usize = 16;
 
 /// One partition of a request, after it was enqueued or refused.
 struct Part {
@@ -66,7 +70,6 @@ pub(crate) async fn produce(
         call: &call,
         share,
         decompressed: 0,
-        turn: None,
         verifier: Verifier::new(request.transactional_id),
     };
     let mut topics = Vec::with_capacity(request.topic_data.len());
@@ -222,6 +225,7 @@ async fn acknowledge(
 }
 
 /// The producer and the transaction of a batch.
+#[derive(Clone)]
 struct Origin {
     once: Once,
     transaction: Option<TransactionKey>,
@@ -239,8 +243,6 @@ struct Intake<'a> {
     call: &'a Call<'a>,
     share: Share,
     decompressed: usize,
-    /// The permit to decompress, while it is kept for the request's further batches.
-    turn: Option<SemaphorePermit<'a>>,
     verifier: Verifier,
 }
 
@@ -276,7 +278,17 @@ impl Intake<'_> {
             let records = sent.records(INLINE_BYTES)?;
             build(partition, &sent, &records, &origin, rules)?
         } else {
-            build_blocking(partition, sent, origin, rules).await?
+            let partition = partition.clone();
+            let convert = move || {
+                build(
+                    &partition,
+                    &sent,
+                    &sent.records(limits::BATCH_BYTES)?,
+                    &origin,
+                    rules,
+                )
+            };
+            on_blocking_thread(convert).await??
         };
         if built.unreadable_delays != 0 {
             self.report_delays(partition, built.unreadable_delays);
@@ -313,39 +325,45 @@ impl Intake<'_> {
         if DECOMPRESSED_BYTES <= self.decompressed {
             return Err(retry());
         }
-        let (budgets, before) = (
-            self.call.session.shared.admission.budgets(),
-            self.decompressed,
-        );
-        let turn = match self.turn.take() {
-            Some(turn) => Some(turn),
-            None => budgets.decompressions.acquire().await.ok(),
+        let (budgets, sent_len) = (&self.call.features.budgets, sent.payload.len());
+        // Only decompression shows a batch's size, so each attempt takes the memory for a larger one.
+        let mut limit = match sent_len <= INLINE_BYTES {
+            true => INLINE_DECOMPRESSED_BYTES,
+            false => (GUESSED_RATIO * sent_len).min(limits::BATCH_BYTES),
         };
-        // One that fails may have cost as much as the largest.
-        self.decompressed += limits::BATCH_BYTES;
-        let sent_len = sent.payload.len();
-        // A small batch takes less time than the way to another thread and back.
-        let small = (sent_len <= INLINE_BYTES).then(|| sent.records(4 * INLINE_BYTES));
-        let built = match small {
-            Some(Ok(records)) => build(partition, &sent, &records, &origin, rules)?,
-            _ => build_blocking(partition, sent, origin, rules).await?,
+        let (bytes, built, mut turn) = loop {
+            let turn = budgets.decompression.take(limit).await;
+            // A small batch takes less time than the way to another thread and back.
+            let (attempt, turn) = if limit == INLINE_DECOMPRESSED_BYTES {
+                (build_within(limit, partition, &sent, &origin, rules), turn)
+            } else {
+                let (partition, sent, origin) = (partition.clone(), sent.clone(), origin.clone());
+                let attempt =
+                    move || (build_within(limit, &partition, &sent, &origin, rules), turn);
+                on_blocking_thread(attempt).await?
+            };
+            match attempt {
+                Some((bytes, built)) => break (bytes, built, turn),
+                None => limit = (GUESSED_RATIO * limit).min(limits::BATCH_BYTES),
+            }
         };
-        let batch = &built.batch;
-        count_converted("produce", (!batch.header.has_kafka_payload()).into());
-        let growth = batch.bytes().len().saturating_sub(sent_len);
+        // A batch that is refused has cost as much as one that is stored.
+        self.decompressed += bytes;
         if let Some(user) = self.call.user() {
-            user.count_written((batch.header.unpacked_len as usize).saturating_sub(sent_len));
+            user.count_written(bytes.saturating_sub(sent_len));
         }
-        // With a timeout, because requests that all have a share and wait for more would wait for ever.
-        let wanted = self.share.bytes() + growth;
-        if budgets.decoded.cover(&mut self.share, wanted).is_err() {
+        let built = built?;
+        count_converted("produce", (!built.batch.header.has_kafka_payload()).into());
+        let growth = built.batch.bytes().len().saturating_sub(sent_len);
+        let (decoded, wanted) = (budgets.decoded.of_caller(), self.share.bytes() + growth);
+        if decoded.cover(&mut self.share, wanted).is_err() {
+            // The turn pays for the batch meanwhile.
+            turn.shrink(growth);
             self.share = Share::default();
-            let share = budgets.decoded.take_within(wanted, SHORTAGE_TIMEOUT).await;
+            // With a timeout, because requests that all have a share and wait for more would wait for ever.
+            let share = decoded.take_within(wanted, SHORTAGE_TIMEOUT).await;
             self.share = share.map_err(|_| retry())?;
         }
-        // Requests that took turns batch by batch could fill a small budget before any of them ends.
-        self.turn = turn.filter(|_| budgets.is_limited());
-        self.decompressed = before + batch.header.unpacked_len as usize;
         Ok(built)
     }
 }
@@ -364,24 +382,30 @@ fn sequence(producer: wire::Producer) -> Result<Once, Failure> {
     }
 }
 
-async fn build_blocking(
+async fn on_blocking_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Failure> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| Failure::new(ErrorCode::REQUEST_TIMED_OUT, error))
+}
+
+/// Converts a compressed batch, and says how many bytes that may have decompressed. None if it has more than `limit`,
+/// and a higher one is allowed.
+fn build_within(
+    limit: usize,
     partition: &LedPartition,
-    sent: wire::Batch,
-    origin: Origin,
+    sent: &wire::Batch,
+    origin: &Origin,
     rules: RecordRules,
-) -> Result<Built, Failure> {
-    let partition = partition.clone();
-    let built = tokio::task::spawn_blocking(move || {
-        build(
-            &partition,
-            &sent,
-            &sent.records(limits::BATCH_BYTES)?,
-            &origin,
-            rules,
-        )
-    })
-    .await;
-    built.map_err(|error| Failure::new(ErrorCode::REQUEST_TIMED_OUT, error))?
+) -> Option<(usize, Result<Built, Failure>)> {
+    match sent.records(limit) {
+        Ok(records) => Some((
+            records.bytes().len(),
+            build(partition, sent, &records, origin, rules),
+        )),
+        Err(wire::BatchError::TooLarge(_)) if limit < limits::BATCH_BYTES => None,
+        Err(error) => Some((limit, Err(error.into()))),
+    }
 }
 
 fn build(

@@ -32,6 +32,11 @@ pub struct ClaimedKey {
 }
 
 impl ClaimedKey {
+    /// The name of the user whose key it is.
+    pub fn user_name(&self) -> &str {
+        self.user.name()
+    }
+
     /// Cluster time, for the signature's age.
     pub fn now(&self) -> Timestamp {
         self.user.access.node.now()

@@ -1,40 +1,46 @@
 //! A node's account of memory and connections. All protocols draw on the same parts of it.
 //!
-//! Waits cannot deadlock, because they have one order: requests, decoded, responses, reads. Any other has a timeout.
+//! Waits cannot deadlock, because they have one order: requests, decoded, responses, reads, decompression. Any other
+//! has a timeout.
 
 mod account;
+mod caller;
+mod connections;
+mod decoded;
+mod decompression;
 mod ledger;
 mod reads;
 mod share;
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
-
-use crate::connections::Connections;
-use pilgrimage_core::types::limits;
 use pilgrimage_core::types::memory::MemoryPlan;
 
 pub use account::{Account, Part, PartUsage, Unit};
+pub use connections::{Connection, Connections, Slot, TooManyConnections};
+pub(crate) use decoded::record_memory;
+pub use decoded::{DECODED_RECORD_BYTES, header_memory};
+pub use decompression::Decompression;
 pub use ledger::Holder;
 pub(crate) use reads::READ_COPIES;
 pub use reads::ReadBudget;
 pub use share::{Budget, Exhausted, Share};
 
-/// All budgets. Clones share them.
+/// All budgets. Clones share them. A request charges a plain [`Budget`] through [`Budget::of_caller`].
 #[derive(Debug, Clone)]
 pub struct Budgets {
     /// The sizes from which they are made.
     pub plan: MemoryPlan,
     /// Lists these budgets, and those that features open for themselves.
     pub account: Account,
-    /// For file descriptors.
+    /// For the connections of clients.
     pub connections: Connections,
+    /// For the requests of HTTP/2 that are in progress. Not counted without a memory limit.
+    pub streams: Option<Budget>,
     /// For request bodies that wait to be appended.
     pub requests: Budget,
-    /// For batches that are being decompressed. Their memory is in no other budget until their size is known.
-    pub decompressions: Arc<Semaphore>,
+    /// For batches while they are decompressed.
+    pub decompression: Decompression,
     /// For what requests grow by when they are decoded.
     pub decoded: Budget,
     /// For records that are being read and rendered.
@@ -47,13 +53,17 @@ impl Budgets {
     pub(crate) fn new(plan: MemoryPlan) -> Self {
         let account = Account::new(plan);
         let open = |name, exhausted, bytes| account.open(Part::memory(name, exhausted), bytes);
+        let decompression = Decompression::new(&account, plan);
         Self {
             plan,
-            connections: Connections::new(plan.connections()),
+            connections: Connections::new(&account, plan),
+            streams: plan
+                .limit()
+                .map(|_| account.open(count("streams"), plan.connections())),
             requests: open("requests", Exhausted::Requests, plan.requests()),
-            decompressions: Arc::new(Semaphore::new(plan.concurrency(limits::BATCH_BYTES, 4))),
             decoded: open("decoded", Exhausted::Requests, plan.decoded()),
-            reads: ReadBudget::new(&account, plan),
+            reads: ReadBudget::new(&account, plan, decompression.clone()),
+            decompression,
             responses: open("responses", Exhausted::Responses, plan.responses()),
             account,
         }
@@ -62,6 +72,14 @@ impl Budgets {
     /// Whether the node has a memory limit.
     pub fn is_limited(&self) -> bool {
         self.plan.limit().is_some()
+    }
+}
+
+/// A part that counts connections or requests.
+fn count(name: &'static str) -> Part {
+    Part {
+        unit: Unit::Count,
+        ..Part::memory(name, Exhausted::Requests)
     }
 }
 

@@ -3,11 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-
-use super::{Account, Budget, Exhausted, Part, Share};
+use super::{Account, Budget, Decompression, Exhausted, Part, Share};
 use pilgrimage_core::record::Header;
-use pilgrimage_core::types::limits;
 use pilgrimage_core::types::memory::MemoryPlan;
 
 /// The size of batches until reads have shown it.
@@ -23,17 +20,16 @@ pub(crate) const READ_COPIES: usize = 3;
 pub struct ReadBudget {
     budget: Option<Budget>,
     largest_batch: Arc<AtomicUsize>,
-    conversions: Option<Arc<Semaphore>>,
+    pub(crate) decompression: Decompression,
 }
 
 impl ReadBudget {
-    pub(super) fn new(account: &Account, plan: MemoryPlan) -> Self {
+    pub(super) fn new(account: &Account, plan: MemoryPlan, decompression: Decompression) -> Self {
         let part = Part::memory("reads", Exhausted::Responses);
-        let conversions = plan.concurrency(2 * limits::BATCH_BYTES, 4);
         Self {
             budget: plan.reads().map(|bytes| account.open(part, bytes)),
             largest_batch: Arc::new(FIRST_GUESS_BYTES.into()),
-            conversions: plan.limit().map(|_| Arc::new(Semaphore::new(conversions))),
+            decompression,
         }
     }
 
@@ -57,11 +53,6 @@ impl ReadBudget {
                 .largest_batch
                 .fetch_update(Ordering::Relaxed, Ordering::Relaxed, update);
         }
-    }
-
-    /// Waits for a turn to decompress what was read. A few bytes of it may need many times the read's share.
-    pub async fn conversion(&self) -> Option<OwnedSemaphorePermit> {
-        self.conversions.clone()?.acquire_owned().await.ok()
     }
 
     /// Whether so little is left that slow clients should give up their shares.
@@ -95,9 +86,9 @@ impl ReadBudget {
             .map_or(most, |fitting| fitting.clamp(1, most))
     }
 
-    /// Waits until `bytes` may be read. The share is to be kept until the response has its own.
+    /// Waits until the caller may read `bytes`. The share is to be kept until the response has its own.
     pub async fn take(&self, bytes: usize) -> Share {
-        let Some(budget) = &self.budget else {
+        let Some(budget) = self.budget.as_ref().map(Budget::of_caller) else {
             return Share::default();
         };
         let needed = || READ_COPIES * bytes.max(self.batch_bytes()).max(LEAST_READ_BYTES);

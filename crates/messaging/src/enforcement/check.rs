@@ -13,7 +13,9 @@ use super::{Enforcement, Part, headers_of};
 use crate::ProduceError;
 use crate::schemas::Stored;
 use pilgrimage_api::v1::Addressed;
-use pilgrimage_core::record::{Batch, Fingerprint, Format, InvalidRecord, Record, TraceContext};
+use pilgrimage_core::record::{
+    Batch, Fingerprint, Format, InvalidRecord, Record, TraceContext, largest_compressed_in,
+};
 use pilgrimage_core::types::{Capability, Partition, TopicName, TopicPartition, limits};
 use pilgrimage_metadata::TopicEntry;
 use pilgrimage_node::node::{Topic, TopicError};
@@ -390,7 +392,12 @@ impl Enforcement {
             if batch.header.record_count as usize <= INLINE_RECORDS
                 && batch.bytes().len().max(batch.header.unpacked_len as usize) <= INLINE_BYTES);
         let (shared, sent) = (topic.clone(), batches.clone());
-        let pass = move |schemas: &mut Schemas| check_in_batches(schemas, &shared, &sent, named);
+        let largest = largest_compressed_in(batches.iter().map(Batch::bytes));
+        let turn = self.reader.decompression().take(largest).await;
+        let pass = move |schemas: &mut Schemas| {
+            let _turn = &turn;
+            check_in_batches(schemas, &shared, &sent, named)
+        };
         let (partition, first) = match self.with_schemas(is_small, pass).await? {
             Err(refusal @ ProduceError::Record { .. }) => return Ok(Err(refusal)),
             checked => checked?,

@@ -19,7 +19,7 @@ use crate::schemas::key_schemas::{form_entry, form_in};
 use crate::topics::reminders::has_one_key_form;
 use crate::{FetchError, ProduceError};
 use pilgrimage_api::v1::Addressed;
-use pilgrimage_core::record::{Batch, Format, Record, RecordRef};
+use pilgrimage_core::record::{Batch, Format, Record, RecordRef, largest_compressed_in};
 use pilgrimage_core::types::{Offset, Partition, limits};
 use pilgrimage_metadata::{ApplyError, Catalog};
 use pilgrimage_node::node::{CatalogError, Topic, TopicError};
@@ -352,7 +352,10 @@ impl<'a> TopicKeys<'a> {
             return Ok(Ok(()));
         };
         let subject = self.subject.clone();
+        let largest = largest_compressed_in(batches.iter().map(Batch::bytes));
+        let turn = self.enforcement.reader.decompression().take(largest).await;
         let pass = move |schemas: &mut Schemas| {
+            let _turn = &turn;
             Converter::new(form, &subject).check_batches(schemas, &batches)
         };
         self.enforcement.with_schemas(is_small, pass).await
@@ -384,7 +387,14 @@ impl<'a> TopicKeys<'a> {
         }
         let (batches, subject) = (self.sample().await?, self.subject.clone());
         let (has_one_form, is_write) = (self.has_one_form, first.is_some());
+        let turn = self
+            .enforcement
+            .reader
+            .decompression()
+            .take(largest_compressed_in(&batches))
+            .await;
         let pass = move |schemas: &mut Schemas| {
+            let _turn = &turn;
             let stored = newest_key(&batches).and_then(|key| key.form(schemas, &subject));
             let stored = stored.filter(|form| {
                 let is_version = Registry(&Stored(&schemas.catalog)).has_id(&subject, form.id);

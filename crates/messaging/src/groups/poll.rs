@@ -16,6 +16,7 @@ use crate::budget::Share;
 use crate::coordinators::Standing;
 use crate::read::any_changed;
 use crate::{FetchError, From, GroupError};
+use pilgrimage_core::record::largest_compressed_in;
 use pilgrimage_core::types::{
     GroupName, InvalidName, Offset, Partition, TopicId, TopicName, limits,
 };
@@ -115,16 +116,32 @@ impl Groups {
         group: &GroupName,
         poll: &Poll,
     ) -> Result<(Polled, Share), GroupError> {
-        self.poll_into(group, poll, |polled| polled).await
+        self.poll_with(group, poll, false, |polled| polled).await
     }
 
-    /// As [`poll`](Self::poll), and makes something of the records while what was committed is still being flushed.
+    /// As [`poll`](Self::poll), and makes something of the records while what was committed is still being flushed. `into`
+    /// has a turn to decompress them if the poll `unpacks`.
     pub async fn poll_into<T>(
         &self,
         group: &GroupName,
         poll: &Poll,
         into: impl Fn(Polled) -> T,
     ) -> Result<(T, Share), GroupError> {
+        self.poll_with(group, poll, poll.unpacks, into).await
+    }
+
+    async fn poll_with<T>(
+        &self,
+        group: &GroupName,
+        poll: &Poll,
+        decompresses: bool,
+        into: impl Fn(Polled) -> T,
+    ) -> Result<(T, Share), GroupError> {
+        let turn = |polled: &Polled| {
+            let portions = polled.portions.iter().filter(|_| decompresses);
+            let bytes = largest_compressed_in(portions.map(|it| &it.batches));
+            self.reader.decompression().take(bytes)
+        };
         let (polled, standing, mut allowance) = match self.poll_ahead(group, poll, true).await {
             // It has joined, and may do so again under an id that nobody has heard of.
             Err(error @ GroupError::Fetch(_)) if poll.generation == 0 => {
@@ -133,13 +150,17 @@ impl Groups {
             }
             polled => polled?,
         };
-        let made = into(polled);
+        let made = {
+            let _turn = turn(&polled).await;
+            into(polled)
+        };
         match self.coordinators.stands(standing).await {
             Ok(()) => Ok((made, std::mem::take(&mut allowance.share))),
             // Nothing was kept: whoever coordinates the group now is asked.
             Err(Lost::NotHere) => {
                 drop((made, allowance));
                 let (polled, _, mut allowance) = self.poll_ahead(group, poll, false).await?;
+                let _turn = turn(&polled).await;
                 Ok((into(polled), std::mem::take(&mut allowance.share)))
             }
             Err(lost) => Err(GroupError::Denied(lost.into())),

@@ -12,7 +12,7 @@ use super::offsets::Place;
 use super::poll::{AT_ONCE, Cursor, Poll};
 use super::poll_response::{Polled, Portion, Skipped};
 use crate::{FetchError, Fetched};
-use pilgrimage_core::record::{Batch, count_records, kafka, without_redriven};
+use pilgrimage_core::record::{Batch, count_records, kafka, largest_sparse, without_redriven};
 use pilgrimage_core::types::{Offset, Partition, TopicName};
 
 impl Groups {
@@ -69,6 +69,11 @@ impl Groups {
                 break;
             }
             let length = fetched.batches.len();
+            let _turn = self
+                .reader
+                .decompression()
+                .for_sparse(&fetched.batches)
+                .await;
             fetched.batches = without_redriven(&fetched.batches);
             skipped += length - fetched.batches.len();
             // An empty page would look like the end of the log.
@@ -136,15 +141,18 @@ impl Groups {
             }
         });
         let reads: Vec<_> = reads.collect();
-        let mut reads = stream::iter(reads).buffered(
-            self.reader
-                .budget
-                .concurrency(max_bytes, at_once(max_bytes)),
-        );
+        let concurrency = self
+            .reader
+            .budget
+            .concurrency(max_bytes, at_once(max_bytes));
+        let mut reads = Some(stream::iter(reads).buffered(concurrency));
         let (mut records, mut bytes) = (poll.limit as u64, max_bytes);
         let (mut failed, mut readable) = (None, false);
-        while records != 0 && bytes != 0 {
-            let Some((cursor, read)) = reads.next().await else {
+        while records != 0
+            && bytes != 0
+            && let Some(pending) = &mut reads
+        {
+            let Some((cursor, read)) = pending.next().await else {
                 break;
             };
             let (missed, read) = match read {
@@ -182,6 +190,16 @@ impl Groups {
                     }
                     takes = takes.max(unpacked);
                 }
+                let (decompression, largest) =
+                    (self.reader.decompression(), largest_sparse(&batches));
+                let _turn = match decompression.try_take(largest) {
+                    Some(turn) => turn,
+                    None => {
+                        // Nobody polls the other reads meanwhile, so a turn that one of them got would never end.
+                        reads = None;
+                        decompression.take(largest).await
+                    }
+                };
                 let (count, after) = count_records(&batches, from, records);
                 let to = if count < records { next } else { after };
                 records -= count;

@@ -303,7 +303,8 @@ impl LedPartition {
 
     /// The last stable offset, less the redriven copies just before it. Compaction never lowers it.
     pub async fn end_before_copies(&self) -> Offset {
-        self.handle.end_before_copies().await
+        let turn = |bytes| self.local.reader.decompression().take(bytes);
+        self.handle.end_before_copies(turn).await
     }
 
     /// Changes whenever readers may see more of a partition of the topic that is led here, or its leaders change.

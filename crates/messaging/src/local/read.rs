@@ -9,7 +9,7 @@ use crate::read::{Fetched, From, end_of};
 use crate::{FetchError, LedPartition};
 use pilgrimage_core::record::{TransactionKey, with_records, without_redriven};
 use pilgrimage_core::transaction::last_tag;
-use pilgrimage_core::types::{FetchPosition, Offset, Timestamp};
+use pilgrimage_core::types::{FetchPosition, Offset, Timestamp, limits};
 use pilgrimage_node::node::RouteError;
 use pilgrimage_storage::ReadError;
 
@@ -79,7 +79,8 @@ impl LedPartition {
         time: Timestamp,
         end: Offset,
     ) -> Result<Option<(Offset, Timestamp)>, FetchError> {
-        let found = self.handle.offset_for_timestamp(time).await;
+        let turn = |bytes| self.local.reader.decompression().take(bytes);
+        let found = self.handle.seek_in_turns(time, turn).await;
         let found = found.map_err(|error| self.read_failed(self.log_start(), error))?;
         Ok(found.filter(|(offset, _)| *offset < end))
     }
@@ -96,7 +97,12 @@ impl LedPartition {
         if offsets.is_empty() {
             return Ok(None);
         }
-        let lookup = move || log.unstable_offset_for_timestamp(time, offsets);
+        let decompression = self.local.reader.decompression();
+        let turn = decompression.take(limits::BATCH_BYTES).await;
+        let lookup = move || {
+            let _turn = turn;
+            log.unstable_offset_for_timestamp(time, offsets)
+        };
         let found = tokio::task::spawn_blocking(lookup).await;
         let found = found.unwrap_or(Err(ReadError::Closed));
         found.map_err(|error| self.read_failed(self.log_start(), error))
@@ -156,12 +162,14 @@ impl LedPartition {
             if !batches.is_empty() {
                 last = last_tag(&batches).map(|tag| tag.key);
             }
+            let turn = self.local.reader.decompression().for_sparse(&batches).await;
             let batches = without_redriven(&with_records(batches, from));
+            drop(turn);
             if !batches.is_empty() || next.offset <= from {
                 let returned = end_of(&batches).map_or(asked, |(end, _)| end.offset);
                 // A consumer that passed the copies at the end would be beyond the end that it is told.
                 if returned < next.offset && next.offset <= self.last_stable_offset() {
-                    let end = Box::pin(self.handle.end_before_copies()).await;
+                    let end = Box::pin(self.end_before_copies()).await;
                     next.offset = end.clamp(returned, next.offset);
                 }
                 let high_watermark = self.known_end();

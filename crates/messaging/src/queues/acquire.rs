@@ -120,6 +120,7 @@ impl Deliveries {
             goes_on: None,
         };
         let batch = Batch::take(&mut batches).map_err(corrupt)?;
+        let _turn = self.reader.decompression().for_batches(batch.bytes()).await;
         let unpacked = batch.unpack().map_err(corrupt)?;
         for record in unpacked.records() {
             let record = record.map_err(corrupt)?;

@@ -169,7 +169,7 @@ impl Backlogs {
             node: node.clone(),
             coordinators: coordinators.clone(),
             reader: reader.clone(),
-            due_summaries: DueSummaries::new(node.memory()),
+            due_summaries: DueSummaries::new(node.memory(), reader.decompression().clone()),
         }
     }
 
@@ -313,7 +313,12 @@ impl Backlogs {
                 break;
             };
             let before = scan.clone();
-            match tokio::task::spawn_blocking(move || before.through(batches, now)).await {
+            let turn = self.reader.decompression().for_batches(&batches).await;
+            let through = move || {
+                let _turn = turn;
+                before.through(batches, now)
+            };
+            match tokio::task::spawn_blocking(through).await {
                 Ok(Some(after)) if scan.offsets.start < after.offsets.start => scan = after,
                 _ => break,
             }

@@ -8,6 +8,7 @@ use quick_cache::sync::Cache;
 use tokio::time::Instant;
 
 use super::look::deliver_at;
+use crate::budget::Decompression;
 use pilgrimage_core::record::Batch;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::memory::MemoryPlan;
@@ -94,13 +95,18 @@ pub(super) struct Allowance {
 pub(super) struct DueSummaries {
     cache: Arc<Cache<(Source, u64), Arc<Summary>>>,
     capacity: usize,
+    decompression: Decompression,
 }
 
 impl DueSummaries {
-    pub(super) fn new(memory: MemoryPlan) -> Self {
+    pub(super) fn new(memory: MemoryPlan, decompression: Decompression) -> Self {
         let capacity = memory.cache(CACHE_BYTES) / SUMMARY_BYTES;
         let cache = Arc::new(Cache::new(capacity));
-        Self { cache, capacity }
+        Self {
+            cache,
+            capacity,
+            decompression,
+        }
     }
 
     pub(super) fn clear(&self) {
@@ -161,7 +167,9 @@ impl DueSummaries {
             )
             .await
             .ok()?;
+        let turn = self.decompression.for_batches(&batches).await;
         let summarised = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
             let begins = |offset| cache.contains_key(&(source, offset));
             let summary = Arc::new(Summary::of(batches, offsets, now, begins)?);
             if summary.end < log_end {

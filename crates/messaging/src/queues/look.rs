@@ -8,7 +8,10 @@ use futures_util::{StreamExt, stream};
 use super::foreign_copies;
 use super::message_reader::{AT_ONCE, MessageReader, TAKE_BYTES};
 use crate::FetchError;
-use pilgrimage_core::record::{Batch, RecordRef, RedrivenCopy, StoredRecord, due, hash_key};
+use crate::budget::{READ_COPIES, header_memory};
+use pilgrimage_core::record::{
+    Batch, Record, RecordRef, RedrivenCopy, StoredRecord, due, hash_key,
+};
 use pilgrimage_core::tuning::{self, RarePath, threshold};
 use pilgrimage_core::types::{
     GroupName, Offset, Partition, Timestamp, TopicId, TopicName, TopicPartition,
@@ -34,6 +37,11 @@ impl MessageReader {
         let names = self.node.names(reads.iter().map(|read| read.topic));
         let (budget, held) = (&self.reader.budget, &AtomicUsize::new(0));
         let max_bytes = budget.bound(threshold("take_bytes", 65536, TAKE_BYTES));
+        // A read's share is several times its bytes, and must hold its decoded headers too.
+        let memory = |record: &Record| match budget.is_counted() {
+            true => record.size().max(header_memory(record) / READ_COPIES),
+            false => record.size(),
+        };
         let runs = Vec::from_iter(
             reads
                 .chunk_by(is_near)
@@ -59,7 +67,7 @@ impl MessageReader {
                 }
                 let look = self.look_at(queue, name?, run, each).await.ok()?;
                 held.fetch_add(
-                    look.2.iter().map(|it| it.record.size()).sum(),
+                    look.2.iter().map(|it| memory(&it.record)).sum(),
                     Ordering::Relaxed,
                 );
                 Some((look.0, look.1, look.2, Vec::new(), false))
@@ -206,6 +214,12 @@ impl MessageReader {
         let mut replacements = Vec::new();
         let (mut at, mut bytes) = (read.from, 0);
         let mut end = read.from;
+        // Decoded headers can take many times the bytes of their batch.
+        let mut header_room = self
+            .reader
+            .budget
+            .bound(usize::MAX)
+            .saturating_mul(READ_COPIES);
         let small = SMALL_MESSAGE.saturating_mul(read.max_messages() as usize);
         let mut want = small.clamp(FIRST_BYTES, READ_BYTES);
         while let Some(wanted) = next_wanted(run, at) {
@@ -241,7 +255,8 @@ impl MessageReader {
                 offset: first,
                 goes_on: None,
             };
-            while !batches.is_empty() && left != 0 && bytes < max_bytes {
+            let _turn = self.reader.decompression().for_batches(&batches).await;
+            while !batches.is_empty() && left != 0 && bytes < max_bytes && header_room != 0 {
                 let batch = Batch::take(&mut batches).map_err(corrupt)?;
                 let mut next = batch.header.end_offset();
                 if next_wanted(run, at).is_none_or(|wanted| next <= wanted) {
@@ -259,7 +274,7 @@ impl MessageReader {
                         break;
                     };
                     at = Offset(record.offset.0 + 1);
-                    if left == 0 {
+                    if left == 0 || header_room == 0 {
                         next = record.offset;
                         break;
                     }
@@ -292,11 +307,12 @@ impl MessageReader {
                         true => candidate(&record).scanned(record.value.is_none(), is_copy),
                         false => candidate(&record),
                     });
+                    header_room = header_room.saturating_sub(header_memory(&stored.record));
                     records.push(stored);
                 }
                 at = next;
             }
-            if left == 0 || end <= at || max_bytes <= bytes {
+            if left == 0 || end <= at || max_bytes <= bytes || header_room == 0 {
                 break;
             }
         }

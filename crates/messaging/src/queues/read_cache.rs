@@ -141,6 +141,11 @@ impl MessageReader {
         let has_end = matches!(read.kind, ReadKind::Messages(_) | ReadKind::ShortScan(_));
         let has_rest = has_end && read.from.0.saturating_add(count.into()) < next.0;
         if let Some(source) = source.filter(|_| has_rest) {
+            let _turn = self
+                .reader
+                .decompression()
+                .for_batches(&fetched.batches)
+                .await;
             let (batches, end) = match decompressed_start(&fetched.batches, offset, count) {
                 Some(start) => (start.bytes().clone(), start.header.end_offset()),
                 None => (fetched.batches.clone(), next),

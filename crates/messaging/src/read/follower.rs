@@ -11,7 +11,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::trimmed::without_trimmed;
 use super::{Fetched, From, Reader};
 use crate::FetchError;
 use pilgrimage_core::types::{FetchPosition, Offset, Partition, ReadReplica, TopicName};
@@ -22,7 +21,7 @@ use pilgrimage_node::shutdown::KeepOpen;
 #[derive(Debug, Clone)]
 pub struct Source {
     pub(crate) _open: KeepOpen,
-    reader: Arc<Reader>,
+    pub(super) reader: Arc<Reader>,
     topic: TopicName,
     partition: Partition,
     replica: ReadReplica,
@@ -193,7 +192,7 @@ impl Source {
             }
             reader.learn_missed_trims(&copy).await;
             let read = match copy.read(from.offset, max_bytes).await {
-                Ok(batches) => without_trimmed(&copy, from.offset, batches).await,
+                Ok(batches) => reader.without_trimmed(&copy, from.offset, batches).await,
                 failed => failed,
             };
             match read {

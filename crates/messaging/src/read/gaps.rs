@@ -6,29 +6,10 @@ use super::{Fetched, Reader, Source};
 use crate::FetchError;
 use pilgrimage_core::record::with_records;
 use pilgrimage_core::types::{FetchPosition, Offset, Partition, ReadReplica, TopicName};
-use pilgrimage_node::node::Node;
 use pilgrimage_node::partition::PartitionHandle;
 
 /// Least bytes of a read within a gap, which may consist of many empty batches.
 pub(crate) const GAP_READ_BYTES: usize = 64 * 1024;
-
-/// The end that the lag of a group at `next` counts to: `stable`, less a gap just before it.
-pub(super) async fn end_for_group(
-    node: &Node,
-    handle: &PartitionHandle,
-    next: Offset,
-    stable: Offset,
-) -> Offset {
-    if next == stable {
-        return stable;
-    }
-    let end = handle.end_before_copies().await.min(stable);
-    let topic = node.find_topic(&handle.name().topic);
-    let end = handle
-        .end_of_records(end, topic.is_some_and(|it| it.cleanup.compacts()))
-        .await;
-    if next < stable { end.max(next) } else { end }
-}
 
 impl Source {
     /// As [`fetch`](Self::fetch), but every batch has a record at or after `from`. No batches means that there is no
@@ -44,6 +25,11 @@ impl Source {
             if fetched.next.offset <= from.offset {
                 return Ok(fetched);
             }
+            let _turn = self
+                .reader
+                .decompression()
+                .for_sparse(&fetched.batches)
+                .await;
             fetched.batches = with_records(fetched.batches, from.offset);
             if !fetched.batches.is_empty() {
                 return Ok(fetched);
@@ -54,6 +40,24 @@ impl Source {
 }
 
 impl Reader {
+    /// The end that the lag of a group at `next` counts to: `stable`, less a gap just before it.
+    pub(super) async fn end_for_group(
+        &self,
+        handle: &PartitionHandle,
+        next: Offset,
+        stable: Offset,
+    ) -> Offset {
+        if next == stable {
+            return stable;
+        }
+        let turn = |bytes| self.decompression().take(bytes);
+        let end = handle.end_before_copies(turn).await.min(stable);
+        let topic = self.node.find_topic(&handle.name().topic);
+        let is_compacted = topic.is_some_and(|it| it.cleanup.compacts());
+        let end = handle.end_of_records(end, is_compacted, turn).await;
+        if next < stable { end.max(next) } else { end }
+    }
+
     /// As [`Source::fetch_records`], from the leader.
     pub(crate) async fn fetch_records(
         self: &Arc<Self>,

@@ -26,10 +26,10 @@ use self::keys::KeyIndexes;
 use self::peer::{Bounds, Fetch, FetchedAt, Resolve};
 use self::positions::Desks;
 use self::remote_watch::Watches;
-use self::trimmed::{CatchUps, without_trimmed};
+use self::trimmed::CatchUps;
 use super::FetchError;
 use super::topics::SETTLING;
-use crate::budget::ReadBudget;
+use crate::budget::{Decompression, ReadBudget};
 use crate::coordinators::Coordinators;
 use pilgrimage_core::record::Header;
 use pilgrimage_core::types::{
@@ -96,10 +96,15 @@ impl Reader {
             coordinators: coordinators.clone(),
             watches,
             positions,
-            key_indexes: KeyIndexes::new(node.memory()),
+            key_indexes: KeyIndexes::new(node.memory(), budget.decompression.clone()),
             catch_ups: CatchUps::default(),
             budget: budget.clone(),
         })
+    }
+
+    /// The turns to decompress what it has read.
+    pub(crate) fn decompression(&self) -> &Decompression {
+        &self.budget.decompression
     }
 
     async fn fetch_topic(&self, name: &TopicName) -> Result<Arc<Topic>, FetchError> {
@@ -180,9 +185,10 @@ impl Reader {
                 Ok(Err(self.unread(handle, start, error)))
             }
         };
+        let turn = |bytes| self.decompression().take(bytes);
         let searched_to = reader.last_stable_offset();
         let mut found = match from {
-            From::Timestamp(time) => match handle.offset_for_timestamp(time).await {
+            From::Timestamp(time) => match handle.seek_in_turns(time, turn).await {
                 Ok(found) => found,
                 Err(error) => return failed(error),
             },
@@ -228,7 +234,7 @@ impl Reader {
                 // Starting at an end that no search has covered would skip the records before it.
                 let end = reader.last_stable_offset();
                 if found.is_none() && searched_to < end {
-                    found = match handle.offset_for_timestamp(time).await {
+                    found = match handle.seek_in_turns(time, turn).await {
                         Ok(found) => found,
                         Err(error) => return failed(error),
                     };
@@ -312,7 +318,7 @@ impl Reader {
             Err(error) => return Ok(Err(error)),
         };
         Ok(
-            match without_trimmed(handle, position.offset, batches).await {
+            match self.without_trimmed(handle, position.offset, batches).await {
                 Ok(batches) => Ok(self.fetched(batches, position, end)),
                 Err(error) => Err(self.unread(handle, position.offset, error)),
             },
@@ -532,7 +538,7 @@ impl Reader {
         let end = self.coordinators.stable_end(handle, Offset(u64::MAX)).await;
         let (start, end) = (handle.start(), end.map_err(|_| NotLeader::default())?);
         let end = match next {
-            Some(next) => Box::pin(gaps::end_for_group(&self.node, handle, next, end)).await,
+            Some(next) => Box::pin(self.end_for_group(handle, next, end)).await,
             None => end,
         };
         let next = next.map(|next| next.max(start)).filter(|next| *next < end);

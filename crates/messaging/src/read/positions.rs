@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::Reader;
 use crate::FetchError;
+use crate::budget::Holder;
 use pilgrimage_core::record::{Batch, StoredRecord};
 use pilgrimage_core::types::{BrokerId, Code, Offset, Partition, TopicName};
 use pilgrimage_metadata::{Applied, Command};
@@ -23,6 +24,7 @@ pub(crate) struct Request {
     reader: BrokerId,
     topic: TopicName,
     group: String,
+    holder: Holder,
     reply: oneshot::Sender<Result<Option<Consumed>, ConsumeError>>,
 }
 
@@ -92,6 +94,7 @@ impl Reader {
                 reader: reader.clone(),
                 topic: topic.clone(),
                 group: group.to_owned(),
+                holder: Holder::current(),
                 reply,
             };
             let desk = self.positions.of(topic, group);
@@ -131,7 +134,7 @@ pub(crate) async fn run(reader: Weak<Reader>, mut requests: mpsc::Receiver<Reque
             continue;
         }
         let next = loop {
-            match next(&reader, &request).await {
+            match request.holder.clone().scope(next(&reader, &request)).await {
                 // Another node was asked at the same time, and has handed it out.
                 Err(Next::Taken) => {}
                 Err(Next::Failed(error)) => break Err(error),
@@ -263,6 +266,7 @@ async fn record_at(
         goes_on: None,
     };
     let batch = Batch::take(&mut fetched.batches.clone()).map_err(|_| corrupt())?;
+    let _turn = reader.decompression().for_batches(batch.bytes()).await;
     let unpacked = batch.unpack().map_err(|_| corrupt())?;
     for record in unpacked.records() {
         let record = record.map_err(|_| corrupt())?;

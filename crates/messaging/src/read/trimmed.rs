@@ -48,23 +48,32 @@ impl Reader {
         }
         handle.learn_start(&self.node.store().catalog());
     }
-}
 
-/// The batches of a read at `from`, without the records below the partition's start.
-pub(super) async fn without_trimmed(
-    handle: &PartitionHandle,
-    from: Offset,
-    batches: Bytes,
-) -> Result<Bytes, ReadError> {
-    let base = Header::parse(&batches).map_or(from, |first| first.base_offset);
-    if from <= base {
-        return Ok(batches);
+    /// The batches of a read at `from`, without the records below the partition's start.
+    pub(super) async fn without_trimmed(
+        &self,
+        handle: &PartitionHandle,
+        from: Offset,
+        batches: Bytes,
+    ) -> Result<Bytes, ReadError> {
+        let Some(first) = Header::parse(&batches)
+            .ok()
+            .filter(|it| it.base_offset < from)
+        else {
+            return Ok(batches);
+        };
+        let start = handle.start().min(from);
+        if start <= first.base_offset {
+            return Ok(batches);
+        }
+        let turn = self.decompression().take(first.unpacked_len as usize).await;
+        let cut = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            cut_at(batches, start)
+        });
+        let offset = first.base_offset;
+        cut.await
+            .or(Err(ReadError::Closed))?
+            .or(Err(ReadError::Corrupt { offset }))
     }
-    let start = handle.start().min(from);
-    if start <= base {
-        return Ok(batches);
-    }
-    let cut = tokio::task::spawn_blocking(move || cut_at(batches, start)).await;
-    cut.or(Err(ReadError::Closed))?
-        .or(Err(ReadError::Corrupt { offset: base }))
 }

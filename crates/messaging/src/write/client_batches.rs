@@ -9,7 +9,9 @@ use super::rehearse::{check_expects_empty, check_first_append};
 use super::retry_check::RetryCheck;
 use super::{Once, Produce, Writer, owned, validate};
 use crate::ProduceError;
-use pilgrimage_core::record::{Batch, Codec, Fingerprint, Key, hash_key, partition_for_key};
+use pilgrimage_core::record::{
+    Batch, Codec, Fingerprint, Key, hash_key, largest_compressed_in, partition_for_key,
+};
 use pilgrimage_core::types::{
     Compression, Partition, Timestamp, TopicName, TopicPartition, TopicSettings, limits,
 };
@@ -132,8 +134,12 @@ impl Writer {
             prepared(batches, found.as_deref(), settings, key, now, compress)?
         } else {
             let (found, settings) = (found.clone(), settings.clone());
-            let prepare =
-                move || prepared(batches, found.as_deref(), &settings, key, now, compress);
+            let largest = largest_compressed_in(batches.iter().map(Batch::bytes));
+            let turn = self.reads.decompression.take(largest).await;
+            let prepare = move || {
+                let _turn = turn;
+                prepared(batches, found.as_deref(), &settings, key, now, compress)
+            };
             match tokio::task::spawn_blocking(prepare).await {
                 Ok(batches) => batches?,
                 Err(_) => return Err(TopicError::Closing.into()),

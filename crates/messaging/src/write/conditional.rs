@@ -10,7 +10,7 @@ use super::validate::RecordLimit;
 use super::{Once, Writer, owned};
 use crate::ProduceError;
 use pilgrimage_core::record::{Batch, Record};
-use pilgrimage_core::types::{Acks, Capability, Offset, Partition};
+use pilgrimage_core::types::{Acks, Capability, Offset, Partition, limits};
 use pilgrimage_node::node::Topic;
 use pilgrimage_node::node::rpc::{NotLeader, PartitionKey, ask, bare};
 use pilgrimage_node::partition::{
@@ -97,9 +97,14 @@ impl Writer {
         // Searching first leaves the partition's task only the last few batches to read.
         let (log, sought) = (handle.reader().clone(), key.clone());
         let committed = log.high_watermark().max(since);
-        let search = move || lacks_key(&log, &sought, since, SEARCH_BYTES);
-        let is_unchanged =
-            since == committed || tokio::task::spawn_blocking(search).await.unwrap_or(false);
+        let is_unchanged = since == committed || {
+            let turn = self.reads.decompression.take(limits::BATCH_BYTES).await;
+            let search = move || {
+                let _turn = turn;
+                lacks_key(&log, &sought, since, SEARCH_BYTES)
+            };
+            tokio::task::spawn_blocking(search).await.unwrap_or(false)
+        };
         let request = AppendRequest {
             batches: vec![BytesMut::from(batch.as_ref())],
             expected: Some(if is_unchanged { committed } else { since }),

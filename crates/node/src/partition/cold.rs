@@ -12,7 +12,7 @@ use quick_cache::sync::Cache;
 use tokio::sync::watch;
 
 use super::PartitionHandle;
-use pilgrimage_core::record::split_batches;
+use pilgrimage_core::record::{largest_compressed, split_batches};
 use pilgrimage_core::telemetry::OBJECT_STORE_CORRUPT;
 use pilgrimage_core::tier::{Pointer, Upload};
 use pilgrimage_core::types::{Offset, Timestamp};
@@ -282,10 +282,11 @@ impl PartitionHandle {
     }
 
     /// The first record at or after `time` in the blocks that begin below `until`.
-    pub(super) async fn seek_cold(
+    pub(super) async fn seek_cold<F: Future>(
         &self,
         time: Timestamp,
         until: Offset,
+        turn: impl Fn(usize) -> F,
     ) -> Result<Option<(Offset, Timestamp)>, ReadError> {
         let (Some(store), dir) = (self.shared.cold.get(), self.dir()) else {
             return Ok(None);
@@ -304,10 +305,13 @@ impl PartitionHandle {
                 };
                 match read.await {
                     Ok(None) => break,
-                    Ok(Some(batches)) => match first_at(batches, time, from)? {
-                        Ok(found) => return Ok(Some(found)),
-                        Err(end) => from = end,
-                    },
+                    Ok(Some(batches)) => {
+                        let _turn = turn(largest_compressed(&batches)).await;
+                        match first_at(batches, time, from)? {
+                            Ok(found) => return Ok(Some(found)),
+                            Err(end) => from = end,
+                        }
+                    }
                     Err(ReadError::Trimmed { start }) => from = start,
                     Err(error) => return Err(error),
                 }

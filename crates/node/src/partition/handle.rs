@@ -17,7 +17,7 @@ use pilgrimage_core::replication::{
     AlterAnswer, Fetch, FetchAnswer, LogPosition, PartitionView, TrimmedOn,
 };
 use pilgrimage_core::types::{
-    Acks, Cutoff, Incarnation, LeaderEpoch, NodeId, Offset, Timestamp, TopicPartition,
+    Acks, Cutoff, Incarnation, LeaderEpoch, NodeId, Offset, Timestamp, TopicPartition, limits,
 };
 use pilgrimage_storage::{
     Horizon, LogOptions, LogReader, Mended, PartitionLog, ReadError, Recompressed, ReplicaBatches,
@@ -472,14 +472,29 @@ impl PartitionHandle {
         &self,
         time: Timestamp,
     ) -> Result<Option<(Offset, Timestamp)>, ReadError> {
+        self.seek_in_turns(time, |_| std::future::ready(())).await
+    }
+
+    /// The same, where `turn` waits until a batch of so many bytes may be decompressed.
+    #[doc(hidden)]
+    pub async fn seek_in_turns<F: Future<Output: Send + 'static>>(
+        &self,
+        time: Timestamp,
+        turn: impl Fn(usize) -> F,
+    ) -> Result<Option<(Offset, Timestamp)>, ReadError> {
         loop {
             let reader = self.shared.reader.clone();
             let local_start = reader.log_start();
-            if let Some(found) = Box::pin(self.seek_cold(time, local_start)).await? {
+            if let Some(found) = Box::pin(self.seek_cold(time, local_start, &turn)).await? {
                 return Ok(Some(found));
             }
-            let found =
-                tokio::task::spawn_blocking(move || reader.offset_for_timestamp(time)).await;
+            // Only the search learns how large its batch is.
+            let turn = turn(limits::BATCH_BYTES).await;
+            let found = tokio::task::spawn_blocking(move || {
+                let _turn = turn;
+                reader.offset_for_timestamp(time)
+            });
+            let found = found.await;
             // Otherwise records have left the disk that neither search saw.
             if self.reader().log_start() <= local_start.max(self.start()) {
                 return found.unwrap_or(Err(ReadError::Closed));

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use super::PartitionHandle;
-use pilgrimage_core::record::{Batch, split_batches, without_redriven};
+use pilgrimage_core::record::{Batch, largest_sparse, split_batches, without_redriven};
 use pilgrimage_core::types::{LeaderEpoch, Offset};
 use pilgrimage_storage::ReadError;
 
@@ -54,13 +54,14 @@ impl PartitionHandle {
         }
     }
 
-    /// The last stable offset, less the redriven copies just before it. Compaction never lowers it.
-    pub async fn end_before_copies(&self) -> Offset {
+    /// The last stable offset, less the redriven copies just before it. Compaction never lowers it. `turn` waits until a batch
+    /// of so many bytes may be decompressed.
+    pub async fn end_before_copies<F: Future>(&self, turn: impl Fn(usize) -> F) -> Offset {
         let (epoch, known) = (self.role().epoch, self.known_copies());
         let stable = self.reader().last_stable_offset();
         let end_of = |batch: &Batch| Some(batch.header.end_offset());
         let local = known.end.max(self.reader().log_start())..stable;
-        let (Ok(found) | Err(found)) = self.search_back(local, end_of).await;
+        let (Ok(found) | Err(found)) = self.search_back(local, end_of, &turn).await;
         let end = match found {
             end if end == known.end => known.start,
             end => end,
@@ -74,7 +75,12 @@ impl PartitionHandle {
     }
 
     /// The offset after the last record below `end` that groups receive. Later ones may be compacted or aborted.
-    pub async fn end_of_records(&self, end: Offset, is_compacted: bool) -> Offset {
+    pub async fn end_of_records<F: Future>(
+        &self,
+        end: Offset,
+        is_compacted: bool,
+        turn: impl Fn(usize) -> F,
+    ) -> Offset {
         let end_of = |batch: &Batch| {
             let header = &batch.header;
             let last = || Some(batch.unpack().ok()?.records().last()?.ok()?.offset);
@@ -89,11 +95,14 @@ impl PartitionHandle {
             known = Known::default();
         }
         let (start, gap) = (self.start(), known.offsets);
-        let searched = match self.search_back(gap.end.max(start)..end, end_of).await {
+        let searched = match self
+            .search_back(gap.end.max(start)..end, end_of, &turn)
+            .await
+        {
             searched if searched != Ok(gap.end) => searched,
             // Compaction may have removed more since.
             _ if is_compacted || known.is_partial => {
-                self.search_back(start..gap.start, end_of).await
+                self.search_back(start..gap.start, end_of, &turn).await
             }
             _ => Ok(gap.start),
         };
@@ -109,10 +118,11 @@ impl PartitionHandle {
 
     /// The last `end_of` a batch in `range` that is no redriven copy, or else the start of the range. If a read fails,
     /// the error is the offset that the search had reached.
-    async fn search_back(
+    async fn search_back<F: Future>(
         &self,
         range: Range<Offset>,
         end_of: fn(&Batch) -> Option<Offset>,
+        turn: impl Fn(usize) -> F,
     ) -> Result<Offset, Offset> {
         let (floor, deadline) = (range.start, Instant::now() + COLD_TIMEOUT);
         // Logs are read forwards, so the search goes back in windows that double.
@@ -132,6 +142,7 @@ impl PartitionHandle {
                     Err(ReadError::Corrupt { .. }) => return Ok(until),
                     Err(_) => return Err(until),
                 };
+                let _turn = turn(largest_sparse(&bytes)).await;
                 let batches = split_batches(bytes).unwrap_or_default();
                 let Some(last) = batches.last() else {
                     return Err(until);

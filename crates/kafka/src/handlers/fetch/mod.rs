@@ -25,7 +25,7 @@ use crate::records::{Excerpt, Written};
 use crate::telemetry::count_converted;
 use pilgrimage_broker::LedPartition;
 use pilgrimage_broker::budget::{
-    BRIEF_TIMEOUT, Budget, RESPONSE_TIMEOUT, ReadBudget, SMALL_BYTES, Share,
+    BRIEF_TIMEOUT, Budget, Decompression, RESPONSE_TIMEOUT, ReadBudget, SMALL_BYTES, Share,
 };
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::kafka;
@@ -78,6 +78,7 @@ type Part = (i32, Result<Cursor, Failure>);
 struct Total<'a> {
     memory: &'a Budget,
     reads: &'a ReadBudget,
+    decompression: &'a Decompression,
     share: Share,
     bytes: usize,
     max_bytes: usize,
@@ -126,10 +127,12 @@ pub(super) async fn fetch(
         progress.extend(first.map(|cursor| cursor.partition.progress()));
         topics.push((wanted.topic, parts));
     }
-    let reads = &call.session.shared.admission.budgets().reads;
+    let budgets = call.session.shared.admission.budgets();
+    let (reads, memory) = (&budgets.reads, budgets.responses.of_caller());
     let mut total = Total {
         reads,
-        memory: &call.session.shared.admission.budgets().responses,
+        decompression: &budgets.decompression,
+        memory: &memory,
         share: Share::default(),
         bytes: 0,
         max_bytes: reads.bound(size(request.max_bytes).min(FETCH_BYTES)),
@@ -344,7 +347,7 @@ impl Cursor {
             timestamp_type: self.partition.topic().entry().settings.timestamp_type,
         };
         let before = self.batches.len();
-        let written = self.write(excerpt, total.reads).await?;
+        let written = self.write(excerpt, total.decompression).await?;
         count_converted("fetch", written.converted);
         (self.next, self.records) = (written.next, self.records + written.records);
         total.bytes += self.batches.len() - before;
@@ -353,15 +356,16 @@ impl Cursor {
         Ok(())
     }
 
-    async fn write(&mut self, excerpt: Excerpt, reads: &ReadBudget) -> Result<Written, Failure> {
+    async fn write(
+        &mut self,
+        excerpt: Excerpt,
+        decompression: &Decompression,
+    ) -> Result<Written, Failure> {
+        let turn = decompression.take(excerpt.largest_decompressed()).await;
         if excerpt.work() <= INLINE_FETCH_BYTES {
             return excerpt.write(&mut self.batches);
         }
         let mut batches = std::mem::take(&mut self.batches);
-        let turn = match kafka::has_payloads(&excerpt.batches) {
-            true => reads.conversion().await,
-            false => None,
-        };
         let write = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             (excerpt.write(&mut batches), batches)

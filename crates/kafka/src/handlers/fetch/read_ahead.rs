@@ -159,13 +159,14 @@ impl ReadAhead {
 
 impl Plan {
     async fn read(self, budgets: &Budgets) -> Option<Prepared> {
-        let (memory, max_bytes) = (&budgets.responses, self.max_bytes);
+        let (memory, max_bytes) = (&budgets.responses.of_caller(), self.max_bytes);
         if memory.free() < memory.size() / 2 + max_bytes || budgets.reads.is_short() {
             return None;
         }
         let mut total = Total {
             memory,
             reads: &budgets.reads,
+            decompression: &budgets.decompression,
             // With a share, reads do not wait for this budget.
             share: memory.try_take(1).ok()?,
             bytes: 0,

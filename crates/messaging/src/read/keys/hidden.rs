@@ -93,15 +93,18 @@ impl Reader {
         if keys.is_empty() {
             return Ok(Ok((end, Vec::new())));
         }
-        let found = self.key_indexes.with_index(handle, move |index, handle| {
-            let log = handle.reader();
-            let read = |at, bytes| log.decrypt(log.read_replica(at, bytes)?.batches);
-            let occurs = |key: Bytes| {
-                let last = index.find(&read, &key, &|_, _| true, since..end)?;
-                Ok(last.is_some())
-            };
-            split_keys(keys).map(occurs).collect()
-        });
+        let found = self
+            .key_indexes
+            .with_index(handle, move |index, handle, turn| {
+                let log = handle.reader();
+                let read =
+                    |at, bytes| turn.read(|| log.decrypt(log.read_replica(at, bytes)?.batches));
+                let occurs = |key: Bytes| {
+                    let last = index.find(&read, &key, &|_, _| true, since..end)?;
+                    Ok(last.is_some())
+                };
+                split_keys(keys).map(occurs).collect()
+            });
         match found.await {
             Ok(found) => Ok(Ok((end, found))),
             Err(ReadError::Closed | ReadError::OutOfRange { .. }) => Err(NotLeader::default()),

@@ -3,6 +3,7 @@
 pub(crate) mod hidden;
 mod index;
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,6 +17,7 @@ use tokio::sync::Semaphore;
 use self::index::Index;
 use super::Reader;
 use crate::FetchError;
+use crate::budget::{Decompression, Holder, Share};
 use pilgrimage_core::record::{
     Batch, BatchBuilder, Codec, Header, Producer, RecordRef, RedrivenCopy, StoredRecord,
     partition_for_key,
@@ -108,13 +110,32 @@ pub(crate) struct KeyIndexes {
     lookups: Arc<Semaphore>,
     /// The size of `budget`.
     bytes: usize,
+    decompression: Decompression,
+}
+
+/// The turn of a blocking search to decompress what it has read last.
+struct Turn {
+    decompression: Decompression,
+    share: Cell<Share>,
+}
+
+impl Turn {
+    /// Reads, and waits for the turn for those batches.
+    fn read(&self, read: impl FnOnce() -> Result<Bytes, ReadError>) -> Result<Bytes, ReadError> {
+        drop(self.share.take());
+        let batches = read()?;
+        let turn = self.decompression.for_batches(&batches);
+        self.share.set(Handle::current().block_on(turn));
+        Ok(batches)
+    }
 }
 
 impl KeyIndexes {
-    pub(super) fn new(memory: MemoryPlan) -> Self {
+    pub(super) fn new(memory: MemoryPlan, decompression: Decompression) -> Self {
         let bytes = memory.cache(INDEX_BYTES);
         Self {
             bytes,
+            decompression,
             indexes: Cache::new(INDEXES),
             budget: Arc::new(Semaphore::new(bytes)),
             lookups: Arc::new(Semaphore::new(CONCURRENT_LOOKUPS)),
@@ -148,16 +169,23 @@ impl KeyIndexes {
     async fn with_index<T: Send + 'static>(
         &self,
         handle: &PartitionHandle,
-        search: impl FnOnce(&mut Index, &PartitionHandle) -> Result<T, ReadError> + Send + 'static,
+        search: impl FnOnce(&mut Index, &PartitionHandle, &Turn) -> Result<T, ReadError>
+        + Send
+        + 'static,
     ) -> Result<T, ReadError> {
         let mut indexed = self.of(PartitionKey::of(handle)).lock_owned().await;
         let permit = self.lookups.clone().acquire_owned().await;
         let (handle, epoch) = (handle.clone(), handle.role().epoch);
+        let turn = Turn {
+            decompression: self.decompression.clone(),
+            share: Cell::default(),
+        };
+        let holder = Holder::current();
         let found = tokio::task::spawn_blocking(move || {
             if std::mem::replace(&mut indexed.epoch, epoch) != epoch {
                 indexed.index.clear();
             }
-            let found = search(&mut indexed.index, &handle);
+            let found = holder.enter(|| search(&mut indexed.index, &handle, &turn));
             indexed.used = Instant::now();
             drop(permit);
             found
@@ -169,6 +197,7 @@ impl KeyIndexes {
 fn search(
     index: &mut Index,
     handle: &PartitionHandle,
+    turn: &Turn,
     key: &[u8],
     origin: Option<(Partition, Offset)>,
 ) -> Result<Option<StoredRecord>, ReadError> {
@@ -183,11 +212,13 @@ fn search(
             u64::MAX
         },
     );
-    let read = |at, bytes| match reader.read(at, bytes) {
-        Err(ReadError::Trimmed { .. }) if origin.is_some() => {
-            Handle::current().block_on(handle.read(at, bytes))
-        }
-        read => read,
+    let read = |at, bytes| {
+        turn.read(|| match reader.read(at, bytes) {
+            Err(ReadError::Trimmed { .. }) if origin.is_some() => {
+                Handle::current().block_on(handle.read(at, bytes))
+            }
+            read => read,
+        })
     };
     let counts = |batch: &Header, record: &RecordRef<'_>| {
         origin == Some((handle.name().partition, record.offset))
@@ -341,9 +372,11 @@ impl Reader {
                 );
             }
         }
-        let found = self.key_indexes.with_index(handle, move |index, handle| {
-            search(index, handle, &key, how.origin)
-        });
+        let found = self
+            .key_indexes
+            .with_index(handle, move |index, handle, turn| {
+                search(index, handle, turn, &key, how.origin)
+            });
         match found.await {
             Ok(None) => Ok((Ok(None), Bytes::new())),
             Ok(Some(stored)) => {

@@ -1,0 +1,286 @@
+//! The client connections of all listeners, shared among users.
+//!
+//! Every connection is accepted, as an *arrival*. Probes and logins need no more. Its first other request *claims* it for
+//! a user, and only claims are limited. Once they are all taken, a claim closes the newest connection of the user who
+//! has the most, or is refused. A few more connections may be open than can be claimed, so a new one always finds an
+//! arrival to close: the oldest of the address that has the most.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use futures_util::future::{AbortHandle, AbortRegistration};
+use rustix::process::{Resource, getrlimit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::{Account, Budget, Holder, Share, count};
+use pilgrimage_core::types::memory::MemoryPlan;
+
+/// All connections are claimed, and no other user has more than the caller.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the node has reached its connection limit of {0}; try again shortly")]
+pub struct TooManyConnections(usize);
+
+/// Connections in the order of their arrival, by address or by user. No group is empty.
+#[derive(Debug)]
+struct Groups<K, V>(BTreeMap<K, BTreeMap<u64, V>>);
+
+impl<K: Ord + Clone, V> Groups<K, V> {
+    fn insert(&mut self, key: K, id: u64, value: V) {
+        self.0.entry(key).or_default().insert(id, value);
+    }
+
+    fn remove(&mut self, key: &K, id: u64) -> Option<V> {
+        let group = self.0.get_mut(key)?;
+        let removed = group.remove(&id);
+        if group.is_empty() {
+            self.0.remove(key);
+        }
+        removed
+    }
+
+    fn len_of(&self, key: &K) -> usize {
+        self.0.get(key).map_or(0, BTreeMap::len)
+    }
+
+    /// The key of the largest group, and its oldest and newest connection.
+    fn largest(&self) -> Option<(K, u64, u64)> {
+        let groups = self.0.iter();
+        let (key, group) = groups.max_by_key(|(_, it)| (it.len(), Reverse(it.keys().next())))?;
+        Some((
+            key.clone(),
+            *group.keys().next()?,
+            *group.keys().next_back()?,
+        ))
+    }
+}
+
+#[derive(Debug)]
+struct Lists {
+    next_id: u64,
+    arrivals: Groups<IpAddr, AbortHandle>,
+    claimed: Groups<Holder, (AbortHandle, Share)>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    claims: Budget,
+    /// A permit for each connection that may be open.
+    sockets: Arc<Semaphore>,
+    most_open: usize,
+    lists: Mutex<Lists>,
+}
+
+impl Shared {
+    fn lists(&self) -> MutexGuard<'_, Lists> {
+        self.lists.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A node's open client connections. Clones share them.
+#[derive(Debug, Clone)]
+pub struct Connections(Arc<Shared>);
+
+impl Connections {
+    /// Of the process's file descriptors, segments take up to half, clients three eighths and webhooks a sixteenth.
+    /// The rest is for arrivals, directories, indexes, SQLite and other nodes.
+    pub(super) fn new(account: &Account, plan: MemoryPlan) -> Self {
+        let files = getrlimit(Resource::Nofile).current;
+        let files = files.map_or(usize::MAX, |it| usize::try_from(it).unwrap_or(usize::MAX));
+        let claims = plan.connections().min(files / 8 * 3);
+        Self::with(account, claims, (files / 64).clamp(4, 256))
+    }
+
+    fn with(account: &Account, claims: usize, spare: usize) -> Self {
+        Self(Arc::new(Shared {
+            claims: account.open(count("connections"), claims),
+            sockets: Arc::new(Semaphore::new(claims + spare)),
+            most_open: claims + spare,
+            lists: Mutex::new(Lists {
+                next_id: 0,
+                arrivals: Groups(BTreeMap::new()),
+                claimed: Groups(BTreeMap::new()),
+            }),
+        }))
+    }
+
+    /// Counts a connection that was just accepted, if need be once another has closed for it. Its task must own the slot
+    /// and be abortable through the registration.
+    pub async fn arrive(&self, from: IpAddr) -> (Slot, AbortRegistration) {
+        let shared = self.0.clone();
+        let mut socket = shared.sockets.clone().try_acquire_owned().ok();
+        if socket.is_none() {
+            self.close_an_arrival();
+            socket = shared.sockets.clone().acquire_owned().await.ok();
+        }
+        let (abort, registration) = AbortHandle::new_pair();
+        let mut lists = self.0.lists();
+        let id = lists.next_id;
+        lists.next_id += 1;
+        lists.arrivals.insert(from, id, abort);
+        let connection = Arc::new(Connection {
+            shared,
+            id,
+            from,
+            claim: OnceLock::new(),
+        });
+        let slot = Slot {
+            connection,
+            _socket: socket,
+        };
+        (slot, registration)
+    }
+
+    /// If there is none, some connection is closing already.
+    fn close_an_arrival(&self) {
+        let arrivals = &mut self.0.lists().arrivals;
+        if let Some((address, oldest, _)) = arrivals.largest()
+            && let Some(abort) = arrivals.remove(&address, oldest)
+        {
+            tracing::debug!(%address, "connection closed: it was not in use, and the node is at its connection limit");
+            abort.abort();
+        }
+    }
+
+    /// How many are open.
+    pub fn open(&self) -> usize {
+        self.0.most_open - self.0.sockets.available_permits()
+    }
+}
+
+/// Counts as one connection until it is dropped.
+#[derive(Debug)]
+pub struct Slot {
+    connection: Arc<Connection>,
+    _socket: Option<OwnedSemaphorePermit>,
+}
+
+impl Slot {
+    /// For its requests, which may outlive it.
+    pub fn connection(&self) -> &Arc<Connection> {
+        &self.connection
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let connection = &self.connection;
+        let mut lists = connection.shared.lists();
+        match connection.claim.get() {
+            Some((_, holder)) => drop(lists.claimed.remove(holder, connection.id)),
+            None => drop(lists.arrivals.remove(&connection.from, connection.id)),
+        }
+    }
+}
+
+/// One client connection.
+#[derive(Debug)]
+pub struct Connection {
+    shared: Arc<Shared>,
+    id: u64,
+    from: IpAddr,
+    /// Its first user. It is set while the lists are locked.
+    claim: OnceLock<(Option<String>, Holder)>,
+}
+
+impl Connection {
+    /// Claims it for `user`, unless an earlier request has claimed it. Returns who pays for this user's requests. `user`
+    /// is none on a node without authentication.
+    pub fn claim(&self, user: Option<&str>) -> Result<Holder, TooManyConnections> {
+        let holder = || user.map_or_else(Holder::default, Holder::user);
+        match self.claim.get() {
+            Some((first, holder)) if first.as_deref() == user => Ok(holder.clone()),
+            Some(_) => Ok(holder()),
+            None => self.claim_first(user, holder()),
+        }
+    }
+
+    fn claim_first(
+        &self,
+        user: Option<&str>,
+        holder: Holder,
+    ) -> Result<Holder, TooManyConnections> {
+        let (claims, mut lists) = (&self.shared.claims, self.shared.lists());
+        if self.claim.get().is_some() {
+            return Ok(holder);
+        }
+        let refusal = TooManyConnections(claims.size());
+        let mut displaced = None;
+        if claims.size() <= claims.used() {
+            let (other, _, newest) = lists.claimed.largest().ok_or(refusal)?;
+            // With a lead of one, the two would displace each other for ever.
+            if lists.claimed.len_of(&other) <= lists.claimed.len_of(&holder) + 1 {
+                return Err(refusal);
+            }
+            displaced = Some((other, newest));
+        }
+        let abort = lists.arrivals.remove(&self.from, self.id).ok_or(refusal)?;
+        if let Some((abort, _)) = displaced.and_then(|(other, id)| lists.claimed.remove(&other, id))
+        {
+            tracing::debug!("connection closed: its user has the most, and another user needs one");
+            abort.abort();
+        }
+        let share = claims.of(&holder).charge(1);
+        lists
+            .claimed
+            .insert(holder.clone(), self.id, (abort, share));
+        let _ = self.claim.set((user.map(str::to_owned), holder.clone()));
+        Ok(holder)
+    }
+
+    /// Who has claimed it; nobody in particular until then.
+    pub fn holder(&self) -> Holder {
+        let claim = self.claim.get();
+        claim.map(|(_, holder)| holder.clone()).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    type Arrived = (Slot, AbortRegistration);
+
+    fn connections(claims: usize, spare: usize) -> Connections {
+        Connections::with(&Account::new(MemoryPlan::default()), claims, spare)
+    }
+
+    fn arrive(connections: &Connections, host: u8) -> Arrived {
+        let arrived = connections.arrive([10, 0, 0, host].into());
+        arrived.now_or_never().unwrap()
+    }
+
+    fn closed(all: &[Arrived]) -> Vec<usize> {
+        let is_closed = |at: &usize| all[*at].1.handle().is_aborted();
+        (0..all.len()).filter(is_closed).collect()
+    }
+
+    #[test]
+    fn one_user_may_have_all_connections_until_another_needs_its_half() {
+        let connections = connections(4, 4);
+        let all = [(); 8].map(|()| arrive(&connections, 1));
+        let users = ["ada", "ada", "ada", "ada", "ada", "bob", "bob", "bob"];
+        let claims = all.iter().zip(users);
+        let claims = claims.map(|((slot, _), user)| slot.connection().claim(Some(user)).is_ok());
+        let expected = [true, true, true, true, false, true, true, false];
+        assert_eq!(Vec::from_iter(claims), expected);
+        assert_eq!(closed(&all), [2, 3]);
+        drop(all);
+        assert_eq!((connections.open(), connections.0.claims.used()), (0, 0));
+    }
+
+    #[test]
+    fn a_new_connection_replaces_the_oldest_arrival_of_the_busiest_address() {
+        let connections = connections(2, 2);
+        let mut all = Vec::from([2, 1, 2, 2].map(|host| arrive(&connections, host)));
+        all[0].0.connection().claim(None).unwrap();
+        let mut next = connections.arrive([10, 0, 0, 3].into()).boxed();
+        assert!((&mut next).now_or_never().is_none());
+        assert_eq!(closed(&all), [2]);
+        all.remove(2);
+        assert!(next.now_or_never().is_some());
+    }
+}
