@@ -1,6 +1,7 @@
 //! The same rules at every entrance: HTTP, Kafka, SQS, schedules and push.
 
 mod members;
+mod sharing;
 mod writes;
 
 use std::time::Duration;

@@ -120,7 +120,7 @@ async fn a_node_that_waits_for_its_cluster_responds_over_tls() {
 }
 
 #[tokio::test]
-async fn a_connection_beyond_the_limit_gets_a_503_over_tls() {
+async fn connections_without_a_handshake_keep_no_client_out() {
     let site = Site::new();
     let mut start = Command::new("sh");
     let script = format!("ulimit -n 256 && exec \"$0\" start --listen 0 {TLS}");
@@ -129,17 +129,13 @@ async fn a_connection_beyond_the_limit_gets_a_503_over_tls() {
         .current_dir(site.path(""))
         .env("PILGRIMAGE_STATE_DIR", site.path("state"));
     let node = Process::spawn(&mut start).ready().await;
-    let (url, address) = (node.url() + "/healthz", node.url().replace("https://", ""));
-    // Three eighths of the open files.
-    let idle = [(); 96].map(|()| TcpStream::connect(&address).unwrap());
-    let refused = site.curl(&url, "");
-    assert_eq!(refused.status, 503);
-    assert!(refused.body.contains("connection limit"), "{refused:?}");
-    drop(idle);
-    wait_until("a free connection", || {
-        ready(site.curl(&url, "").status == 200)
-    })
-    .await;
+    let (url, address) = (
+        node.url() + "/v1/topics",
+        node.url().replace("https://", ""),
+    );
+    // More than three eighths of the open files.
+    let _idle = [(); 120].map(|()| TcpStream::connect(&address).unwrap());
+    assert_eq!(site.curl(&url, "").status, 200);
 }
 
 #[test]
