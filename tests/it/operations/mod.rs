@@ -6,6 +6,7 @@ mod lost_volumes;
 mod memory;
 mod moves;
 mod nodes;
+mod overload;
 mod passing_conditions;
 mod procedures;
 mod recover;
