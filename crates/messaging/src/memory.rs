@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use crate::Messaging;
-use crate::budget::PartUsage;
+use crate::budget::{Exhausted, Part, PartUsage};
 use pilgrimage_core::types::memory::Pressure;
+
+const WAITING_MESSAGES: Part = Part::memory("waiting_messages", Exhausted::Requests);
 
 impl Messaging {
     /// Starts to keep the count of objects current.
@@ -22,6 +24,13 @@ impl Messaging {
     pub async fn usage(&self) -> Vec<PartUsage> {
         self.coordinators.objects.count().await;
         let mut parts = Vec::from_iter(self.object_usage());
+        let parking = &self.coordinators.parking;
+        parts.push(PartUsage {
+            part: WAITING_MESSAGES,
+            size: parking.size(),
+            used: parking.used(),
+            users: Vec::new(),
+        });
         parts.extend(self.budgets.account.usage());
         parts
     }

@@ -38,7 +38,7 @@ const REST_FACTOR: u32 = 20;
 
 /// The user on whose behalf this runs.
 pub(crate) fn creator() -> Creator {
-    Holder::default().user_name().cloned()
+    Holder::current().user_name().cloned()
 }
 
 /// A node has no room for an object.

@@ -179,8 +179,9 @@ async fn serve(
     let Some(Some(endpoint)) = retry(&definition.name, &stop, prepare).await else {
         return;
     };
+    let holder = endpoint.target.holder.clone();
     let runner = Runner::new(&subscriptions, &definition, endpoint, activity);
-    if let Some(reason) = runner.run(&stop).await {
+    if let Some(reason) = holder.scope(runner.run(&stop)).await {
         let pause = || subscriptions.suspend_subscription(&definition, reason);
         retry(&definition.name, &stop, pause).await;
     }
