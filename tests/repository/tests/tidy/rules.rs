@@ -170,6 +170,12 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/node/src/membership/restore/meeting.rs", 2),
     // Who holds what of a budget: every request takes its share, and returns it.
     ("crates/messaging/src/budget/share.rs", 1),
+    // The open client connections: each listener adds its own, and closes those of others.
+    ("crates/messaging/src/budget/connections.rs", 2),
+    // The memory of objects: all coordinators and all requests charge it, and must not share its last room.
+    ("crates/messaging/src/objects/mod.rs", 2),
+    // The share of a parsed body: its extractor stores it, and the router drops it.
+    ("crates/http/src/conn/holding.rs", 1),
     // Who waits for messages of a queue: each request looks up the line that it stands in.
     ("crates/messaging/src/queues/waiters.rs", 1),
     // The queues that are full: acquires note them, and the node's report lists them.
