@@ -102,16 +102,18 @@ impl Queue {
         if self.agenda.parked.is_empty() || !self.agenda.stores_parking() {
             return Vec::new();
         }
-        let (most, mut changes) = (self.per_partition(NOTED), Vec::new());
+        let most = self.per_partition(threshold("noted_blocks", 2, NOTED));
+        let mut changes = Vec::new();
         for slot in self.agenda.parked.clone() {
             let Some(bench) = self.bench(slot).filter(|it| !it.is_indexed_in_order()) else {
                 continue;
             };
             let (parked, notes) = (&mut bench.share.parked, &bench.share.notes);
             let mut times = parked.index.take_earliest(&parked.offsets);
+            let mut room = notes.earliest.len()..most;
             times.retain(|block, at| match notes.earliest.get(block) {
                 Some(stored) => stored != at,
-                None => notes.earliest.len() < most,
+                None => room.next().is_some(),
             });
             if !notes.newer.is_empty() && !parked.lacks_index() {
                 changes.push(self.change_parking(slot, Parking::Indexed));

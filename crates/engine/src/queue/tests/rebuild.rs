@@ -114,3 +114,52 @@ fn scans_wait_for_the_index_below_level_6_beyond_their_notes_and_for_a_redriven_
         assert!(level == LEVEL || !bed.written.iter().any(is_new));
     }
 }
+
+#[test]
+fn a_truncation_revives_no_replaced_message_and_lets_no_lost_record_replace_a_new_one() {
+    shrink([("scan_messages", 1_000)]);
+    let mut bed = pending((false, true), |_| DAY_MS);
+    fail_over(&mut bed, LEVEL);
+    let key = Some(12_400 + 1);
+    bed.logs[0].append(None, None);
+    bed.logs[0].append(key, after(DAY_MS));
+    assert_eq!(next(&mut bed).0, PENDING);
+
+    bed.logs[0].messages.split_off(&PENDING);
+    bed.logs[0].end = PENDING;
+    let end = Position {
+        topic: TOPIC,
+        partition: P0,
+        offset: Offset(PENDING),
+    };
+    let changes = bed.queue.cut(vec![end], bed.now);
+    bed.write(changes);
+    bed.logs[0].append(key, after(DAY_MS / 2));
+    bed.logs[0].append(None, None);
+    assert_eq!(next(&mut bed).0, PENDING + 1);
+    assert!(bed.queue.is_rebuilding());
+
+    fail_over(&mut bed, LEVEL);
+    assert_eq!(bed.taken(1), []);
+    assert_eq!(bed.counts()["delayed"], PENDING);
+    bed.pass(DAY_MS / 2);
+    assert_eq!(drain(&mut bed), [PENDING]);
+}
+
+#[test]
+fn the_due_times_of_an_index_from_level_5_are_noted_within_their_limit() {
+    shrink([("noted_blocks", 2)]);
+    let mut bed = Bed::new(settings(), 1);
+    bed.queue.allow_parking(&budget(1_000_000, 10), 5);
+    for _ in 0..PENDING {
+        bed.logs[0].append(None, after(DAY_MS));
+    }
+    let notes = |bed: &mut Bed| {
+        assert_eq!(bed.taken(1), []);
+        durable(&bed.queue)["topics"]["0"]["shares"][0]["n"].take()
+    };
+    assert_eq!(notes(&mut bed), Value::Null);
+    bed.queue.allow_parking(&budget(1_000_000, 10), LEVEL);
+    let due = after(DAY_MS);
+    assert_eq!(notes(&mut bed), json!({"e": {"0": due, "1": due}}));
+}

@@ -45,9 +45,11 @@ enum Mutant {
     NoSchedule,
     /// The locks of messages that are held for a transaction end.
     EndingHolds,
+    /// The keys that are scanned during a rebuild are forgotten.
+    NoNewerKeys,
 }
 
-const MUTANTS: [Mutant; 13] = [
+const MUTANTS: [Mutant; 14] = [
     Mutant::AnswersBeforeCommit,
     Mutant::AnyToken,
     Mutant::AnyGeneration,
@@ -61,6 +63,7 @@ const MUTANTS: [Mutant; 13] = [
     Mutant::UnwrittenLeases,
     Mutant::NoSchedule,
     Mutant::EndingHolds,
+    Mutant::NoNewerKeys,
 ];
 
 /// What must come up in the runs, or they prove nothing.

@@ -89,8 +89,9 @@ impl World {
             ..Settings::default()
         };
         let partitions = 1 + rng.below(3) as u32;
-        let is_plain = mutant.is_some();
-        let latest_per_key = !is_plain && rng.percent(40);
+        let needs_keys = mutant == Some(Mutant::NoNewerKeys);
+        let is_plain = mutant.is_some() && !needs_keys;
+        let latest_per_key = needs_keys || (!is_plain && rng.percent(40));
         let router = (!is_plain && rng.percent(25)).then(Router::default);
         let parking = (!is_plain && rng.percent(70)).then(|| {
             let messages = [10, 40, 1_000][rng.below(3) as usize];
@@ -444,7 +445,7 @@ impl World {
             } else {
                 0
             };
-        let Ok((leases, changes)) =
+        let Ok((leases, mut changes)) =
             self.queue
                 .acquire(&reservation, &found, &[], lock_ms, now, wall)
         else {
@@ -454,11 +455,16 @@ impl World {
         if steps(&changes).any(|it| matches!(it, Step::Kept(..))) {
             self.history.saw("waited for their time or key");
         }
-        let changes = if self.is(Mutant::UnwrittenLeases) {
-            Vec::new()
-        } else {
-            changes
-        };
+        if self.is(Mutant::UnwrittenLeases) {
+            changes.clear();
+        }
+        if self.is(Mutant::NoNewerKeys) && self.level == LEVEL {
+            for slot in Vec::from_iter(self.queue.slots()) {
+                let forgotten = Change::Parking(slot, Parking::Indexed);
+                self.queue.apply(&forgotten, now);
+                changes.push(forgotten);
+            }
+        }
         let event = Event::Leased {
             leases,
             ends,
