@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Buf;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_LENGTH, HeaderValue};
 use uuid::Uuid;
@@ -82,8 +81,14 @@ impl Endpoint {
 
     /// What a request for this delivery needs.
     pub(crate) fn need(&self, lane: Lane, delivery: &Delivery) -> Need {
-        let bytes = self.target.head_bytes() + SIGNATURE_BYTES + delivery.request_bytes();
-        Need { lane, bytes }
+        let own = self.target.head_bytes() + SIGNATURE_BYTES;
+        // A single record's key and headers are in the head.
+        let head = match &delivery.messages[..] {
+            [one] if !self.is_batched => own + one.rendered,
+            _ => own,
+        };
+        let bytes = own + delivery.request_bytes();
+        Need { lane, head, bytes }
     }
 
     pub(crate) async fn permit(&self, need: Need) -> Permit {
@@ -185,7 +190,7 @@ impl<'a> Request<'a> {
         headers.insert("webhook-timestamp", seconds.into());
         headers.insert(CONTENT_LENGTH, body.len().into());
         self.id = id;
-        self.endpoint.target.head(&headers).chain(body)
+        Rendered { headers, body }
     }
 
     fn attempt(self, outcome: &Outcome) -> DeliveryAttempt {
@@ -216,6 +221,10 @@ impl Source for Request<'_> {
         let reader = &self.endpoint.subscriptions.queues.message_reader;
         let payload = self.delivery.load(reader).await.then(|| self.payload());
         self.delivery.unload_uncached();
+        // The node's wait for the records must not make the endpoint look slow.
+        if self.id.is_empty() {
+            (self.at, self.began) = (self.endpoint.subscriptions.node.now(), Instant::now());
+        }
         Some(self.sign(payload?))
     }
 

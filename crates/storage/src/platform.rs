@@ -138,6 +138,18 @@ pub fn tcp_tables() -> [String; 2] {
     ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap_or_default())
 }
 
+/// Makes writes to a TCP socket wait while the kernel holds about `bytes` that it has not sent. Linux otherwise takes
+/// megabytes for a peer that does not read.
+#[cfg(target_os = "linux")]
+pub fn limit_unsent(socket: &socket2::Socket, bytes: u32) {
+    // The socket works without it.
+    let _ = socket.set_tcp_notsent_lowat(bytes);
+}
+
+/// Does nothing: socket2 offers the option only on Linux.
+#[cfg(not(target_os = "linux"))]
+pub fn limit_unsent(_: &socket2::Socket, _: u32) {}
+
 /// Raises this process's limit of open files as far as the system allows.
 ///
 /// # Errors

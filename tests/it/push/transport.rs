@@ -1,4 +1,4 @@
-//! The connections of deliveries: their reuse, and endpoints that read slowly or respond early.
+//! The connections of deliveries: their reuse, and endpoints that read slowly, or respond early or at length.
 
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -49,6 +49,24 @@ impl Connection {
         String::from_utf8(body).unwrap()
     }
 
+    /// Reads a request, and returns its body.
+    async fn read_request(&mut self) -> String {
+        let length = self.read_head().await;
+        self.read_body(length).await
+    }
+
+    /// What the node's kernel holds of the request.
+    fn unsent(&self) -> usize {
+        let [node, own] = [self.0.get_ref().peer_addr(), self.0.get_ref().local_addr()]
+            .map(|it| format!(":{:04X}", it.unwrap().port()));
+        let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
+        let mut rows = table
+            .lines()
+            .map(|it| Vec::from_iter(it.split_whitespace()));
+        let row = rows.find(|it| it[1].ends_with(&node) && it[2].ends_with(&own));
+        usize::from_str_radix(&row.unwrap()[4][..8], 16).unwrap()
+    }
+
     async fn write(&mut self, response: &[u8]) {
         self.0.write_all(response).await.unwrap();
     }
@@ -74,8 +92,8 @@ async fn endpoints_that_stop_reading_keep_no_memory_and_still_get_their_whole_re
     caller.subscribe("t", &healthy, json!({})).await.expect(201);
     assert!(healthy.wait("/t", 1).await[0].text() == document);
     for (name, mut connection) in stalled {
-        let length = connection.read_head().await;
-        assert!(connection.read_body(length).await == document);
+        assert!(connection.unsent() <= 96 * 1024, "{}", connection.unsent());
+        assert!(connection.read_request().await == document);
         connection.write(OK).await;
         assert_eq!(caller.drained(name).await["failed"], 0);
     }
@@ -98,4 +116,91 @@ async fn a_connection_is_reused_and_a_response_may_come_before_the_body_is_read(
         .await;
     assert_eq!(described["delivered"], 1);
     assert_eq!(described["last_error"]["status"], 413);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_endpoint_may_echo_the_body_while_it_reads() {
+    let (node, document) = (Node::start().await, document());
+    let caller = Caller::anonymous(&node);
+    caller.topic("t", &[&document]).await;
+    let mut connection = Connection::accept(&listen(&caller, "t").await).await;
+    let (length, mut received) = (connection.read_head().await, String::new());
+    // More than the sockets hold, so the node has to read while it writes.
+    let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", 9 * length);
+    connection.write(head.as_bytes()).await;
+    while received.len() < length {
+        let piece = connection
+            .read_body(4096.min(length - received.len()))
+            .await;
+        received += &piece;
+        if received.len() < length / 2 {
+            let echo = piece.repeat(16);
+            timeout(PATIENCE, connection.write(echo.as_bytes()))
+                .await
+                .unwrap();
+        }
+    }
+    assert!(received == document);
+    assert_eq!(caller.drained("t").await["failed"], 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_is_not_used_again_after_a_response_that_ends_it() {
+    let node = Node::start().await;
+    let caller = Caller::anonymous(&node);
+    let responses = [
+        "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 204\r\nconnection: close\r\n\r\n",
+        "HTTP/1.0 200 OK\r\ncontent-length: 2\r\n\r\nok",
+        "HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\ntoo long",
+        "HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\ntoo short",
+        "HTTP/1.1 200 OK\r\n\r\nendless",
+    ];
+    caller.topic("t", &responses).await;
+    let (listener, mut open) = (listen(&caller, "t").await, Vec::new());
+    for response in responses {
+        let mut connection = Connection::accept(&listener).await;
+        assert_eq!(connection.read_request().await, response);
+        connection.write(response.as_bytes()).await;
+        open.push(connection);
+    }
+    let described = caller.drained("t").await;
+    assert_eq!([&described["delivered"], &described["failed"]], [5, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_response_headers_are_bounded_and_hold_up_no_short_response() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start_in(&dir.path().join("data"), &["--memory-limit", "192MiB"]).await;
+    let caller = Caller::anonymous(&node);
+    caller.topic("t", &["record"]).await;
+    let start = |bytes| {
+        format!(
+            "HTTP/1.1 204 No Content\r\nset-cookie: {}",
+            "c".repeat(bytes)
+        )
+    };
+    // The memory for long responses holds only three of these.
+    let mut stalled = Vec::new();
+    for name in ["a", "b", "c", "d", "e"] {
+        let mut connection = Connection::accept(&listen(&caller, name).await).await;
+        connection.read_request().await;
+        connection.write(start(10_000).as_bytes()).await;
+        stalled.push((name, connection));
+    }
+    let healthy = Receiver::start(|_| status(200));
+    caller.subscribe("t", &healthy, json!({})).await.expect(201);
+    assert_eq!(caller.drained("t").await["delivered"], 1);
+    let rest = format!("{}\r\n\r\n", "c".repeat(50_000));
+    for (name, mut connection) in stalled {
+        connection.write(rest.as_bytes()).await;
+        assert_eq!(caller.drained(name).await["failed"], 0);
+    }
+
+    let mut connection = Connection::accept(&listen(&caller, "f").await).await;
+    connection.read_request().await;
+    connection.write(start(66_000).as_bytes()).await;
+    let error = json!("no response: message head is too large");
+    caller
+        .subscription_with("f", "/last_error/error", error)
+        .await;
 }

@@ -24,10 +24,9 @@ pub(super) enum NextPermit {
 impl NextPermit {
     /// Whether there is a permit for this need. If not, it is awaited from now on.
     pub(super) fn request(&mut self, endpoint: &Arc<Endpoint>, need: Need, now: Instant) -> bool {
-        let covers = |asked: &Need| asked.lane == need.lane && need.bytes <= asked.bytes;
         match self {
-            Self::Awaited(asked, _) if covers(asked) => return false,
-            Self::Granted(asked, _, at) if covers(asked) && now < *at + UNUSED_TIMEOUT => {
+            Self::Awaited(asked, _) if asked.covers(need) => return false,
+            Self::Granted(asked, _, at) if asked.covers(need) && now < *at + UNUSED_TIMEOUT => {
                 return true;
             }
             _ => *self = Self::Unwanted,

@@ -1,11 +1,13 @@
 //! The parts of the node's account that deliveries use, and how a request gets its shares of them.
 //!
-//! Waits have one order: lane, connection, buffers, request, and then lookups or the node's reads.
+//! Waits have one order: lane, connection, buffers, request, and then lookups or the node's reads. Whoever has
+//! the share for a long response waits only for the endpoint, or for the rest of its request.
 
 use std::pin::pin;
 
 use futures_util::poll;
 
+use super::connector::Stream;
 use super::pool::Pool;
 use super::standing::Lane;
 use super::target::Target;
@@ -13,25 +15,41 @@ use pilgrimage_messaging::budget::{Budget, Budgets, Exhausted, Holder, Part, Sha
 use pilgrimage_storage::descriptors::Descriptors;
 
 const KIB: usize = 1024;
-/// The memory of a connection: its socket, and the state of its request and response.
-const PLAIN_BYTES: usize = 8 * KIB;
+/// The memory of an idle connection.
+const PLAIN_BYTES: usize = 4 * KIB;
 /// The same with the buffers and certificates of TLS.
-const TLS_BYTES: usize = 48 * KIB;
-/// How much of a request the kernel may hold for an endpoint that does not read.
-pub(super) const UNSENT_BYTES: usize = 32 * KIB;
-/// The size of the parts for records and for requests without a memory limit.
+const TLS_BYTES: usize = 44 * KIB;
+/// What a request adds: its state, and 8 KiB each for hyper's queue and its first buffers for reading and writing.
+const EXCHANGE_BYTES: usize = 32 * KIB;
+/// How much of a body hyper has at a time.
+pub(super) const PIECE_BYTES: usize = 16 * KIB;
+/// How much of a body waits for an endpoint that does not read. The kernel exceeds its 16 KiB by up to a segment.
+const UNSENT_BYTES: usize = PIECE_BYTES + 16 * KIB + 64 * KIB;
+/// The longest status line and headers of a response under a memory limit, and without one.
+const RESPONSE_HEAD_BYTES: usize = 64 * KIB;
+const UNLIMITED_RESPONSE_HEAD_BYTES: usize = 512 * KIB;
+/// The size of the parts for records, requests and responses without a memory limit.
 const UNLIMITED_BYTES: usize = 1024 * 1024 * KIB;
 /// Lookups at once. Each takes one of the blocking threads, which the logs need too.
 const LOOKUPS: usize = 64;
 /// No caller sees it, because deliveries wait.
-const EXHAUSTED: Exhausted = Exhausted::Responses;
+pub(super) const EXHAUSTED: Exhausted = Exhausted::Responses;
 
 /// What a request needs before it starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Need {
     pub(crate) lane: Lane,
-    /// The memory of its records, and of their rendered form.
+    /// The memory of its URL and headers, which its connection keeps until the response.
+    pub(crate) head: usize,
+    /// That, and the memory of its records and of its body.
     pub(crate) bytes: usize,
+}
+
+impl Need {
+    /// Whether a permit for this need serves for the other.
+    pub(crate) fn covers(self, other: Self) -> bool {
+        self.lane == other.lane && other.head <= self.head && other.bytes <= self.bytes
+    }
 }
 
 /// The shares of one request.
@@ -94,6 +112,10 @@ pub(crate) struct Capacity {
     pub(super) lookups: Halved,
     /// Requests that are being rendered and written.
     pub(super) requests: Halved,
+    /// Responses that outgrow their first buffer. An endpoint that stalls in one holds up only other such responses.
+    pub(super) responses: Budget,
+    /// The longest status line and headers of a response.
+    pub(super) response_head_bytes: usize,
     /// Records that subscriptions have acquired.
     records: Budget,
 }
@@ -120,7 +142,7 @@ impl Capacity {
         let descriptors = Descriptors::of_process().webhooks.max(2);
         let lookups = (descriptors / 8).clamp(1, LOOKUPS);
         let connections = counted("push_connections", descriptors - lookups);
-        let largest = connections.size() * (TLS_BYTES + UNSENT_BYTES);
+        let largest = connections.size() * (TLS_BYTES + EXCHANGE_BYTES + UNSENT_BYTES);
         let buffers = memory("push_buffers", 6, largest);
         Self {
             lanes: Lane::ALL.map(|lane| Budget::counted(lane.part_of(buffers.size()), EXHAUSTED)),
@@ -128,7 +150,12 @@ impl Capacity {
             buffers,
             lookups: Halved::new(counted("push_lookups", lookups)),
             requests: Halved::new(memory("push_requests", 5, UNLIMITED_BYTES)),
-            records: memory("push_records", 5, UNLIMITED_BYTES),
+            responses: memory("push_responses", 1, UNLIMITED_BYTES),
+            response_head_bytes: match budgets.is_limited() {
+                true => RESPONSE_HEAD_BYTES,
+                false => UNLIMITED_RESPONSE_HEAD_BYTES,
+            },
+            records: memory("push_records", 4, UNLIMITED_BYTES),
         }
     }
 
@@ -139,7 +166,8 @@ impl Capacity {
 
     /// Waits for the turn of a request. Idle connections are closed to make room for it.
     pub(super) async fn permit(&self, target: &Target, need: Need, idle: &Pool) -> Permit {
-        let bytes = connection_bytes(target) + need.bytes.min(UNSENT_BYTES);
+        let unsent = need.head + (need.bytes - need.head).min(UNSENT_BYTES);
+        let bytes = connection_bytes(target) + EXCHANGE_BYTES + unsent;
         // With this weight, a lane holds no more than its part of the descriptors either.
         let weight = bytes.max(self.buffers.size() / self.connections.size());
         let lane = self.enter(need.lane, &target.by_origin, weight).await;
@@ -165,17 +193,21 @@ impl Capacity {
         own.take(weight).await
     }
 
-    /// Reduces the slot to that of an idle connection. None if others need it.
-    pub(super) fn keep_idle(&self, target: &Target, mut slot: Slot) -> Option<Slot> {
+    /// Keeps a connection for the next request, unless others need its shares.
+    pub(super) fn keep_idle(&self, target: &Target, stream: Stream, mut slot: Slot, idle: &Pool) {
         slot.buffers.shrink(connection_bytes(target));
-        (0 < self.connections.free() && 0 < self.buffers.free()).then_some(slot)
+        idle.put(&target.origin, stream, slot);
+        // Checked afterwards, so that either this sees a waiter or the waiter sees this connection.
+        if self.connections.free() == 0 || self.buffers.free() == 0 {
+            idle.close_oldest();
+        }
     }
 }
 
 async fn take_evicting(budget: Budget, amount: usize, idle: &Pool) -> Share {
     let mut share = pin!(budget.take(amount));
     loop {
-        // From the first poll on this is a waiter, so no further connection becomes idle.
+        // From the first poll on this is a waiter, so the idle connections become no more.
         if let std::task::Poll::Ready(share) = poll!(tokio::task::unconstrained(&mut share)) {
             return share;
         }

@@ -18,12 +18,13 @@ use super::capacity::Halved;
 use super::standing::Lane;
 use super::target::Target;
 use pilgrimage_core::types::AddressRange;
+use pilgrimage_storage::platform::limit_unsent;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The head start of a host's preferred address family, as in RFC 8305.
 const FALLBACK_DELAY: Duration = Duration::from_millis(300);
 const KEEPALIVE: Duration = Duration::from_secs(15);
-/// The size of the kernel's buffer for responses, and of that of TLS for requests.
+/// The size of the kernel's buffers for responses and for unsent bytes, and of that of TLS for requests.
 const BUFFER_BYTES: usize = 16 * 1024;
 
 pub(super) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -179,9 +180,10 @@ async fn open(address: SocketAddr) -> io::Result<TcpStream> {
         SocketAddr::V6(_) => TcpSocket::new_v6(),
     }?;
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE);
-    // The connection works without any of these. The kernel exceeds the limit on unsent bytes by up to a segment.
+    // The connection works without any of these.
     let _ = socket.set_nodelay(true);
     let _ = socket.set_recv_buffer_size(BUFFER_BYTES as u32);
     let _ = SockRef::from(&socket).set_tcp_keepalive(&keepalive.with_interval(KEEPALIVE));
+    limit_unsent(&SockRef::from(&socket), BUFFER_BYTES as u32);
     socket.connect(address).await
 }

@@ -3,31 +3,39 @@
 //! A request is in memory only while the endpoint takes it. If the endpoint stalls while others need the memory, the
 //! request is dropped, and rendered again when the endpoint reads on.
 
-use std::io;
+use std::error::Error;
+use std::future::pending;
 use std::pin::pin;
 use std::time::Duration;
 
-use bytes::buf::Chain;
-use bytes::{Buf, Bytes};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use bytes::Bytes;
+use hyper::body::Incoming;
+use hyper::client::conn::http1::SendRequest;
+use hyper::header::RETRY_AFTER;
+use hyper::{HeaderMap, Response};
+use tokio::io::AsyncWriteExt;
+use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Outcome;
-use super::capacity::{Halved, Need, Portion};
+use super::capacity::{Capacity, EXHAUSTED, Need, PIECE_BYTES, Portion};
+use super::client::{self, Pieces, discard};
 use super::connector::Stream;
-use super::response::Response;
 use super::target::Target;
+use pilgrimage_messaging::budget::Budget;
 
-/// An endpoint stalls if it takes less than one of `STALL_PARTS` parts of a request within this time.
+/// An endpoint stalls if it takes less than one of `STALL_PARTS` parts of a body within this time.
 const STALL_INTERVAL: Duration = Duration::from_millis(250);
 const STALL_PARTS: usize = 16;
-/// How much is read at a time, and how much of a dropped request is kept to notice that the endpoint reads on.
-const PIECE_BYTES: usize = 1024;
-/// How long the body of a response is read, so that its connection can be used again.
-const RESPONSE_BODY_TIMEOUT: Duration = Duration::from_secs(1);
+/// How much of a response's body is read, and for how long, so that its connection can be used again.
+const DISCARD_BYTES: usize = 64 * 1024;
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The head and the body of a request.
-pub(crate) type Rendered = Chain<Bytes, Bytes>;
+/// A request without the headers of its target.
+pub(crate) struct Rendered {
+    pub(crate) headers: HeaderMap,
+    pub(crate) body: Bytes,
+}
 
 /// What a request is made of.
 pub(crate) trait Source: Send {
@@ -43,171 +51,171 @@ pub(super) enum Failure {
     TimedOut,
     /// It could not be rendered, so the endpoint has not got all of it.
     Unreadable,
-    Broken(io::Error),
+    /// With the innermost cause.
+    Broken(String),
 }
 
-impl From<io::Error> for Failure {
-    fn from(error: io::Error) -> Self {
-        Self::Broken(error)
+impl<E: Error> From<E> for Failure {
+    fn from(error: E) -> Self {
+        let mut cause: &dyn Error = &error;
+        while let Some(inner) = cause.source() {
+            cause = inner;
+        }
+        Self::Broken(cause.to_string())
     }
 }
 
 pub(super) struct Exchange<'a, S> {
     source: &'a mut S,
     target: &'a Target,
-    memory: &'a Halved,
+    capacity: &'a Capacity,
     need: Need,
-    /// What is left of the request, while that is in memory.
-    rest: Option<(Rendered, Portion)>,
+    /// The request, while that is in memory.
+    rendered: Option<(Rendered, Portion)>,
+    /// The length of its body.
     length: usize,
-    written: usize,
+    /// When the endpoint counts as stalled, unless it has taken another part by then.
+    stalls_at: Instant,
     /// It moves by the time that the node takes to render the request again.
     deadline: Instant,
 }
 
 impl<'a, S: Source> Exchange<'a, S> {
-    /// Renders the request within its `share` of `memory`. The endpoint has `timeout` from then on.
+    /// Renders the request within its `share`. The endpoint has `timeout` from then on.
     pub(super) async fn new(
         source: &'a mut S,
         target: &'a Target,
-        memory: &'a Halved,
+        capacity: &'a Capacity,
         (need, mut share): (Need, Portion),
         timeout: Duration,
     ) -> Option<Self> {
         let rendered = source.render().await?;
-        let length = rendered.remaining();
-        share.shrink(length);
+        let (length, now) = (rendered.body.len(), Instant::now());
+        share.shrink(need.head + length);
         Some(Self {
             source,
             target,
-            memory,
+            capacity,
             need,
-            rest: Some((rendered, share)),
+            rendered: Some((rendered, share)),
             length,
-            written: 0,
-            deadline: Instant::now() + timeout,
+            stalls_at: now + STALL_INTERVAL,
+            deadline: now + timeout,
         })
-    }
-
-    /// When to check next whether the endpoint stalls.
-    fn next_check(&self) -> Result<Instant, Failure> {
-        let now = Instant::now();
-        match now < self.deadline {
-            true => Ok(self.deadline.min(now + STALL_INTERVAL)),
-            false => Err(Failure::TimedOut),
-        }
     }
 
     /// Waits for something that depends on the endpoint.
     pub(super) async fn wait<T>(&mut self, event: impl Future<Output = T>) -> Result<T, Failure> {
         let mut event = pin!(event);
-        let mut check = self.next_check()?;
         loop {
-            if let Ok(done) = timeout_at(check, &mut event).await {
+            if let Ok(done) = timeout_at(self.stalls_at.min(self.deadline), &mut event).await {
                 return Ok(done);
             }
-            self.source.unload();
-            self.rest.take_if(|_| self.memory.is_in_demand());
-            check = self.next_check()?;
-            if self.rest.is_none() {
-                check = self.deadline;
+            if self.deadline <= Instant::now() {
+                return Err(Failure::TimedOut);
             }
+            self.source.unload();
+            if self.capacity.requests.is_in_demand() {
+                self.rendered = None;
+            }
+            self.stalls_at = match self.rendered {
+                Some(_) => Instant::now() + STALL_INTERVAL,
+                None => self.deadline,
+            };
         }
+    }
+
+    async fn rendered(&mut self) -> Result<&mut Rendered, Failure> {
+        let rendered = match self.rendered.take() {
+            Some(rendered) => rendered,
+            None => Box::pin(self.render_again()).await?,
+        };
+        Ok(&mut self.rendered.insert(rendered).0)
     }
 
     async fn render_again(&mut self) -> Result<(Rendered, Portion), Failure> {
-        let (began, Need { lane, bytes }) = (Instant::now(), self.need);
-        let mut share = self.memory.take(self.target, lane, bytes).await;
+        let (began, Need { lane, head, bytes }) = (Instant::now(), self.need);
+        let mut share = self.capacity.requests.take(self.target, lane, bytes).await;
         let rendered = self.source.render().await;
-        let rendered = rendered.filter(|it| it.remaining() == self.length);
-        let mut rendered = rendered.ok_or(Failure::Unreadable)?;
-        share.shrink(self.length);
-        rendered.advance(self.written);
+        let rendered = rendered.filter(|it| it.body.len() == self.length);
+        share.shrink(head + self.length);
         self.deadline += began.elapsed();
-        Ok((rendered, share))
+        self.stalls_at = Instant::now() + STALL_INTERVAL;
+        Ok((rendered.ok_or(Failure::Unreadable)?, share))
     }
 
-    async fn write(&mut self, to: &mut (impl AsyncWrite + Unpin)) -> Result<(), Failure> {
-        while self.written < self.length {
-            let (mut rest, share) = match self.rest.take() {
-                Some(rest) => rest,
-                None => Box::pin(self.render_again()).await?,
-            };
-            let (before, check) = (self.written, self.next_check()?);
-            timeout_at(check, to.write_all_buf(&mut rest))
-                .await
-                .unwrap_or(Ok(()))?;
-            self.written = self.length - rest.remaining();
-            if !rest.has_remaining() {
+    /// Returns when the body is written or the connection has ended. Hyper has one piece at a time, and that is a copy,
+    /// so that the rest can be dropped.
+    async fn write(&mut self, pieces: mpsc::UnboundedSender<Bytes>) -> Result<(), Failure> {
+        let (window, length) = (Budget::new(PIECE_BYTES, EXHAUSTED), self.length);
+        let mut start = 0;
+        while start < length {
+            let share = self.wait(window.take(PIECE_BYTES)).await?;
+            if pieces.is_closed() {
                 break;
             }
-            self.source.unload();
-            if self.written - before < self.length / STALL_PARTS && self.memory.is_in_demand() {
-                let mut piece = vec![0; PIECE_BYTES.min(rest.remaining())];
-                rest.copy_to_slice(&mut piece);
-                drop((rest, share));
-                self.wait(to.write_all(&piece)).await??;
-                self.wait(to.flush()).await??;
-                self.written += piece.len();
-            } else {
-                self.rest = Some((rest, share));
+            let end = length.min(start + PIECE_BYTES);
+            let piece = Bytes::copy_from_slice(&self.rendered().await?.body[start..end]);
+            let _ = pieces.send(share.attach(piece));
+            if start * STALL_PARTS / length < end * STALL_PARTS / length {
+                self.stalls_at = Instant::now() + STALL_INTERVAL;
             }
+            start = end;
         }
-        Ok(self.wait(to.flush()).await??)
+        self.rendered = None;
+        self.wait(window.take(PIECE_BYTES)).await.map(drop)
     }
 
     /// Sends the request. Also returns whether the connection can take another.
     pub(super) async fn run(mut self, stream: &mut Stream) -> Result<(Outcome, bool), Failure> {
-        let (mut reader, mut writer) = tokio::io::split(stream);
-        let mut response = Response::default();
-        let (outcome, is_written) = {
-            let mut head = pin!(read_head(&mut reader, &mut response));
-            let (early, written) = {
-                let mut writing = pin!(self.write(&mut writer));
-                tokio::select! {
-                    biased;
-                    written = &mut writing => (None, written),
-                    outcome = &mut head => match outcome? {
-                        // An endpoint may accept a request before it reads the body.
-                        accepted @ Outcome::Status(200..300, _) => (Some(accepted), writing.await),
-                        refused => return Ok((refused, false)),
-                    },
-                }
-            };
-            match (early, written) {
-                (_, Err(Failure::Unreadable)) => return Err(Failure::Unreadable),
-                (Some(outcome), written) => (outcome, written.is_ok()),
-                (None, Err(Failure::TimedOut)) => return Err(Failure::TimedOut),
-                // An endpoint that has closed the connection may have said why.
-                (None, written) => (self.wait(head).await??, written.is_ok()),
-            }
+        let budget = self.capacity.responses.of(&self.target.holder);
+        let head_bytes = self.capacity.response_head_bytes;
+        let (sender, connection) = client::start(&mut *stream, budget, head_bytes).await?;
+        let (outcome, is_open) = tokio::select! {
+            biased;
+            responded = self.send(sender) => responded?,
+            never = connection => match never {},
         };
-        if !response.has_ended() {
-            let discard = async {
-                while !response.has_ended() && read(&mut reader, &mut response).await.is_ok() {}
-            };
-            let _ = timeout(RESPONSE_BODY_TIMEOUT, discard).await;
-        }
-        Ok((outcome, is_written && response.leaves_connection_open()))
+        // After an early response, TLS may still hold the end of the request.
+        let is_open =
+            is_open && matches!(timeout(DISCARD_TIMEOUT, stream.flush()).await, Ok(Ok(())));
+        Ok((outcome, is_open))
+    }
+
+    async fn send(&mut self, mut sender: SendRequest<Pieces>) -> Result<(Outcome, bool), Failure> {
+        let headers = std::mem::take(&mut self.rendered().await?.headers);
+        let (pieces, body) = mpsc::unbounded_channel();
+        let response = sender.send_request(self.target.request(headers, Pieces(body))?);
+        let (mut response, mut early) = (pin!(response), None);
+        let refusal = async {
+            let (outcome, body) = early.insert(outcome_of((&mut response).await?));
+            // An endpoint may accept a request before it reads the body, and then echo that.
+            if matches!(outcome, Outcome::Status(200..300, _)) {
+                discard(body, usize::MAX).await;
+                pending::<()>().await;
+            }
+            Ok::<_, Failure>(false)
+        };
+        let is_written = tokio::select! {
+            biased;
+            written = self.write(pieces) => written.map(|()| true),
+            refused = refusal => refused,
+        };
+        let ((outcome, mut body), is_written) = match (early, is_written) {
+            (_, Err(failure @ Failure::Unreadable)) | (None, Err(failure)) => return Err(failure),
+            (Some(early), is_written) => (early, is_written.unwrap_or(false)),
+            (None, Ok(is_written)) => (outcome_of(self.wait(response).await??), is_written),
+        };
+        let ends =
+            async { discard(&mut body, DISCARD_BYTES).await && sender.ready().await.is_ok() };
+        let is_open = is_written && timeout(DISCARD_TIMEOUT, ends).await == Ok(true);
+        Ok((outcome, is_open))
     }
 }
 
-async fn read_head(
-    from: &mut (impl AsyncRead + Unpin),
-    response: &mut Response,
-) -> io::Result<Outcome> {
-    loop {
-        read(from, response).await?;
-        if let Some(outcome) = response.outcome() {
-            return Ok(outcome);
-        }
-    }
-}
-
-async fn read(from: &mut (impl AsyncRead + Unpin), response: &mut Response) -> io::Result<()> {
-    let mut piece = [0; PIECE_BYTES];
-    match from.read(&mut piece).await? {
-        0 => Err(io::Error::other("the endpoint has closed the connection")),
-        length => response.feed(&piece[..length]).map_err(io::Error::other),
-    }
+fn outcome_of(response: Response<Incoming>) -> (Outcome, Incoming) {
+    let retry_after = response.headers().get(RETRY_AFTER);
+    let retry_after = retry_after.and_then(|it| Some(it.to_str().ok()?.to_owned()));
+    let outcome = Outcome::Status(response.status().as_u16(), retry_after);
+    (outcome, response.into_body())
 }

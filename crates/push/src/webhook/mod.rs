@@ -3,12 +3,12 @@
 mod address;
 pub(crate) mod backoff;
 pub(crate) mod capacity;
+mod client;
 mod connector;
 pub(crate) mod exchange;
 pub(crate) mod lineup;
 pub(crate) mod pacing;
 mod pool;
-mod response;
 pub(crate) mod secrets;
 pub(crate) mod sender;
 pub(crate) mod settings;

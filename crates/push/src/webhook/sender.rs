@@ -1,6 +1,5 @@
-//! The HTTP/1.1 client of all deliveries.
-//!
-//! It is not a general one, because every socket and buffer must be charged before it exists, whatever an endpoint does.
+//! Sends the requests of all deliveries. It opens and pools their connections itself, because each must be charged
+//! before it exists.
 
 use std::time::Duration;
 
@@ -134,8 +133,7 @@ impl Sender {
     ) -> Option<Outcome> {
         let (capacity, need) = (&self.capacity, permit.need);
         let share = (need, permit.request);
-        let mut exchange =
-            Exchange::new(source, target, &capacity.requests, share, timeout).await?;
+        let mut exchange = Exchange::new(source, target, capacity, share, timeout).await?;
         if let Err(why) = self.check_host(&target.url) {
             return Some(Outcome::Unreachable(why));
         }
@@ -161,8 +159,8 @@ impl Sender {
             Ok(responded) => responded,
             Err(failure) => return failed(failure),
         };
-        if is_open && let Some(slot) = capacity.keep_idle(target, permit.slot) {
-            self.idle.put(&target.origin, stream, slot);
+        if is_open {
+            capacity.keep_idle(target, stream, permit.slot, &self.idle);
         }
         Some(outcome)
     }

@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
-use hyper::HeaderMap;
-use hyper::header::{ACCEPT, AUTHORIZATION, HeaderValue, USER_AGENT};
+use hyper::header::{ACCEPT, AUTHORIZATION, HOST, HeaderValue, USER_AGENT};
+use hyper::{HeaderMap, Request, http};
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
 
@@ -18,8 +17,10 @@ pub(crate) struct Target {
     pub(super) url: Url,
     /// The scheme, host and port. Subscriptions with the same origin share idle connections.
     pub(super) origin: Arc<str>,
-    /// The request line, and the headers that every request has.
-    start: Vec<u8>,
+    /// The path and the query.
+    resource: String,
+    /// The headers that every request has.
+    headers: HeaderMap,
     /// The owner's subscription.
     pub(crate) holder: Holder,
     /// All of the owner's subscriptions with this origin. They are likely to hang together, so they share a turn.
@@ -29,7 +30,11 @@ pub(crate) struct Target {
 impl Target {
     /// `headers` are the subscription's own, which replace the default ones.
     pub(crate) fn new(url: Url, mut headers: HeaderMap, owner: Holder, name: &str) -> Self {
+        let (path, host) = (url.path(), url.host_str().unwrap_or_default());
+        let query = url.query().map_or(String::new(), |it| format!("?{it}"));
+        let port = url.port().map_or(String::new(), |it| format!(":{it}"));
         let defaults = [
+            (HOST, HeaderValue::try_from(format!("{host}{port}")).ok()),
             (AUTHORIZATION, basic_credentials(&url)),
             (USER_AGENT, Some(HeaderValue::from_static(AGENT))),
             (ACCEPT, Some(HeaderValue::from_static("*/*"))),
@@ -39,19 +44,14 @@ impl Target {
                 headers.entry(name).or_insert(value);
             }
         }
-        let (path, host) = (url.path(), url.host_str().unwrap_or_default());
-        let query = url.query().map_or(String::new(), |it| format!("?{it}"));
-        let port = url.port().map_or(String::new(), |it| format!(":{it}"));
-        let mut start =
-            format!("POST {path}{query} HTTP/1.1\r\nhost: {host}{port}\r\n").into_bytes();
-        put_headers(&mut start, &headers);
         let origin: Arc<str> = url.origin().ascii_serialization().into();
         Self {
             holder: owner.clone().task(name),
             by_origin: owner.task(origin.clone()),
+            resource: format!("{path}{query}"),
             url,
             origin,
-            start,
+            headers,
         }
     }
 
@@ -65,30 +65,20 @@ impl Target {
         host.trim_matches(['[', ']'])
     }
 
-    /// The size of a head without headers of its own.
+    /// What it adds to the head of a request.
     pub(crate) fn head_bytes(&self) -> usize {
-        self.start.len()
+        let headers = self.headers.iter();
+        let sizes = headers.map(|(name, value)| name.as_str().len() + value.len() + 4);
+        self.resource.len() + sizes.sum::<usize>()
     }
 
-    /// All of a request but its body.
-    pub(crate) fn head(&self, headers: &HeaderMap) -> Bytes {
-        let sizes = headers
-            .iter()
-            .map(|(name, value)| name.as_str().len() + value.len() + 4);
-        let mut head = Vec::with_capacity(self.start.len() + sizes.sum::<usize>() + 2);
-        head.extend_from_slice(&self.start);
-        put_headers(&mut head, headers);
-        head.extend_from_slice(b"\r\n");
-        head.into()
-    }
-}
-
-/// The types of names and values rule out line breaks.
-fn put_headers(out: &mut Vec<u8>, headers: &HeaderMap) {
-    for (name, value) in headers {
-        for part in [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"] {
-            out.extend_from_slice(part);
+    pub(super) fn request<B>(&self, mut headers: HeaderMap, body: B) -> http::Result<Request<B>> {
+        for (name, value) in &self.headers {
+            headers.append(name, value.clone());
         }
+        let mut request = Request::post(self.resource.as_str()).body(body)?;
+        *request.headers_mut() = headers;
+        Ok(request)
     }
 }
 
@@ -111,19 +101,21 @@ mod tests {
             .iter()
             .map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
         let target = Target::new(url.parse().unwrap(), own.collect(), Holder::default(), "s");
-        let head = String::from_utf8(target.head(&HeaderMap::new()).into()).unwrap();
-        head.replace(AGENT, "AGENT").replace("\r\n", "|")
+        let request = target.request(HeaderMap::new(), ()).unwrap();
+        let [host, credentials] =
+            [HOST, AUTHORIZATION].map(|it| request.headers()[it].to_str().unwrap());
+        format!("{}|{host}|{credentials}", request.uri())
     }
 
     #[test]
     fn the_url_gives_the_request_line_the_host_and_default_credentials() {
         assert_eq!(
             head("http://ada:p%40ss@[::1]:81/a b?c=\r\n1", &[]),
-            "POST /a%20b?c=1 HTTP/1.1|host: [::1]:81|authorization: Basic YWRhOnBAc3M=|user-agent: AGENT|accept: */*||"
+            "/a%20b?c=1|[::1]:81|Basic YWRhOnBAc3M="
         );
         assert_eq!(
             head("https://ada@example.com:443", &[("authorization", "own")]),
-            "POST / HTTP/1.1|host: example.com|authorization: own|user-agent: AGENT|accept: */*||"
+            "/|example.com|own"
         );
     }
 }
