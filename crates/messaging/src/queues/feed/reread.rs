@@ -44,7 +44,10 @@ impl MessageReader {
         match fetching.await {
             // A new leader may not show the record yet.
             Ok((_, end)) if end <= first.offset => return None,
-            Ok((batches, _)) => _ = pick(batches, run, &mut found),
+            Ok((batches, _)) => {
+                let _turn = self.reader.decompression().for_batches(&batches).await;
+                pick(batches, run, &mut found);
+            }
             Err(error) => _ = error.goes_on()?,
         }
         Some(found)

@@ -2,18 +2,14 @@
 
 use super::table::Chunk;
 use crate::Fetched;
-use crate::budget::Share;
+use crate::budget::{READ_COPIES, Share, header_memory};
 use crate::queues::Queues;
-use pilgrimage_core::record::{Batch, StoredRecord};
+use pilgrimage_core::record::Batch;
 use pilgrimage_core::types::Offset;
 use pilgrimage_node::node::rpc::PartitionKey;
 
 /// What a decoded record costs besides its key, value and headers.
 const RECORD_OVERHEAD: usize = 64;
-
-pub(super) fn memory_of(stored: &StoredRecord) -> usize {
-    size_of::<StoredRecord>() + stored.record.size()
-}
 
 /// About `max_bytes` of records, with their share of the read budget. None if the partition cannot be read now.
 pub(super) async fn read(
@@ -26,7 +22,10 @@ pub(super) async fn read(
     let (name, share) = (&topic.entry.name, reader.budget.take(max_bytes).await);
     let fetching = reader.fetch(name, key.partition, Offset(from), max_bytes);
     let chunk = match reader.while_led(name, key.partition, fetching).await {
-        Ok(fetched) => decode(fetched, from, max_bytes)?,
+        Ok(fetched) => {
+            let _turn = reader.decompression().for_batches(&fetched.batches).await;
+            decode(fetched, from, max_bytes)?
+        }
         Err(error) => Chunk {
             offsets: from..error.goes_on()?.0,
             records: None,
@@ -47,8 +46,13 @@ fn decode(mut fetched: Fetched, from: u64, max_bytes: usize) -> Option<Chunk> {
                 end = record.offset.0;
                 break 'batches;
             }
-            bytes += record.size() + RECORD_OVERHEAD;
-            records.push(record.to_stored());
+            let stored = record.to_stored();
+            // The share is several times `max_bytes`, and must hold the decoded headers too.
+            bytes += RECORD_OVERHEAD
+                + record
+                    .size()
+                    .max(header_memory(&stored.record) / READ_COPIES);
+            records.push(stored);
         }
         end = end.max(batch.header.end_offset().0);
     }
@@ -57,4 +61,32 @@ fn decode(mut fetched: Fetched, from: u64, max_bytes: usize) -> Option<Chunk> {
         records: Some(records),
         is_last: fetched.high_watermark.0 <= end,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pilgrimage_core::record::{BatchBuilder, Codec, Producer, Record};
+    use pilgrimage_core::types::Timestamp;
+
+    #[test]
+    fn a_chunk_with_many_small_headers_fits_its_share() {
+        let record = (0..60).fold(Record::text(""), |it, _| it.with_header("a", ""));
+        let mut builder = BatchBuilder::default();
+        (0..1000).for_each(|_| builder.push(&record, Timestamp(0)));
+        let fetched = Fetched {
+            batches: builder
+                .build(Codec::None, Producer::default())
+                .unwrap()
+                .into(),
+            next: Offset(1000).into(),
+            high_watermark: Offset(1000),
+        };
+        let records = decode(fetched, 0, 100_000).unwrap().records.unwrap();
+        let memory: usize = records[1..]
+            .iter()
+            .map(|it| header_memory(&it.record))
+            .sum();
+        assert!(memory <= READ_COPIES * 100_000, "{memory}");
+    }
 }

@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use super::{Event, RETRY_BACKOFF, Source, Task};
-use crate::budget::Share;
-use crate::queues::routing::read::{memory_of, read};
+use crate::budget::{Share, record_memory};
+use crate::queues::routing::read::read;
 use crate::queues::routing::slice::Compared;
 use crate::queues::routing::table::{Chunk, Id, READ_BYTES};
 use pilgrimage_core::tuning::threshold;
@@ -69,7 +69,8 @@ impl Task {
             return self.on_sliced(turn, None);
         };
         source.note_misplaced(&self.queues, turn.key, Some(&chunk));
-        share.shrink(COPIES * chunk.records.iter().flatten().map(memory_of).sum::<usize>());
+        let records = chunk.records.iter().flatten();
+        share.shrink(COPIES * records.map(|it| record_memory(&it.record)).sum::<usize>());
         let slice = source.table.slice(turn.id, &chunk.offsets);
         let comparing = tokio::task::spawn_blocking(move || {
             let time = Duration::from_micros(threshold("router_slice_micros", 1, SLICE_MICROS));

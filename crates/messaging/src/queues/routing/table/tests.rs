@@ -186,7 +186,8 @@ fn a_chunk_that_leads_to_too_many_subscribers_is_cut_short() {
     (0..1024).for_each(|id| join(&mut table, id, &filter, 0, None));
     let mut read = chunk(0..500, 500);
     table.distribute(&mut read);
-    assert_eq!((read.offsets, read.is_last), (0..190, false));
+    // Before 133, 45 keys and 19 headers lead to all of them.
+    assert_eq!((read.offsets, read.is_last), (0..133, false));
 }
 
 #[test]
