@@ -34,7 +34,7 @@ const LOCK: Duration = Duration::from_secs(5);
 /// How long a task waits for messages in flight. That outlasts an undecided transaction and the lock after it.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// How often a batch is retried, unless other tasks wait for its memory.
+/// How often a batch is retried before other tasks get its memory.
 const BATCH_RETRIES: u32 = 10;
 
 /// Reasons for a failure that programs know from SQS.
@@ -133,8 +133,7 @@ impl<'a> Mover<'a> {
                     Err(setback) => self.note(setback),
                 }
             }
-            let gives_way = BATCH_RETRIES < setbacks || (setbacks != 0 && self.turns.are_awaited());
-            if !self.task.status.is_active() || gives_way {
+            if !self.task.status.is_active() || BATCH_RETRIES < setbacks {
                 self.release().await;
             }
             if self.held.is_empty() {

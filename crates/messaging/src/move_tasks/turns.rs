@@ -71,11 +71,6 @@ impl Turns {
             _ => (READ_COPIES * bytes).max(self.budget.size() / BATCHES),
         });
     }
-
-    /// Whether another task waits for memory.
-    pub(super) fn are_awaited(&self) -> bool {
-        self.budget.free() == 0
-    }
 }
 
 #[cfg(test)]
