@@ -250,7 +250,9 @@ impl<'a, A: Fn() -> String> Gate<'a, A> {
             _ => need.metering,
         };
         let current = self.check(operation, [], metering)?;
-        if metering != Metering::Exempt && self.overrun.is_none() {
+        if metering == Metering::Enforced && matches!(self.requester, Requester::User(_)) {
+            self.access.quotas.take_request(&current.subject)?;
+        } else if metering != Metering::Exempt && self.overrun.is_none() {
             self.count(&current, 0);
         }
         let is_change = match operation {

@@ -48,12 +48,33 @@ impl<K: Eq + Hash> Limiter<K> {
     where
         Q: Hash + Equivalent<K> + ToOwned<Owned = K> + ?Sized,
     {
+        let now = self.now();
+        let charged = |before| Some(rate.charge(before, now, amount));
+        let _ = (self.entry(key)).fetch_update(Ordering::Relaxed, Ordering::Relaxed, charged);
+    }
+
+    /// Charges one use, or says how long `key` must wait. Concurrent callers cannot share the last use.
+    fn take(&self, key: &K, rate: Rate) -> Option<Duration>
+    where
+        K: Clone,
+    {
+        let now = self.now();
+        let charged = |before| {
+            let may_go_on = rate.wait(before, now).is_none();
+            may_go_on.then(|| rate.charge(before, now, 1))
+        };
+        let taken = (self.entry(key)).fetch_update(Ordering::Relaxed, Ordering::Relaxed, charged);
+        rate.wait(taken.err()?, now)
+    }
+
+    fn entry<Q>(&self, key: &Q) -> Arc<AtomicU64>
+    where
+        Q: Hash + Equivalent<K> + ToOwned<Owned = K> + ?Sized,
+    {
         let Ok(paid_until) = self
             .paid_until
             .get_or_insert_with(key, || Ok::<_, std::convert::Infallible>(Arc::default()));
-        let now = self.now();
-        let charged = |before| Some(rate.charge(before, now, amount));
-        let _ = paid_until.fetch_update(Ordering::Relaxed, Ordering::Relaxed, charged);
+        paid_until
     }
 }
 
@@ -111,13 +132,22 @@ impl Quotas {
                 && let Some(wait) =
                     limiter.wait(&(name.clone(), per_second), Rate { per_second, burst })
             {
-                let detail = format!(
-                    "user {name} is limited to {per_second} {unit} per second on this node"
-                );
-                return Err(AuthError::Throttled(detail, wait));
+                return Err(throttled(name, per_second, unit, wait));
             }
         }
         Ok(())
+    }
+
+    /// Counts a request, unless others have used up the user's quota since it was checked.
+    pub(super) fn take_request(&self, subject: &Subject) -> Result<(), AuthError> {
+        let Some(per_second) = subject.limits.requests_per_second else {
+            return Ok(());
+        };
+        let (key, burst) = ((subject.name.clone(), per_second), BURST);
+        match self.requests.take(&key, Rate { per_second, burst }) {
+            Some(wait) => Err(throttled(&subject.name, per_second, "requests", wait)),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn count(&self, subject: &Subject, requests: u64, bytes: u64) {
@@ -144,6 +174,11 @@ impl Quotas {
         self.logins.charge(user, LOGINS, 1);
         Ok(())
     }
+}
+
+fn throttled(user: &str, per_second: u64, unit: &str, wait: Duration) -> AuthError {
+    let detail = format!("user {user} is limited to {per_second} {unit} per second on this node");
+    AuthError::Throttled(detail, wait)
 }
 
 fn count(
