@@ -145,13 +145,15 @@ impl Desk {
         Ok(())
     }
 
-    /// Makes the room large enough for what was read.
+    /// Makes the room large enough for what was read. Under a memory limit, the share of the read may serve instead.
     ///
     /// # Errors
     /// There is no more.
     pub(crate) fn cover(&self, room: &mut Room, bytes: usize) -> Result<(), ApiError> {
         match self.memory.cover(&mut room.response, bytes) {
-            Err(_) if self.reads.is_counted() && bytes <= SMALL_BYTES => Ok(()),
+            Err(_) if self.reads.is_counted() && bytes <= SMALL_BYTES.max(room.read.bytes()) => {
+                Ok(())
+            }
             covered => Ok(covered?),
         }
     }
@@ -197,7 +199,12 @@ impl Desk {
     /// As [`cover`](Self::cover).
     pub(crate) fn hand_out(&self, mut room: Room, bytes: Bytes) -> Result<Bytes, ApiError> {
         self.cover(&mut room, bytes.len())?;
-        Ok(self.piece(room.response.split(bytes.len()), bytes))
+        let is_short = room.response.bytes() < bytes.len().min(room.read.bytes());
+        let mut share = match is_short && SMALL_BYTES < bytes.len() {
+            true => room.read,
+            false => room.response,
+        };
+        Ok(self.piece(share.split(bytes.len()), bytes))
     }
 
     fn piece(&self, room: Share, bytes: Bytes) -> Bytes {
