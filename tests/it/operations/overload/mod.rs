@@ -30,9 +30,9 @@ impl Trial {
         let mut open_files = getrlimit(Resource::Nofile);
         open_files.current = open_files.maximum;
         setrlimit(Resource::Nofile, open_files).unwrap();
-        let arguments = ["--kafka-listen", "0", "--memory-limit", &limit.to_string()];
+        let arguments = format!("--kafka-listen 0 --push-allow 127.0.0.1 --memory-limit {limit}");
         let cgroup = Cgroup::with_limit(limit);
-        let server = Server::start_with(&arguments).await;
+        let server = Server::start_with(&Vec::from_iter(arguments.split(' '))).await;
         match &cgroup {
             Some(cgroup) => cgroup.add(server.node.pid()),
             None => println!("No cgroup can be created here, so only the peak is checked."),
