@@ -144,7 +144,9 @@ impl Transactions {
         encode: bool,
         storing: Storing<'_>,
     ) -> Result<Transacted, GroupError> {
-        self.writer.check_space().map_err(GroupError::Produce)?;
+        if !request.records.is_empty() {
+            self.writer.check_space().map_err(GroupError::Produce)?;
+        }
         let (name, now) = (Name::of(request)?, self.node.now());
         let topics = by_topic(request)?;
         self.check_destinations(&topics, storing).await?;

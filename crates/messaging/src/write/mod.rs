@@ -403,7 +403,10 @@ impl Writer {
             let partition = handle.name().clone();
             return Err(AppendError::NoSpace { partition });
         }
-        if self.node.pressure() == Pressure::High && !request.batches.iter().all(is_part) {
+        // What an admin does about a shortage of memory is still audited.
+        let is_refused =
+            self.node.pressure() == Pressure::High && !handle.name().topic.is_internal();
+        if is_refused && !request.batches.iter().all(is_part) {
             let (partition, waiting) = (handle.name().clone(), limits::PARTITION_QUEUE_BYTES);
             return Err(AppendError::Overloaded { partition, waiting });
         }
