@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use super::path;
 use crate::support::caller::Caller;
 use crate::support::receiver::{Receiver, status};
-use crate::support::{Node, PATIENCE};
+use crate::support::{Node, PATIENCE, wait_until};
 
 const OK: &[u8] = b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n";
 
@@ -203,4 +203,28 @@ async fn long_response_headers_are_bounded_and_hold_up_no_short_response() {
     caller
         .subscription_with("f", "/last_error/error", error)
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_slow_response_does_not_put_an_endpoint_behind_those_that_hang() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start_in(&dir.path().join("data"), &["--memory-limit", "192MiB"]).await;
+    let caller = Caller::anonymous(&node);
+    caller.topic("t", &["first", "second"]).await;
+    let listener = listen(&caller, "t").await;
+    let mut slow = Connection::accept(&listener).await;
+    slow.read_request().await;
+    let mut hanging = Vec::new();
+    for number in 0..48 {
+        hanging.push(listen(&caller, &format!("s{number}")).await);
+    }
+    // The warning takes a second, after which a response counts as slow.
+    wait_until("the warning", || async {
+        let described = caller.get(&path("s47")).await;
+        described.body.contains("waits for its share")
+    })
+    .await;
+    slow.write(b"HTTP/1.0 204 No Content\r\n\r\n").await;
+    let mut next = Connection::accept(&listener).await;
+    assert_eq!(next.read_request().await, "second");
 }

@@ -21,7 +21,7 @@ const STALLED_BYTES: usize = 256 * 1024;
 fn room(standing: Standing, held: usize, free: usize, size: usize) -> usize {
     let spare = match standing {
         Standing::Prompt => free,
-        Standing::Doubtful | Standing::Hanging => free.saturating_sub(size / 2),
+        Standing::Doubtful | Standing::Untried | Standing::Hanging => free.saturating_sub(size / 2),
     };
     spare.saturating_sub(held) / 2
 }
@@ -57,7 +57,7 @@ impl Holding {
         // A prompt endpoint is about to get the records, which should not have to be read twice.
         let each = match standing {
             Standing::Prompt => MESSAGE_BYTES + self.record_bytes,
-            Standing::Doubtful | Standing::Hanging => MESSAGE_BYTES,
+            Standing::Doubtful | Standing::Untried | Standing::Hanging => MESSAGE_BYTES,
         };
         let count = wanted.min(free + self.room(standing, held * each) / each);
         let bytes = (held + count).saturating_sub(FREE_MESSAGES) * MESSAGE_BYTES;

@@ -13,9 +13,11 @@ const PROMPT: Duration = Duration::from_secs(1);
 pub(crate) enum Standing {
     /// It is up, and responds quickly.
     Prompt,
-    /// It is untried or slow, or fails quickly.
-    #[default]
+    /// It is slow, or fails quickly.
     Doubtful,
+    /// No request to it has ended yet.
+    #[default]
+    Untried,
     /// It fails slowly.
     Hanging,
 }
@@ -26,16 +28,19 @@ pub(crate) enum Lane {
     PromptFirst,
     PromptFurther,
     DoubtfulFirst,
-    /// For the further requests of doubtful endpoints, and for those that find the lanes above full.
+    /// Apart from the doubtful ones, so that one slow response does not put an endpoint behind a crowd that hangs.
+    UntriedFirst,
+    /// For the further requests of doubtful and untried endpoints, and for those that find the lanes above full.
     Common,
     Hanging,
 }
 
 impl Lane {
-    pub(super) const ALL: [Self; 5] = [
+    pub(super) const ALL: [Self; 6] = [
         Self::PromptFirst,
         Self::PromptFurther,
         Self::DoubtfulFirst,
+        Self::UntriedFirst,
         Self::Common,
         Self::Hanging,
     ];
@@ -43,9 +48,8 @@ impl Lane {
     /// Its part of `whole`.
     pub(super) fn part_of(self, whole: usize) -> usize {
         let sixteenths = match self {
-            Self::PromptFirst | Self::PromptFurther => 3,
-            Self::DoubtfulFirst | Self::Common => 4,
-            Self::Hanging => 2,
+            Self::PromptFirst | Self::PromptFurther | Self::UntriedFirst | Self::Common => 3,
+            Self::DoubtfulFirst | Self::Hanging => 2,
         };
         whole / 16 * sixteenths
     }
@@ -100,7 +104,8 @@ impl Conduct {
             (Standing::Prompt, true) => Lane::PromptFirst,
             (Standing::Prompt, false) => Lane::PromptFurther,
             (Standing::Doubtful, true) => Lane::DoubtfulFirst,
-            (Standing::Doubtful, false) => Lane::Common,
+            (Standing::Untried, true) => Lane::UntriedFirst,
+            (Standing::Doubtful | Standing::Untried, false) => Lane::Common,
             (Standing::Hanging, _) => Lane::Hanging,
         }
     }
@@ -113,7 +118,7 @@ mod tests {
     #[test]
     fn an_endpoint_is_in_a_prompt_lane_only_while_it_responds_quickly() {
         let (mut conduct, at) = (Conduct::default(), Duration::from_millis);
-        assert_eq!(conduct.lane(at(0)), Lane::DoubtfulFirst);
+        assert_eq!(conduct.lane(at(0)), Lane::UntriedFirst);
         conduct.start(at(0));
         assert_eq!(conduct.lane(at(0)), Lane::Common);
         conduct.finish(at(0), at(5), true);
@@ -134,6 +139,6 @@ mod tests {
     fn the_lanes_are_all_connections_and_each_has_its_index() {
         let parts = Lane::ALL.map(|lane| lane.part_of(1600));
         assert_eq!(parts.iter().sum::<usize>(), 1600);
-        assert_eq!(Lane::ALL.map(|lane| lane as usize), [0, 1, 2, 3, 4]);
+        assert_eq!(Lane::ALL.map(|lane| lane as usize), [0, 1, 2, 3, 4, 5]);
     }
 }
