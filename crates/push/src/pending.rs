@@ -28,7 +28,7 @@ enum Contents {
 pub(crate) struct Pending {
     /// Its record is empty unless it is loaded.
     pub(crate) message: Message,
-    topic: TopicId,
+    pub(crate) topic: TopicId,
     contents: Contents,
     /// The bytes of its key, value and headers.
     pub(crate) size: usize,

@@ -1,6 +1,7 @@
 //! Ends the records that a runner holds but should no longer send: replaced or trimmed ones, and those past
 //! `give_up_after`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -73,9 +74,13 @@ impl Runner {
         if is_due {
             self.give_up_at = now + GIVE_UP_INTERVAL;
             let (node, overdue) = (self.subscriptions.node.clone(), self.overdue());
+            // Every subscription in an outage does this for all its records, and a lookup is costly.
+            let mut starts = BTreeMap::new();
             self.end_waiting(|pending| {
                 let it = &pending.message;
-                match it.record.offset < node.committed_start(&it.topic, it.partition) {
+                let start = starts.entry((pending.topic, it.partition));
+                let start = start.or_insert_with(|| node.committed_start(&it.topic, it.partition));
+                match it.record.offset < *start {
                     true => Some(GONE),
                     false => overdue(pending),
                 }
@@ -133,7 +138,7 @@ impl Runner {
     }
 
     /// Takes the messages out of the lineup for which `ending` has an action, and those whose locks are lost.
-    pub(super) fn end_waiting(&mut self, ending: impl Fn(&Pending) -> Option<Action>) {
+    pub(super) fn end_waiting(&mut self, mut ending: impl FnMut(&Pending) -> Option<Action>) {
         self.lineup.retain(|(delivery, _)| {
             delivery.messages.retain(|pending| {
                 let token = pending.message.token;
