@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
-use crate::{Admin, consumer_health, history, load, pressure, publish_gauges, reassign, restore};
+use crate::{
+    Admin, consumer_health, history, load, memory, pressure, publish_gauges, reassign, restore,
+};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Partition, TopicName};
 
@@ -27,6 +29,10 @@ pub async fn start(
     let gauges = publish_gauges(node.clone(), admin.controller.clone());
     tasks.spawn("cluster-gauges", gauges);
     admin.messaging.start_counting_objects();
+    let (stop, bounding) = (tasks.stopping(), memory::bound_raft_log(node.clone()));
+    tasks.spawn("raft-log", async move {
+        stop.run_until_cancelled(bounding).await;
+    });
     if let Some(limit) = process_memory_limit {
         let watching = pressure::run(Arc::downgrade(&admin.messaging), limit);
         let stop = tasks.stopping();

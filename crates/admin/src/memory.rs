@@ -1,6 +1,7 @@
-//! Reports who uses each part of the nodes' accounts.
+//! Reports who uses each part of the nodes' accounts, and bounds the Raft log, which is in none.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -15,8 +16,8 @@ use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::Capability;
 use pilgrimage_core::types::memory::Pressure;
 use pilgrimage_messaging::budget::{PartUsage, Unit};
-use pilgrimage_node::node::name_of;
 use pilgrimage_node::node::rpc::ask;
+use pilgrimage_node::node::{Node, name_of};
 use pilgrimage_storage::platform::anonymous_memory;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -24,6 +25,22 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const LISTED_USERS: usize = 10;
 /// From this share on, the part for objects is reported as a problem. One user alone is refused a little above it.
 const NEARLY_FULL_PERCENT: usize = 85;
+
+/// The Raft log may take one of so many parts of the memory limit.
+const RAFT_LOG_PARTS: u64 = 32;
+const RAFT_LOG_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Runs while the node has a memory limit. The Raft log holds every value that was written to the catalog, also those
+/// that were replaced or deleted since, and Raft purges it only by the number of its entries.
+pub(crate) async fn bound_raft_log(node: Arc<Node>) {
+    while let Some(limit) = node.memory().limit() {
+        let most = (limit / RAFT_LOG_PARTS) as usize;
+        if let Err(error) = node.store().shrink_log(most).await {
+            tracing::debug!(%error, "the Raft log is not yet purged");
+        }
+        tokio::time::sleep(RAFT_LOG_INTERVAL).await;
+    }
+}
 
 /// Whose names a report may show.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -101,8 +118,8 @@ impl Admin {
         let PartUsage { used, size, .. } = self.messaging.object_usage()?;
         (size / 100 * NEARLY_FULL_PERCENT <= used).then(|| {
             format!(
-                "its topics, queues, groups, subscriptions and schedules take {} of the {} MiB that memory_limit \
-                 gives them, and those that do not fit are refused; delete some, or raise the limit",
+                "its topics, queues, groups, subscriptions, schedules and schemas take {} of the {} MiB that \
+                 memory_limit gives them, and those that do not fit are refused; delete some, or raise the limit",
                 used >> 20,
                 size >> 20
             )

@@ -192,6 +192,27 @@ impl Store {
     #[boxed]
     pub async fn forget_log(&self) -> Result<(), MembershipError> {
         let applied = self.leading()?.applied.unwrap_or_default();
+        self.purge_log(applied).await
+    }
+
+    /// Replaces the applied entries of this node's log with a snapshot, if the log holds more than `most` bytes.
+    ///
+    /// # Errors
+    /// See [`MembershipError`].
+    #[boxed]
+    #[doc(hidden)]
+    pub async fn shrink_log(&self, most: usize) -> Result<(), MembershipError> {
+        if self.inner.log.bytes() <= most {
+            return Ok(());
+        }
+        let status = self.status();
+        match status.applied {
+            Some(applied) if status.purged < Some(applied) => self.purge_log(applied).await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn purge_log(&self, applied: u64) -> Result<(), MembershipError> {
         let (raft, deadline) = (&self.inner.raft, Some(self.inner.options.deadline));
         let late = |_| MembershipError::Unknown("the log was not purged in time".into());
         raft.trigger().snapshot().await.map_err(|_| Closed)?;

@@ -165,6 +165,8 @@ pub(super) struct Inner {
     pub(super) identity: ArcSwap<Identity>,
     pub(super) node: NodeId,
     pub(super) raft: Raft<Types, Machine>,
+    /// A handle that only reads.
+    pub(super) log: RaftLog,
     applying: watch::Sender<()>,
     pub(super) owner: mpsc::Sender<Message>,
     pub(super) view: watch::Receiver<Arc<View>>,
@@ -299,6 +301,7 @@ impl Store {
         };
         let failed = |why: String| OpenError::Raft { why };
         let config = config(&options).map_err(|error| failed(error.to_string()))?;
+        let log_reader = log.get_log_reader().await;
         let raft = Raft::new(raft_id, Arc::new(config), network, log, machine).await;
         let raft = raft.map_err(|error| failed(error.to_string()))?;
 
@@ -307,6 +310,7 @@ impl Store {
             identity: ArcSwap::from_pointee(identity),
             node,
             raft,
+            log: log_reader,
             applying,
             owner: owner.clone(),
             view: news.view,

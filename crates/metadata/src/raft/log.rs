@@ -89,6 +89,11 @@ impl RaftLog {
         self.memory().last
     }
 
+    /// About how much memory the entries take.
+    pub(crate) fn bytes(&self) -> usize {
+        self.memory().entries.values().map(variable_bytes).sum()
+    }
+
     /// The id of the last entry's proposal, if that is a command.
     pub(crate) fn last_command(&self) -> Option<Uuid> {
         let memory = self.memory();
@@ -158,6 +163,15 @@ impl RaftLog {
     }
 }
 
+/// The bytes of an entry that users choose.
+fn variable_bytes(entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(Proposal::Catalog { edit, .. }) => edit.bytes(),
+        EntryPayload::Normal(Proposal::TopicChange { change, .. }) => change.bytes(),
+        _ => 0,
+    }
+}
+
 fn encode(record: &Record) -> io::Result<Encoded> {
     let encoded = record.encode()?;
     if encoded.is_too_long() {
@@ -199,11 +213,7 @@ impl RaftLogReader<Types> for RaftLog {
         let mut bytes = 0;
         entries.retain(|entry| {
             let has_room = bytes < APPEND_BYTES;
-            bytes += match &entry.payload {
-                EntryPayload::Normal(Proposal::Catalog { edit, .. }) => edit.bytes(),
-                EntryPayload::Normal(Proposal::TopicChange { change, .. }) => change.bytes(),
-                _ => 0,
-            };
+            bytes += variable_bytes(entry);
             has_room
         });
         Ok(entries)
