@@ -3,8 +3,6 @@
 use futures_util::future::join_all;
 use pilgrimage::config::{NodeConfig, NodeOptions};
 use pilgrimage::server::Running;
-use pilgrimage_core::transaction::IDLE_IDS;
-use pilgrimage_core::types::memory::{MemoryPlan, cost};
 use pilgrimage_kafka_wire::ErrorCode;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -14,23 +12,34 @@ use crate::kafka::wire::kafka_address;
 use crate::support::caller::{Caller, Reply};
 use crate::support::cluster::Cluster;
 use crate::support::kafka::Connection;
-use crate::support::server::Server;
+use crate::support::receiver::{Receiver, status};
+use crate::support::server::{ADMIN_PASSWORD, Server};
 use crate::support::{Node, command, eventually, http, require};
 
 const SMALLEST: [&str; 4] = ["--memory-limit", "192MiB", "--kafka-listen", "0"];
 const NO_ROOM: &str = "leaves no room for";
+
+async fn register(caller: &Caller, name: &str, size: usize) -> Reply {
+    let schema = json!({"type": "record", "name": name, "doc": "x".repeat(size), "fields": []});
+    let path = format!("/subjects/{name}/versions");
+    caller
+        .post(&path, json!({"schema": schema.to_string()}))
+        .await
+}
+
+async fn unregister(caller: &Caller, name: &str) {
+    for query in ["", "?permanent=true"] {
+        let path = format!("/subjects/{name}{query}");
+        caller.delete(&path).await.success();
+    }
+}
 
 /// Registers schemas of each size until one is refused, which fills a node with few requests. Returns the last refusal.
 async fn fill(caller: &Caller, sizes: &[usize]) -> Reply {
     let mut refusal = None;
     for size in sizes {
         for n in 0.. {
-            let (name, doc) = (format!("filler_{size}_{n}"), "x".repeat(*size));
-            let schema = json!({"type": "record", "name": name, "doc": doc, "fields": []});
-            let path = format!("/subjects/{name}/versions");
-            let reply = caller
-                .post(&path, json!({"schema": schema.to_string()}))
-                .await;
+            let reply = register(caller, &format!("filler_{size}_{n}"), *size).await;
             if !reply.is_success() {
                 reply.failed(422, NO_ROOM);
                 refusal = Some(reply);
@@ -59,10 +68,11 @@ async fn a_full_node_refuses_every_new_object_and_keeps_those_that_it_has_workin
     let mut node = Node::start_in(&dir.path().join("data"), &SMALLEST).await;
     let api = Caller::anonymous(&node);
     let reads = json!({"topics": ["t"]});
-    let offsets = json!({"offsets": [{"topic": "t", "partition": 0, "offset": 0}]});
+    let offsets = json!({"commit": [{"topic": "t", "partition": 0, "offset": 0}]});
+    let reset = json!({"topic": "t", "to": "earliest"});
     api.topic("t", &["first"]).await;
     api.put("/v1/queues/old", reads.clone()).await.success();
-    api.put("/v1/groups/old-group/offsets", offsets.clone())
+    api.put("/v1/groups/old-group/offsets", reset.clone())
         .await
         .success();
     let wide = api.put("/v1/topics/wide", json!({"partitions": 5000}));
@@ -82,8 +92,8 @@ async fn a_full_node_refuses_every_new_object_and_keeps_those_that_it_has_workin
         (Method::PUT, "/v1/queues/new", reads.clone()),
         (Method::POST, "/v1/queues/new/acquire", reads.clone()),
         (Method::POST, "/v1/groups/new/poll", reads.clone()),
-        (Method::POST, "/v1/groups/new/commit", offsets.clone()),
-        (Method::PUT, "/v1/groups/new/offsets", offsets),
+        (Method::POST, "/v1/groups/new/commit", offsets),
+        (Method::PUT, "/v1/groups/new/offsets", reset),
         (Method::PUT, "/v1/subscriptions/new", hook),
         (Method::PUT, "/v1/schedules/new", schedule),
     ];
@@ -118,11 +128,13 @@ async fn a_full_node_refuses_every_new_object_and_keeps_those_that_it_has_workin
         .await
         .failed(422, NO_ROOM);
 
-    for query in ["", "?permanent=true"] {
-        let path = format!("/subjects/filler_900000_0{query}");
-        api.delete(&path).await.success();
-    }
+    unregister(&api, "filler_900000_0").await;
     api.put("/v1/queues/new", reads).await.success();
+    // Only one of them fits, and each is gone before the next count.
+    for name in ["first", "second", "third"] {
+        register(&api, name, 800_000).await.success();
+        unregister(&api, name).await;
+    }
 }
 
 #[tokio::test]
@@ -148,8 +160,8 @@ async fn a_user_leaves_room_for_others_and_only_admins_see_who_that_is() {
     refusal.failed(422, "some room is kept for other users");
     bob.put("/v1/queues/orders", json!({})).await.success();
 
-    let bobs = cost::TOPIC + cost::PARTITION + cost::REPLICA + cost::QUEUE + cost::QUEUE_PARTITION;
-    let bobs = json!({"user": "bob", "used": bobs});
+    // A topic of one partition takes 20 KiB, and its queue 25.
+    let bobs = json!({"user": "bob", "used": 45 * 1024});
     let users = objects(&server.admin).await.remove(0)["users"].take();
     assert_eq!((&users[0]["user"], &users[1]), (&json!("ada"), &bobs));
     assert_eq!(objects(&bob).await[0]["users"], json!([bobs]));
@@ -167,6 +179,98 @@ async fn a_user_leaves_room_for_others_and_only_admins_see_who_that_is() {
     assert!(row.is_some_and(|row| row.contains(" ada ")), "{status}");
 }
 
+#[tokio::test]
+async fn a_subscription_is_refused_if_its_queue_would_not_fit() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start_in(&dir.path().join("data"), &SMALLEST).await;
+    let api = Caller::anonymous(&node);
+    api.create("wide", json!({"partitions": 500})).await;
+    api.topic("narrow", &[]).await;
+    register(&api, "spare", 100_000).await.success();
+    fill(&api, &[900_000, 200_000]).await;
+    unregister(&api, "spare").await;
+
+    let endpoint = Receiver::start(|_| status(200));
+    let subscribe = async |topic: &str| {
+        let settings = json!({"topics": [topic], "url": endpoint.url});
+        api.put("/v1/subscriptions/s", settings).await
+    };
+    subscribe("wide").await.failed(422, NO_ROOM);
+    subscribe("narrow").await.expect(201);
+    subscribe("wide").await.failed(422, NO_ROOM);
+    subscribe("narrow").await.expect(200);
+}
+
+#[tokio::test]
+async fn a_reader_whose_groups_overdraw_a_full_node_shuts_out_no_consumer_and_no_admin() {
+    let server = Server::start_with(&SMALLEST).await;
+    let admin = &server.admin;
+    let eve = admin.user("eve", &["consumer"]).await;
+    let bob = admin.user("bob", &["consumer"]).await;
+    admin.create("wide", json!({"partitions": 400})).await;
+    let commit = async |caller: &Caller, group: usize, partitions: usize| {
+        let offset = |partition| json!({"topic": "wide", "partition": partition, "offset": 0});
+        let offsets = json!({"commit": Vec::from_iter((0..partitions).map(offset))});
+        let path = format!("/v1/groups/g{group}/commit");
+        caller.post(&path, offsets).await
+    };
+    commit(&bob, 0, 1).await.success();
+    let groups = 1..130;
+    for group in groups.clone() {
+        commit(&eve, group, 1).await.success();
+    }
+    fill(admin, &[900_000]).await;
+    fill(&admin.user("ada", &["operator"]).await, &[200_000]).await;
+
+    let mut refusal = None;
+    for group in groups {
+        refusal = Some(commit(&eve, group, 400).await).filter(|it| !it.is_success());
+        if refusal.is_some() {
+            break;
+        }
+    }
+    refusal.unwrap().failed(422, NO_ROOM);
+    let poll = json!({"topics": ["wide"], "wait": "0s"});
+    bob.post("/v1/groups/g0/poll", poll).await.success();
+    admin.acl("eve deny all group *").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queue_counts_for_its_creator_whichever_node_got_the_request() {
+    let cluster = Cluster::adjusted(|seat| {
+        seat.require_auth();
+        seat.flags = vec!["--memory-limit".into(), "192MiB".into()];
+    })
+    .await;
+    let admin = cluster.caller(0);
+    admin.topic("t", &[]).await;
+    let ada = admin.user("ada", &["operator"]).await;
+    // A coordinator that moves forgets the creators, so each attempt adds a queue.
+    eventually("a queue of ada on another node", async || {
+        let path = format!("/v1/queues/{}", uuid::Uuid::new_v4());
+        ada.put(&path, json!({"topics": ["t"]})).await;
+        let memory = admin.get("/v1/cluster/memory").await.ok();
+        let nodes = memory["nodes"].as_array().unwrap().iter();
+        let mut others = nodes.filter(|it| it["node"] != cluster.seats[0].name.as_str());
+        let is_named = others.any(|node| node["parts"].to_string().contains(r#""ada""#));
+        require(is_named, memory.to_string())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_restarts_with_a_limit_is_asked_for_room_again() {
+    let mut cluster = Cluster::start().await;
+    cluster.topic("t", 1).await;
+    cluster.kill(&[2]);
+    cluster.seats[2].flags = vec!["--memory-limit".into(), "192MiB".into()];
+    cluster.run(&[2]).await;
+    cluster.settled(&"t".parse().unwrap()).await;
+    let settings = json!({"partitions": 5000, "replication_factor": 3});
+    let refusal = cluster.caller(0).put("/v1/topics/wide", settings).await;
+    refusal.failed(422, "memory_limit of node three");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_node_that_would_hold_the_replicas_refuses_concurrent_requests_through_others() {
     let cluster = Cluster::adjusted(|seat| {
@@ -177,10 +281,7 @@ async fn the_node_that_would_hold_the_replicas_refuses_concurrent_requests_throu
     .await;
     let refusal = fill(&cluster.caller(0), &[900_000, 200_000]).await;
     refusal.failed(422, "memory_limit of node three");
-    for query in ["", "?permanent=true"] {
-        let path = format!("/subjects/filler_900000_0{query}");
-        cluster.caller(2).delete(&path).await.success();
-    }
+    unregister(&cluster.caller(2), "filler_900000_0").await;
 
     // About three megabytes are free, and each topic takes a third of one.
     let create = async |n: usize| {
@@ -202,6 +303,33 @@ async fn the_node_that_would_hold_the_replicas_refuses_concurrent_requests_throu
     assert!(part["used"].as_u64() <= part["size"].as_u64(), "{part}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn deleted_objects_do_not_stay_in_the_raft_log_of_any_node() {
+    let mut cluster = Cluster::start_with(&SMALLEST[..2]).await;
+    let api = cluster.caller(0);
+    // Together they are more than the log may hold.
+    for n in 0..8 {
+        register(&api, &format!("s{n}"), 900_000).await.success();
+        unregister(&api, &format!("s{n}")).await;
+    }
+    register(&api, "kept", 10).await.success();
+    for seat in &cluster.seats {
+        eventually("a snapshot", async || {
+            let files = std::fs::read_dir(seat.storage.join("raft")).unwrap();
+            let mut paths = files.map(|file| file.unwrap().path());
+            let has_snapshot = paths.any(|it| it.extension().is_some_and(|it| it == "snapshot"));
+            require(has_snapshot, &seat.name)
+        })
+        .await;
+    }
+    cluster.kill(&[0, 1, 2]);
+    cluster.run(&[0, 1, 2]).await;
+    assert_eq!(
+        cluster.caller(1).get("/subjects").await.ok(),
+        json!(["kept"])
+    );
+}
+
 /// The node runs in this process, so that the test can take its memory and give it back.
 #[tokio::test(flavor = "multi_thread")]
 async fn near_its_limit_a_node_refuses_new_work_and_recovers_by_itself() {
@@ -211,6 +339,9 @@ async fn near_its_limit_a_node_refuses_new_work_and_recovers_by_itself() {
     options.base.storage = Some(dir.path().join("data"));
     options.base.listen = Some("127.0.0.1:0".into());
     options.memory_limit = Some(ROOM as u64);
+    let password_file = dir.path().join("password");
+    std::fs::write(&password_file, ADMIN_PASSWORD).unwrap();
+    (options.auth, options.admin_password_file) = (Some(true), Some(password_file));
     let mut config = NodeConfig::load(options, None).unwrap();
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let kib = status
@@ -222,8 +353,11 @@ async fn near_its_limit_a_node_refuses_new_work_and_recovers_by_itself() {
     config.process_memory_limit = Some(kib.unwrap().parse::<u64>().unwrap() * 1024 + ROOM as u64);
     let node = Running::start_with(config).await.unwrap();
     let client = http();
-    let request =
-        |method, path: &str| client.request(method, format!("http://{}{path}", node.address()));
+    let url = |path: &str| format!("http://{}{path}", node.address());
+    let login = json!({"username": "admin", "password": ADMIN_PASSWORD});
+    let token = Reply::to(client.post(url("/v1/login")).json(&login)).await;
+    let token = token.field("token");
+    let request = |method, path: &str| client.request(method, url(path)).bearer_auth(&token);
     let send =
         async |method, path: &str, body: Value| Reply::to(request(method, path).json(&body)).await;
     let write = async |key: usize| {
@@ -232,9 +366,12 @@ async fn near_its_limit_a_node_refuses_new_work_and_recovers_by_itself() {
     };
     let has_pressure = async |expected: bool| {
         eventually("the node's health", async || {
-            let ready = Reply::to(request(Method::GET, "/readyz")).await.success();
-            let has_pressure = ready.body.contains("memory_limit is nearly reached");
-            require(has_pressure == expected, ready.body)
+            Reply::to(request(Method::GET, "/readyz")).await.success();
+            let cluster = Reply::to(request(Method::GET, "/v1/cluster"))
+                .await
+                .success();
+            let has_pressure = cluster.body.contains("memory_limit is nearly reached");
+            require(has_pressure == expected, cluster.body)
         })
         .await;
     };
@@ -257,87 +394,41 @@ async fn near_its_limit_a_node_refuses_new_work_and_recovers_by_itself() {
             .await
             .failed(429, "memory_limit");
     }
-    let acquired = send(Method::POST, "/v1/queues/t/acquire", json!({"wait": "30s"})).await;
-    let accept = json!({"accept": [acquired.each("messages", "token")[0]]});
+    let acquire = json!({"max": 2, "wait": "30s"});
+    let acquired = send(Method::POST, "/v1/queues/t/acquire", acquire).await;
+    let tokens = acquired.each("messages", "token");
+    let transaction = json!({"queue": {"queue": "t", "accept": [tokens[1]]}});
+    send(Method::POST, "/v1/transactions", transaction)
+        .await
+        .success();
+    let accept = json!({"accept": [tokens[0]]});
     send(Method::POST, "/v1/queues/t/acknowledge", accept)
         .await
         .success();
     Reply::to(request(Method::DELETE, "/v1/queues/t"))
         .await
         .success();
+    let user = json!({"roles": ["viewer"]});
+    send(Method::PUT, "/v1/users/latecomer", user)
+        .await
+        .success();
+    eventually("the new user in the audit log", async || {
+        let read = request(Method::GET, "/v1/topics/__audit/records?from=earliest");
+        let events = Reply::to(read).await;
+        require(
+            events.is_success() && events.body.contains("latecomer"),
+            events.body,
+        )
+    })
+    .await;
 
     drop(ballast);
     has_pressure(false).await;
     write(0).await.success();
     write(70).await.success();
-    let topic = Reply::to(request(Method::GET, "/v1/topics/t")).await.ok();
-    assert_eq!(topic["records"], 71);
+    let read = request(Method::GET, "/v1/topics/t/records?from=earliest&limit=100");
+    let records = Reply::to(read).await.ok()["records"].take();
+    let values = records.as_array().unwrap().iter().map(|it| &it["value"]);
+    assert_eq!(json!(Vec::from_iter(values)), json!(Vec::from_iter(0..=70)));
     node.shutdown().await.unwrap();
-}
-
-/// Rounded down to two digits, with commas.
-fn about(count: usize) -> String {
-    let unit = 10_usize.pow(count.ilog10().saturating_sub(1));
-    let mut text = (count / unit * unit).to_string();
-    for at in (1..text.len()).rev().skip(2).step_by(3) {
-        text.insert(at, ',');
-    }
-    text
-}
-
-#[test]
-fn the_manual_says_what_a_node_of_each_size_holds() {
-    const MIB: usize = 1 << 20;
-    let plans =
-        [192_u64, 256, 512, 1024, 4096].map(|mib| MemoryPlan::new(Some(mib << 20)).unwrap());
-    let row = |name: &str, cell: &dyn Fn(MemoryPlan) -> String| {
-        format!("| {name} | {} |\n", plans.map(cell).join(" | "))
-    };
-    let mib = |bytes: usize| format!("{} MiB", bytes / MIB);
-    let objects = |name, each: usize, most: usize| {
-        row(name, &|plan| {
-            about((plan.objects().unwrap() / each).min(most))
-        })
-    };
-    let (replica, queue) = (
-        cost::PARTITION + cost::REPLICA,
-        cost::QUEUE + cost::QUEUE_PARTITION,
-    );
-    let group = cost::GROUP + cost::MEMBER + 2 * cost::GROUP_PARTITION;
-    let definition = cost::entry(900);
-    let table = [
-        row("Objects", &|plan| mib(plan.objects().unwrap())),
-        objects("as partition replicas", replica, 100_000),
-        objects("or topics", cost::TOPIC + replica, 20_000),
-        objects("or queues", queue, usize::MAX),
-        objects("or groups", group, usize::MAX),
-        objects(
-            "or subscriptions",
-            cost::SUBSCRIPTION + queue + definition,
-            10_000,
-        ),
-        objects("or schedules", cost::SCHEDULE + definition, 10_000),
-        row(
-            "[Waiting messages](queues.md#when-a-queue-is-full)",
-            &|plan| about(plan.parked_messages() / 32),
-        ),
-        row("Client connections", &|plan| about(plan.connections())),
-        row("Request bodies", &|plan| mib(plan.requests())),
-        row("Unread responses", &|plan| mib(plan.responses())),
-        row("Push deliveries", &|plan| mib(plan.deliveries().unwrap())),
-        row("zstd windows of NDJSON streams", &|plan| {
-            mib(plan.limit().unwrap() as usize / 8)
-        }),
-        row("Idle transactional ids, per coordinator", &|plan| {
-            about(plan.idle_ids(IDLE_IDS))
-        }),
-    ];
-    let (table, page) = (
-        table.concat(),
-        concat!(env!("CARGO_MANIFEST_DIR"), "/../src/docs/operations.md"),
-    );
-    assert!(
-        std::fs::read_to_string(page).unwrap().contains(&table),
-        "{table}"
-    );
 }

@@ -8,7 +8,6 @@ pub(super) mod stable_offset;
 pub use error::GroupError;
 pub use runner::runner_of;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +20,8 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use self::error::Denial;
+use crate::budget::Holder;
+pub(super) use crate::objects::Hosted;
 use crate::objects::{Creator, Growth, NoRoom, Objects, creator};
 use pilgrimage_cluster::Lane;
 use pilgrimage_core::record::partition_for_key;
@@ -33,9 +34,6 @@ use pilgrimage_node::coordinator::{self, Coordinator, Desk, Keeping, Lost};
 use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey};
 use pilgrimage_node::node::{Node, Round, Topic, TopicError};
 use pilgrimage_node::partition::{PartitionHandle, Role};
-
-/// Coordinators by their partition of `__groups`.
-pub(super) type Hosted = BTreeMap<Partition, (PartitionHandle, Coordinator)>;
 
 /// The coordinators on this node, and the way to those on others.
 pub struct Coordinators {
@@ -319,7 +317,9 @@ impl Coordinators {
         &self,
         asked: ToCoordinator<Q>,
     ) -> Result<Result<Q::Answer, Denial>, NotLeader> {
-        self.consult_here(asked.key.partition, asked.question).await
+        let holder = asked.creator.map_or_else(Holder::default, Holder::user);
+        let answer = self.consult_here(asked.key.partition, asked.question);
+        holder.scope(answer).await
     }
 
     /// As [`consult`](Self::consult), on the node that leads the group's partition.

@@ -89,8 +89,12 @@ impl Growth {
 
 fn queue_cost(settings: &Settings, topics: &Topics) -> usize {
     let consumed = settings.topics.iter().filter_map(|name| topics.get(name));
-    let partitions: usize = consumed.map(|shape| shape.partitions as usize).sum();
-    cost::QUEUE + partitions * cost::QUEUE_PARTITION
+    cost_of_queue_over(consumed.map(|shape| shape.partitions))
+}
+
+/// What a queue costs whose topics have these numbers of partitions.
+pub(super) fn cost_of_queue_over(partitions: impl Iterator<Item = u32>) -> usize {
+    cost::QUEUE + partitions.sum::<u32>() as usize * cost::QUEUE_PARTITION
 }
 
 /// What is known about the groups and queues of one coordinator, besides their tally.
@@ -134,6 +138,8 @@ impl Objects {
             let name = growth.name.subscription().unwrap_or(growth.name.as_str());
             return Err(self.no_room(format!("{} {name}", growth.kind), bytes, lack));
         }
+        // A request that is then refused changes nothing, and its charge must still be counted away.
+        self.touch();
         if let Some(creator) = creator {
             let creators = &mut books.coordinators.entry(partition).or_default().creators;
             creators.entry(growth.name).or_insert(creator.clone());

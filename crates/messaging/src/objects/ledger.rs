@@ -10,7 +10,7 @@ use pilgrimage_core::types::memory::Pressure;
 
 /// A user gets at most all but one of this many parts of what the others leave.
 const RESERVE_PARTS: usize = 8;
-/// What exists may overdraw by one of this many parts of the size.
+/// What exists may overdraw by one of this many parts of the size, for all users together.
 const OVERDRAFT_PARTS: usize = 8;
 
 /// The user who asks for an object, if that is known.
@@ -73,9 +73,9 @@ impl Tally {
 pub(super) struct Ledger {
     pub(super) size: usize,
     tallies: BTreeMap<Source, Tally>,
-    /// What was charged without room, less what has been freed since. It is relative, so that a node that starts with
-    /// more than fits has an overdraft too.
-    overdraft: usize,
+    /// What each user was charged without room, less what has been freed since. It is relative, so that a node that
+    /// starts with more than fits has an overdraft too.
+    overdrafts: BTreeMap<Creator, usize>,
 }
 
 impl Ledger {
@@ -83,7 +83,7 @@ impl Ledger {
         Self {
             size,
             tallies: BTreeMap::new(),
-            overdraft: 0,
+            overdrafts: BTreeMap::new(),
         }
     }
 
@@ -103,7 +103,30 @@ impl Ledger {
     pub(super) fn replace(&mut self, source: Source, tally: Tally) {
         let total = tally.total;
         let before = self.tallies.insert(source, tally).map_or(0, |it| it.total);
-        self.overdraft = self.overdraft.saturating_sub(before.saturating_sub(total));
+        self.repay(before.saturating_sub(total));
+    }
+
+    /// A count does not say whose bytes were freed. The smallest overdrafts go first, so the largest cannot grow by them.
+    fn repay(&mut self, mut freed: usize) {
+        let mut overdrafts = Vec::from_iter(self.overdrafts.values_mut());
+        overdrafts.sort_unstable();
+        for overdraft in overdrafts {
+            let repaid = freed.min(*overdraft);
+            *overdraft -= repaid;
+            freed -= repaid;
+        }
+        self.overdrafts.retain(|_, overdraft| *overdraft != 0);
+    }
+
+    /// Adds to the user's overdraft, unless that would exceed half of what the others leave.
+    fn overdraw(&mut self, creator: Creator, bytes: usize) -> bool {
+        let own = self.overdrafts.get(&creator).copied().unwrap_or(0);
+        let others = self.overdrafts.values().sum::<usize>() - own;
+        let fits = own + bytes <= (self.size / OVERDRAFT_PARTS).saturating_sub(others) / 2;
+        if fits {
+            self.overdrafts.insert(creator, own + bytes);
+        }
+        fits
     }
 
     pub(super) fn charge(
@@ -117,9 +140,7 @@ impl Ledger {
         match (purpose, self.check_room(creator, bytes)) {
             (Purpose::New, Ok(())) if pressure == Pressure::High => return Err(Lack::Pressure),
             (_, Ok(())) => {}
-            (Purpose::Upkeep, Err(_)) if self.overdraft + bytes <= self.size / OVERDRAFT_PARTS => {
-                self.overdraft += bytes;
-            }
+            (Purpose::Upkeep, Err(_)) if self.overdraw(creator.cloned(), bytes) => {}
             (_, Err(lack)) => return Err(lack),
         }
         self.tallies.entry(source).or_default().add(creator, bytes);
@@ -177,9 +198,21 @@ mod tests {
         let ledger = &mut Ledger::new(800);
         ledger.replace(Source::Metadata, counted(5000));
         assert_eq!(fill(ledger, None, Purpose::New).0, 0);
-        assert_eq!(fill(ledger, None, Purpose::Upkeep).0, 100);
-        ledger.replace(GROUPS, counted(70));
+        assert_eq!(fill(ledger, None, Purpose::Upkeep).0, 50);
+        ledger.replace(GROUPS, counted(20));
         assert_eq!(fill(ledger, None, Purpose::Upkeep).0, 30);
+    }
+
+    #[test]
+    fn each_user_leaves_some_overdraft_to_the_next() {
+        let ledger = &mut Ledger::new(6400);
+        ledger.replace(Source::Metadata, counted(6400));
+        let overdraw = |ledger: &mut Ledger| {
+            ["ada", "bob", "eve"].map(|user| fill(ledger, Some(user), Purpose::Upkeep).0)
+        };
+        assert_eq!(overdraw(ledger), [400, 200, 100]);
+        ledger.replace(GROUPS, counted(600));
+        assert_eq!(overdraw(ledger), [0, 0, 100]);
     }
 
     #[test]

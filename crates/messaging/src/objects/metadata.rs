@@ -1,7 +1,7 @@
 //! Charges topics, their replicas and the entries of the catalog.
 //!
-//! Whoever proposes such a change first reserves its cost on every live node. A reservation counts until the node sees
-//! the change, so concurrent requests through different nodes cannot share the last room.
+//! Whoever proposes such a change first reserves its cost on every live node with a limit. A reservation counts until the
+//! node sees the change, so concurrent requests through different nodes cannot share the last room.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::groups::cost_of_queue_over;
 use super::ledger::{Source, Tally};
 use super::{Books, Creator, NoRoom, Objects, Purpose, creator};
 use pilgrimage_core::types::memory::cost;
@@ -29,11 +30,14 @@ const SMALL_EDIT_BYTES: usize = 1024;
 /// From so many new partitions on, the consumers of a topic are counted first, because each grows with it.
 const MANY_PARTITIONS: usize = 16;
 
+/// The start of the keys of subscriptions.
+const SUBSCRIPTION: &str = "subscription/name/";
+
 /// The entries of the catalog that users create, by the start of their keys, with their kind, what they cost besides
 /// their text, and their purpose. An admin must be able to lock a full node down.
 const ENTRIES: [(&str, &str, usize, Purpose); 6] = [
     (
-        "subscription/name/",
+        SUBSCRIPTION,
         "a subscription",
         cost::SUBSCRIPTION,
         Purpose::New,
@@ -54,6 +58,25 @@ fn kind_of(key: &str) -> Option<(&'static str, usize, Purpose)> {
 
 fn entry_cost(key: &str, value: &str) -> usize {
     cost::entry(key.len() + value.len()) + kind_of(key).map_or(0, |(_, bytes, _)| bytes)
+}
+
+/// What the queue costs that an entry brings about, if it is a subscription. The queue follows once the entry is stored,
+/// when it is too late to refuse the request.
+fn backing_queue_cost(view: &View, key: &str, value: &str) -> usize {
+    #[derive(Deserialize)]
+    struct Definition {
+        settings: Settings,
+    }
+    #[derive(Deserialize)]
+    struct Settings {
+        topics: Vec<TopicName>,
+    }
+    let definition = (key.starts_with(SUBSCRIPTION)).then(|| serde_json::from_str(value));
+    let Some(Ok(Definition { settings })) = definition else {
+        return 0;
+    };
+    let topics = settings.topics.iter().filter_map(|name| view.topic(name));
+    cost_of_queue_over(topics.map(|topic| topic.settings.partitions))
 }
 
 fn replicas_on(view: &View, topic: &TopicEntry, node: NodeId) -> usize {
@@ -97,7 +120,13 @@ pub(crate) struct Reserve {
     creator: Creator,
 }
 
-ask!(Reserve, "/node/reserve", Control, Result<(), NoRoom>);
+/// The response of a node that has room.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Granted {
+    has_limit: bool,
+}
+
+ask!(Reserve, "/node/reserve", Control, Result<Granted, NoRoom>);
 
 /// The nodes on which a change has reserved memory.
 #[derive(Default)]
@@ -152,19 +181,25 @@ impl Claims {
 
 /// What the writes add to the entries that users create, under the key of the one that grows the most. None for an edit
 /// that must always work: one that deletes something, or changes entries only a little.
-fn growth_of(catalog: &Catalog, writes: &[CatalogEntry]) -> Option<Reserve> {
+fn growth_of(view: &View, catalog: &Catalog, writes: &[CatalogEntry]) -> Option<Reserve> {
     let mut grown = Vec::new();
     for (key, value) in writes {
         let Some((.., purpose)) = kind_of(key) else {
             continue;
         };
-        let (before, value) = match (catalog.get(key), value) {
+        let (old, new) = match (catalog.get(key), value) {
             (None, None) => continue,
             (Some(_), None) => return None,
-            (Some(old), Some(new)) if new.len() <= old.len() + SMALL_EDIT_BYTES => continue,
-            (old, Some(new)) => (old.map_or(0, |old| entry_cost(key, old)), new),
+            (old, Some(new)) => (old, new),
         };
-        grown.push((entry_cost(key, value) - before, key, purpose));
+        let growth =
+            |cost: &dyn Fn(&str) -> usize| cost(new).saturating_sub(old.map_or(0, |old| cost(old)));
+        let of_queue = growth(&|value| backing_queue_cost(view, key, value));
+        let is_small = old.is_some_and(|old| new.len() <= old.len() + SMALL_EDIT_BYTES);
+        if !is_small || of_queue != 0 {
+            let of_entry = growth(&|value| entry_cost(key, value));
+            grown.push((of_entry + of_queue, key, purpose));
+        }
     }
     let (_, key, purpose) = grown.iter().max_by_key(|(bytes, ..)| *bytes)?;
     Some(Reserve {
@@ -179,7 +214,12 @@ fn growth_of(catalog: &Catalog, writes: &[CatalogEntry]) -> Option<Reserve> {
 /// Reserves memory for every edit of the catalog that needs some.
 pub(super) fn catalog_check(objects: Weak<Objects>) -> CatalogCheck {
     Box::new(move |catalog, writes| {
-        let wanted = objects.upgrade().zip(growth_of(catalog, writes));
+        let wanted = objects.upgrade().and_then(|objects| {
+            // Most entries wake no watcher, and this edit may delete one that has just arrived.
+            objects.note_arrivals();
+            let reserve = growth_of(&objects.node.view(), catalog, writes)?;
+            Some((objects, reserve))
+        });
         let reserving = async move {
             if let Some((objects, reserve)) = wanted {
                 objects.reserve_everywhere(|_| reserve.clone()).await?;
@@ -205,7 +245,22 @@ impl Objects {
 
     /// Whether any node might refuse an object.
     pub(crate) fn may_refuse(&self) -> bool {
-        self.is_limited() || 1 < self.node.view().nodes().len()
+        !self.nodes_to_ask().is_empty()
+    }
+
+    /// The live nodes that have a memory limit, or may have one.
+    fn nodes_to_ask(&self) -> Vec<NodeId> {
+        let (view, unlimited) = (self.node.view(), self.unlimited.load());
+        let asks_others = self.node.allows(Capability::MemoryAccounts);
+        let asked = view.nodes().filter(|node| match node.id == self.node.id() {
+            true => self.is_limited(),
+            false => {
+                asks_others
+                    && node.status.is_live()
+                    && unlimited.get(&node.id) != Some(&node.incarnation)
+            }
+        });
+        asked.map(|node| node.id).collect()
     }
 
     /// Reserves what the topic costs more in `after` than in `before`.
@@ -242,13 +297,8 @@ impl Objects {
         self: &Arc<Self>,
         reserve: impl Fn(NodeId) -> Reserve,
     ) -> Result<Reserved, NoRoom> {
-        let (view, asks_others) = (
-            self.node.view(),
-            self.node.allows(Capability::MemoryAccounts),
-        );
-        let nodes = (view.nodes())
-            .filter(|node| node.id == self.node.id() || (asks_others && node.status.is_live()));
-        let asks = nodes.map(|node| (node.id, reserve(node.id)));
+        let nodes = self.nodes_to_ask().into_iter();
+        let asks = nodes.map(|node| (node, reserve(node)));
         let reserved = Reserved(asks.filter(|(_, ask)| ask.bytes != 0).collect());
         match self.send(&reserved).await {
             Ok(()) => Ok(reserved),
@@ -268,39 +318,66 @@ impl Objects {
         let _ = self.send(&reserved).await;
     }
 
-    /// Ends this node's reservation for a change that it has applied, so that a prompt deletion frees the room.
-    pub(crate) fn confirm(&self, reserved: &Reserved) {
-        if let Some((_, reserve)) = reserved.0.first() {
-            self.end_reservation(&reserve.object);
+    /// Ends the reservations whose changes have arrived. A count would miss an object that is deleted again before it.
+    fn note_arrivals(&self) {
+        let Some(mut books) = self.books() else {
+            return;
+        };
+        let (view, now) = (self.node.view(), Instant::now());
+        for (object, reserved) in &mut books.metadata.reservations {
+            if now < reserved.until && object.cost(&view, self.node.id()) != reserved.before {
+                reserved.until = now;
+            }
+        }
+    }
+
+    pub(super) async fn watch_arrivals(&self) {
+        let mut views = self.node.store().view();
+        while self.is_limited() && views.changed().await.is_ok() {
+            self.note_arrivals();
         }
     }
 
     async fn send(self: &Arc<Self>, asks: &Reserved) -> Result<(), NoRoom> {
         let responses = asks.0.iter().map(|(node, reserve)| async move {
             if *node == self.node.id() {
-                return self.serve_reserve(reserve.clone()).await;
+                return self.reserve(reserve).await;
             }
+            // Read first, because a later process of the node may have a limit.
+            let incarnation = self.node.view().node(*node).map(|it| it.incarnation);
             let asked = self.node.peering().ask(*node, reserve, &[]);
-            match tokio::time::timeout(REQUEST_TIMEOUT, asked).await {
-                Ok(Ok((response, _))) => response,
-                Ok(Err(_)) | Err(_) => Ok(()),
+            if let Ok(Ok((response, _))) = tokio::time::timeout(REQUEST_TIMEOUT, asked).await
+                && !response?.has_limit
+            {
+                self.unlimited.rcu(|known| {
+                    let mut known = BTreeMap::clone(known);
+                    known.extend(incarnation.map(|it| (*node, it)));
+                    known
+                });
             }
+            Ok(())
         });
         join_all(responses).await.into_iter().collect()
     }
 
     /// Serves [`Reserve`].
-    pub(crate) async fn serve_reserve(self: &Arc<Self>, ask: Reserve) -> Result<(), NoRoom> {
+    pub(crate) async fn serve_reserve(self: &Arc<Self>, ask: Reserve) -> Result<Granted, NoRoom> {
+        self.reserve(&ask).await?;
+        let has_limit = self.is_limited();
+        Ok(Granted { has_limit })
+    }
+
+    async fn reserve(self: &Arc<Self>, ask: &Reserve) -> Result<(), NoRoom> {
         if ask.bytes == 0 {
             self.end_reservation(&ask.object);
             return Ok(());
         }
-        if ask.partitions < MANY_PARTITIONS && self.reserve_here(&ask).is_ok() {
+        if ask.partitions < MANY_PARTITIONS && self.reserve_here(ask).is_ok() {
             return Ok(());
         }
         // Something may have been deleted since the last count.
         self.count().await;
-        self.reserve_here(&ask)
+        self.reserve_here(ask)
     }
 
     fn end_reservation(&self, object: &Object) {

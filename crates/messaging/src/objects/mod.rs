@@ -8,6 +8,8 @@
 mod groups;
 mod ledger;
 mod metadata;
+#[cfg(test)]
+mod tests;
 
 pub use groups::Growth;
 pub(crate) use ledger::Creator;
@@ -20,15 +22,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use futures_util::future::join;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use self::ledger::{Lack, Ledger};
 use crate::budget::{Exhausted, Holder, Part, PartUsage};
-use crate::coordinators::Hosted;
-use pilgrimage_core::types::{InvalidSettings, Partition};
+use pilgrimage_core::types::{Incarnation, InvalidSettings, NodeId, Partition};
+use pilgrimage_node::coordinator::Coordinator;
 use pilgrimage_node::node::{MEMORY_LIMIT, Node, TopicError, name_of};
+use pilgrimage_node::partition::PartitionHandle;
+
+/// Coordinators by their partition of `__groups`.
+pub(crate) type Hosted = BTreeMap<Partition, (PartitionHandle, Coordinator)>;
 
 const PART: Part = Part::memory("objects", Exhausted::Requests);
 /// The shortest time between two counts in the background.
@@ -74,7 +81,7 @@ impl NoRoom {
         };
         let why = format!(
             "of node {node} leaves no room for {object}, which needs {} KiB: {cause}; delete topics, queues, groups, \
-             subscriptions or schedules, or raise the limit",
+             subscriptions, schedules or schemas, or raise the limit",
             self.bytes.div_ceil(1024)
         );
         let setting = MEMORY_LIMIT.into();
@@ -119,6 +126,8 @@ pub(crate) struct Objects {
     /// Counts take turns, and all who wait for one share it.
     counting: Semaphore,
     counts_begun: AtomicU64,
+    /// The processes of other nodes that have reported no memory limit. They refuse nothing, so no request waits for them.
+    unlimited: ArcSwap<BTreeMap<NodeId, Incarnation>>,
 }
 
 impl Objects {
@@ -135,6 +144,7 @@ impl Objects {
             is_stale: AtomicBool::new(true),
             counting: Semaphore::new(1),
             counts_begun: AtomicU64::new(0),
+            unlimited: ArcSwap::default(),
         });
         objects.count_metadata();
         node.check_catalog_with(metadata::catalog_check(Arc::downgrade(&objects)));
@@ -195,7 +205,7 @@ impl Objects {
                 tokio::time::sleep(rest.clamp(COUNT_INTERVAL, 10 * COUNT_INTERVAL)).await;
             }
         };
-        stop.run_until_cancelled(counting).await;
+        (stop.run_until_cancelled(join(counting, self.watch_arrivals()))).await;
     }
 
     /// The use as of the last count; none without a memory limit.

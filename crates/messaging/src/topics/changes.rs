@@ -302,12 +302,9 @@ impl Topics {
         reserved: Reserved,
     ) -> Result<(), CatalogError> {
         let changed = self.node.change_topic(change, entry).await;
-        let objects = &self.coordinators.objects;
-        match changed {
-            Ok(()) => objects.confirm(&reserved),
-            Err(CatalogError::Apply(ApplyError::Rejected(_))) => objects.release(reserved).await,
-            // The change may still be applied.
-            Err(_) => {}
+        // After any other error, the change may still be applied.
+        if let Err(CatalogError::Apply(ApplyError::Rejected(_))) = changed {
+            self.coordinators.objects.release(reserved).await;
         }
         changed
     }
