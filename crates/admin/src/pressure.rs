@@ -1,6 +1,7 @@
 //! Watches the resident memory of the process, which catches what the node's account misses.
 //!
-//! The brokers of one process all measure the same memory against the same limit, so they stop and resume together.
+//! Stored objects and messages open even if they exceed their budgets, and no refusal would free their memory. So the
+//! limit grows by their excess, as far as the container allows.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use tokio::time::sleep;
 
 use pilgrimage_core::types::memory::Pressure;
 use pilgrimage_messaging::Messaging;
-use pilgrimage_storage::platform::anonymous_memory;
+use pilgrimage_storage::platform::{anonymous_memory, cgroup_memory_limit};
 
 /// The time between two measurements while at least half of the limit is in use.
 const BUSY_INTERVAL: Duration = Duration::from_millis(50);
@@ -30,10 +31,14 @@ pub(crate) async fn run(messaging: Weak<Messaging>, limit: u64) {
 
 async fn measure(
     messaging: &Weak<Messaging>,
-    limit: u64,
+    configured: u64,
     pressure: &watch::Sender<Pressure>,
 ) -> Option<()> {
+    let ceiling = cgroup_memory_limit().unwrap_or(u64::MAX).max(configured);
     loop {
+        // A quarter more, because pressure begins and ends below the limit.
+        let excess = messaging.upgrade()?.stored_excess() as u64;
+        let limit = ceiling.min(configured.saturating_add(excess + excess / 4));
         let (resident, before) = (anonymous_memory(), *pressure.borrow());
         let now = before.after(resident, limit);
         if now != before {

@@ -35,6 +35,13 @@ impl Messaging {
         parts
     }
 
+    /// The bytes by which objects and waiting messages exceed their parts, as they can after a start or a failover.
+    pub fn stored_excess(&self) -> usize {
+        let (objects, parking) = (self.object_usage(), &self.coordinators.parking);
+        let of_objects = objects.map_or(0, |it| it.used.saturating_sub(it.size));
+        of_objects + parking.used().saturating_sub(parking.size())
+    }
+
     /// Under high pressure, records and new objects are refused, and large requests run one at a time.
     pub fn set_pressure(&self, pressure: Pressure) {
         self.node.set_pressure(pressure);

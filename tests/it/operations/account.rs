@@ -138,6 +138,30 @@ async fn a_full_node_refuses_every_new_object_and_keeps_those_that_it_has_workin
 }
 
 #[tokio::test]
+async fn a_node_that_has_stored_more_than_its_limit_still_takes_records() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut node = Node::start_in(&dir.path().join("data"), &[]).await;
+    let api = Caller::anonymous(&node);
+    api.topic("t", &[]).await;
+    for n in 0..180 {
+        register(&api, &format!("s{n}"), 950_000).await.success();
+    }
+    node.terminate();
+
+    let node = Node::start_in(&dir.path().join("data"), &SMALLEST).await;
+    let api = Caller::anonymous(&node);
+    let refused = api.put("/v1/topics/new", json!({})).await;
+    refused.failed(422, NO_ROOM);
+    eventually("a write", async || {
+        let reply = api.publish("t", "taken").await;
+        require(reply.is_success(), reply.body)
+    })
+    .await;
+    // Otherwise the write would prove nothing.
+    assert!((192 << 20) / 8 * 7 < node.memory("RssAnon:"));
+}
+
+#[tokio::test]
 async fn partitions_are_refused_if_the_queues_of_their_topic_could_not_follow() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_in(&dir.path().join("data"), &SMALLEST).await;
