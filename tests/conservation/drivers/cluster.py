@@ -5,6 +5,7 @@ import shutil
 import signal
 import threading
 from pathlib import Path
+from random import Random
 
 from harness import BINARY, ENVIRONMENT, TIMEOUT, Process, free_address, run
 from model.rules import require
@@ -12,6 +13,9 @@ from model.rules import require
 from drivers.http import Http
 from drivers.relay import Relay
 from drivers.waiting import eventually, expect
+
+# Each start of a node draws one. Under a limit, every request is charged, and queues park other messages.
+MEMORY_LIMITS = [[], ["--memory-limit", "192MiB"], ["--memory-limit", "1GiB"]]
 
 
 class Node:
@@ -33,6 +37,7 @@ class Cluster:
             run([BINARY, "keys", "generate", "master.key"])
         self.starver: tuple[threading.Thread, threading.Event] | None = None
         self.starvations = 0
+        self.random = Random(tuning)
         self.found()
 
     def urls(self) -> list[str]:
@@ -41,6 +46,7 @@ class Cluster:
     def start(self, node: Node, *extra: str) -> None:
         flags = ["--listen", node.listen, "--peer-listen", node.peers, *self.key_flags, *extra]
         flags += ["--kafka-listen", node.kafka, "--kafka-advertise", node.advertised_kafka]
+        flags += self.random.choice(MEMORY_LIMITS)
         if self.has_store:
             Path("bucket").mkdir(0o700, exist_ok=True)
             flags += ["--object-store", Path("bucket").resolve().as_uri(), "--upload-interval", "2s"]
