@@ -8,17 +8,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
-use rustix::process::{Resource, getrlimit};
 
 use super::disk::{Disk, DiskFile, OpenMode};
 use super::error::StorageError;
 use super::index::Entry;
 use super::transactions::{MarkerCache, MarkerWeight, Searched};
+use crate::descriptors::Descriptors;
 use pilgrimage_core::record::TransactionKey;
 use pilgrimage_core::types::memory::MemoryPlan;
 
-/// Most files that a process keeps open for its logs.
-const MOST_OPEN: usize = 4096;
 /// Memory for the indexes of sealed segments, in bytes.
 const INDEX_BYTES: u64 = 64 * 1024 * 1024;
 
@@ -62,12 +60,9 @@ impl std::fmt::Debug for FileCache {
 }
 
 impl FileCache {
-    /// Keeps as many files open as this process may have, and leaves as many again to connections and whatever
-    /// else it opens.
+    /// Keeps as many files open as the process's share for segments allows.
     pub fn for_process() -> Self {
-        let limit = getrlimit(Resource::Nofile).current;
-        let half = limit.and_then(|limit| usize::try_from(limit / 2).ok());
-        Self::new(half.map_or(MOST_OPEN, |half| half.min(MOST_OPEN)))
+        Self::new(Descriptors::of_process().segments)
     }
 
     /// Keeps about `max_open` files open.

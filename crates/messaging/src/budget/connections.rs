@@ -11,11 +11,11 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use futures_util::future::{AbortHandle, AbortRegistration};
-use rustix::process::{Resource, getrlimit};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{Account, Budget, Holder, Share, count};
 use pilgrimage_core::types::memory::MemoryPlan;
+use pilgrimage_storage::descriptors::Descriptors;
 
 /// All connections are claimed, and no other user has more than the caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -86,10 +86,10 @@ impl Connections {
     /// Of the process's file descriptors, segments take up to half, clients three eighths and webhooks a sixteenth.
     /// The rest is for arrivals, directories, indexes, SQLite and other nodes.
     pub(super) fn new(account: &Account, plan: MemoryPlan) -> Self {
-        let files = getrlimit(Resource::Nofile).current;
-        let files = files.map_or(usize::MAX, |it| usize::try_from(it).unwrap_or(usize::MAX));
-        let claims = plan.connections().min(files / 8 * 3);
-        Self::with(account, claims, (files / 64).clamp(4, 256))
+        let clients = Descriptors::of_process().clients;
+        // The spare ones take an eighth of the descriptors that stay free.
+        let spare = (clients / 24).clamp(4, 256);
+        Self::with(account, plan.connections().min(clients), spare)
     }
 
     fn with(account: &Account, claims: usize, spare: usize) -> Self {
