@@ -87,6 +87,9 @@ pub mod clocks {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("autoscaling.md"))]
 pub mod autoscaling {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("health.md"))]
+pub mod health {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("metrics.md"))]
 pub mod metrics {}
 
@@ -100,6 +103,12 @@ pub mod settings {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("http_input.md"))]
 pub mod http_input {}
+
+#[cfg_attr(any(doc, doctest), doc = include_str!("queue_reference.md"))]
+pub mod queue_reference {}
+
+#[cfg_attr(any(doc, doctest), doc = include_str!("push_reference.md"))]
+pub mod push_reference {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("kafka_mapping.md"))]
 pub mod kafka_mapping {}
