@@ -19,6 +19,15 @@ const NAMED = 3;
  */
 const amount = (row, n) => (row.unit === "bytes" ? bytes(n) : count(n));
 
+/** @type {{label: string, align?: string, text: (row: Row) => string}[]} */
+const COLUMNS = [
+  { label: "Budget", align: "main", text: (row) => row.name.replaceAll("_", " ") },
+  { label: "Used", align: "end", text: (row) => amount(row, row.used) },
+  { label: "Size", align: "end", text: (row) => amount(row, row.size) },
+  { label: "Full", align: "end", text: (row) => percent(row.used, row.size) },
+  { label: "Largest users", text: (row) => row.users.slice(0, NAMED).map(({ user, used }) => `${user} ${amount(row, used)}`).join(", ") || "–" },
+];
+
 /**
  * The memory of a node that has a limit, and its budgets. Rows stay while a budget is unused, so the table keeps still.
  * @param {NodeMemory} memory
@@ -36,13 +45,7 @@ function rowsOf({ node, limit, resident, parts }) {
 export function memorySection(signal) {
   /** @type {NodeMemory[]} */
   let nodes = [];
-  const budgets = table("Memory and connections", [
-    { label: "Budget", align: "main", text: (row) => row.name.replaceAll("_", " ") },
-    { label: "Used", align: "end", text: (row) => amount(row, row.used) },
-    { label: "Size", align: "end", text: (row) => amount(row, row.size) },
-    { label: "Full", align: "end", text: (row) => percent(row.used, row.size) },
-    { label: "Largest users", text: (row) => row.users.slice(0, NAMED).map(({ user, used }) => `${user} ${amount(row, used)}`).join(", ") || "–" },
-  ], (row) => row.name);
+  const budgets = table("Memory and connections", COLUMNS, (row) => row.name);
   const choice = h("select", { "aria-label": "Node whose budgets are shown", onchange: paint });
   const element = h("section", { class: "section", id: "memory", hidden: true },
     h("div", { class: "card-head" }, h("h2", {}, "Memory and connections"), choice),
