@@ -9,7 +9,7 @@ use serde_json::json;
 use super::run::Run;
 use crate::support::cluster::{Cluster, NAMES, NODES, Seat, loopback, rounds};
 use crate::support::fake_clock::{FakeClock, clock_findings, retention_runs, stamp_error_s};
-use crate::support::{INTERVAL, wait_until};
+use crate::support::{INTERVAL, eventually, require, wait_until};
 
 /// On loopback, each with a clock that its file sets.
 pub(super) fn seats(dir: &Path, monotonic: bool) -> Vec<Seat> {
@@ -125,7 +125,11 @@ async fn one_wrong_clock_is_named_and_changes_nothing_even_with_another_node_dow
     let caller = cluster.caller(0);
     retention_runs(&caller, "canary").await;
     assert_eq!(caller.read("t").await.values(), ["r"; 6]);
-    assert_eq!(clock_findings(&caller).await, [""; 0]);
+    eventually("the node to notice that its clock is right", async || {
+        let findings = clock_findings(&caller).await;
+        require(findings.is_empty(), findings.join("\n"))
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
