@@ -60,12 +60,12 @@ pub(super) async fn runner_of(caller: &Caller, name: &str) -> usize {
 async fn assert_delivered(caller: &Caller, receiver: &Receiver, count: u32) {
     for name in ["ordered", "unordered"] {
         let path = format!("/{name}");
-        wait_until("all records", || {
-            std::future::ready(
-                BTreeSet::from_iter(bodies(&receiver.at(&path))).len() == count as usize,
-            )
-        })
-        .await;
+        let arrived = || BTreeSet::from_iter(bodies(&receiver.at(&path))).len() as u32;
+        // In steps, so that a long backlog on a slow machine is not taken for a stall.
+        for goal in (0..count).step_by(500).chain([count]) {
+            wait_until("further records", || std::future::ready(goal <= arrived())).await;
+        }
+        assert_eq!(arrived(), count);
         assert_eq!(caller.drained(name).await["counts"]["dead"], 0);
         let requests = receiver.at(&path);
         let ids = BTreeSet::from_iter(requests.iter().map(|it| it.header("webhook-id")));
