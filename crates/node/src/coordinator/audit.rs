@@ -14,6 +14,10 @@ use pilgrimage_core::types::Offset;
 /// A new coordinator has taken over what a table said: that is looked at soon.
 const FIRST: Duration = pause(Duration::from_secs(10));
 const EVERY: Duration = pause(Duration::from_secs(600));
+/// A pause is also so many times as long as the last fold, up to `LONGEST_REST`. Otherwise the folds of long logs
+/// would take most of an unoptimised node's CPU.
+const REST_FACTOR: u32 = 50;
+const LONGEST_REST: Duration = Duration::from_secs(30);
 
 /// Builds for tests look all the time: their coordinators do not live long.
 const fn pause(at_work: Duration) -> Duration {
@@ -50,7 +54,8 @@ impl Audit {
             .folding
             .get_or_insert_with(|| fold(log.clone()).boxed());
         let folded = folding.await;
-        (self.folding, self.due) = (None, Instant::now() + EVERY);
+        let rest = (REST_FACTOR * self.due.elapsed()).min(LONGEST_REST);
+        (self.folding, self.due) = (None, Instant::now() + rest.max(EVERY));
         folded
     }
 }
