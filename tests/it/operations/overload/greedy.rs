@@ -122,12 +122,7 @@ impl Greedy {
             }
             Load::Queues => until_refused(load, 8, async || self.queue().await).await,
             Load::Groups => until_refused(load, 8, async || self.group().await).await,
-            Load::Subscriptions => {
-                let url = &self.endpoint.url;
-                let settings = json!({"topics": ["events"], "url": url, "start": "earliest"});
-                let subscription = async || self.create("subscriptions", &settings).await;
-                until_refused(load, 8, subscription).await;
-            }
+            Load::Subscriptions => until_refused(load, 8, async || self.subscription().await).await,
             Load::Schedules => {
                 let settings = json!({"topic": "sink", "record": {"value": "tick"}, "every": "1h"});
                 until_refused(load, 8, async || self.create("schedules", &settings).await).await;
@@ -224,6 +219,15 @@ impl Greedy {
             serve_or_refuse(acquire.json(&json!({"max": 11, "wait": "0s"}))).await;
         }
         is_created
+    }
+
+    /// Beyond the first objects, one subscription in eight has records to send. That is more than the node has
+    /// connections for, while all of them would keep two cores of an unoptimised node busy with their locks.
+    async fn subscription(&self) -> bool {
+        let has_records = self.objects() < 100 || self.names.get().is_multiple_of(8);
+        let start = if has_records { "earliest" } else { "latest" };
+        let settings = json!({"topics": ["events"], "url": self.endpoint.url, "start": start});
+        self.create("subscriptions", &settings).await
     }
 
     /// A group, which setting its offsets creates.
