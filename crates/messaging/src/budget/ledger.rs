@@ -1,7 +1,7 @@
 //! Who holds how much of one budget, and whose turn is next.
 //!
-//! Two rules keep one holder from shutting out the others. Whoever holds the least is served first, by user and then
-//! by task. And whoever already holds something leaves a reserve: a seventh of their holding must stay free.
+//! Two rules keep one holder from shutting out the others. The holder with the least is served first, by user and
+//! then by task. A holder that already has a share leaves a reserve: a seventh of its holding must stay free.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Charges topics, their replicas and the entries of the catalog.
 //!
-//! Whoever proposes such a change first reserves its cost on every live node with a limit. A reservation counts until the
-//! node sees the change, so concurrent requests through different nodes cannot share the last room.
+//! The node that proposes such a change first reserves its cost on every live node with a limit. A reservation counts
+//! until that node sees the change, so concurrent requests through different nodes cannot share the last room.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

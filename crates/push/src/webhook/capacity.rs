@@ -1,6 +1,6 @@
 //! The parts of the node's account that deliveries use, and how a request gets its shares of them.
 //!
-//! Waits have one order: lane, connection, buffers, request, and then lookups or the node's reads. Whoever has
+//! Waits have one order: lane, connection, buffers, request, and then lookups or the node's reads. A request that has
 //! the share for a long response waits only for the endpoint, or for the rest of its request.
 
 use std::pin::pin;
