@@ -54,7 +54,7 @@ pub struct Move<K> {
 }
 
 /// At most `limit` moves towards a cluster in which nodes that leave hold nothing, every
-/// partition has its copies, no two in one rack where that can be, and the open nodes hold as
+/// partition has its copies, spread as evenly over the racks as can be, and the open nodes hold as
 /// many replicas as one another, give or take one. What is urgent comes first; what is even stays
 /// where it is. Partitions whose replicas are being moved count as if they had arrived, and are
 /// left alone; those that somebody has placed are not moved for what nodes carry.
@@ -277,12 +277,16 @@ impl<'a> Plan<'a> {
         if target.pinned {
             return None;
         }
-        let crowded = nodes
-            .iter()
-            .copied()
-            .filter(|id| self.neighbours(*id, nodes) != 0);
-        let from = crowded.max_by_key(|id| (target.leader != Some(*id), self.load(*id), *id))?;
-        (self.neighbours(to, nodes) == 0).then_some((Some(from), Some(to)))
+        let crowding = |id: NodeId| self.neighbours(id, nodes);
+        let from = nodes.iter().copied().max_by_key(|id| {
+            (
+                crowding(*id),
+                target.leader != Some(*id),
+                self.load(*id),
+                *id,
+            )
+        })?;
+        (crowding(to) < crowding(from)).then_some((Some(from), Some(to)))
     }
 
     /// Moves one replica from a node that holds much to one that holds at least two less. The

@@ -94,6 +94,17 @@ fn what_somebody_has_placed_stays_until_it_must_go() {
     assert_eq!(to, [[ids[0], ids[2]]; 3]);
 }
 
+#[test]
+fn five_replicas_end_with_at_most_two_in_each_of_three_racks() {
+    let nodes = open(&loads(&[1, 1, 1, 2, 3, 2]));
+    let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
+    let mut records = [record(&ids[..5])];
+    let moves = rebalance(&nodes, &placed(&records, 5), 9);
+    carry_out(&mut records, &moves);
+    assert_eq!(nodes_of(&records[0]), [1, 2, 6, 4, 5].map(NodeId));
+    assert_eq!(rebalance(&nodes, &placed(&records, 5), 9), []);
+}
+
 fn carry_out(records: &mut [PartitionRecord], moves: &[Move<usize>]) {
     for step in moves {
         let leader = records[step.key].leader;
