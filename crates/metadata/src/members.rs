@@ -97,6 +97,21 @@ pub struct RaftStatus {
     pub lag: BTreeMap<NodeId, Option<u64>>,
 }
 
+impl RaftStatus {
+    /// On the leader: whether a member is close enough to the end of the log to get a vote.
+    #[doc(hidden)]
+    pub fn is_caught_up(&self, id: NodeId) -> bool {
+        self.lag_of(id) <= CAUGHT_UP
+    }
+
+    fn lag_of(&self, id: NodeId) -> u64 {
+        match id == self.node {
+            true => 0,
+            false => self.lag.get(&id).copied().flatten().unwrap_or(u64::MAX),
+        }
+    }
+}
+
 fn node(id: u64) -> NodeId {
     // Members are only ever added under the ids of nodes.
     NodeId(u32::try_from(id).unwrap_or_default())
@@ -252,26 +267,9 @@ impl Store {
         &self,
         ids: impl IntoIterator<Item = NodeId>,
     ) -> Result<(), MembershipError> {
-        let status = self.leading()?;
-        let mut voters = BTreeSet::new();
-        for id in ids {
-            if status.voters.contains(&id) {
-                continue;
-            }
-            if !status.learners.contains(&id) {
-                return Err(MembershipError::NotMember(id));
-            }
-            let lag = status.lag.get(&id).copied().flatten();
-            match lag.unwrap_or(u64::MAX) {
-                ..=CAUGHT_UP => {}
-                lag => return Err(MembershipError::NotCaughtUp { node: id, lag }),
-            }
-            voters.insert(u64::from(id.0));
-        }
-        match voters.is_empty() {
-            true => Ok(()),
-            false => self.change(ChangeMembers::AddVoterIds(voters)).await,
-        }
+        let mut voters = self.leading()?.voters;
+        voters.extend(ids);
+        self.set_voters(voters).await
     }
 
     /// Takes voters' votes; they go on as learners. Refused if the voters that are left could not
@@ -283,20 +281,40 @@ impl Store {
         &self,
         ids: impl IntoIterator<Item = NodeId>,
     ) -> Result<(), MembershipError> {
-        let mut left = self.leading()?.voters;
-        let going = ids.into_iter().filter(|id| left.remove(id));
-        let voters: BTreeSet<u64> = going.map(|id| u64::from(id.0)).collect();
-        if voters.is_empty() {
+        let voters = &self.leading()?.voters - &BTreeSet::from_iter(ids);
+        self.set_voters(voters).await
+    }
+
+    /// Makes exactly these members the voters, in one joint change. The other voters go on as learners. Refused
+    /// unless the new ones have caught up, and a majority of all responds.
+    ///
+    /// # Errors
+    /// See [`MembershipError`].
+    #[boxed]
+    #[doc(hidden)]
+    pub async fn set_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), MembershipError> {
+        let status = self.leading()?;
+        if voters == status.voters {
             return Ok(());
         }
-        let alive = self.count_alive(&left).await;
-        if alive <= left.len() / 2 {
+        for id in &voters - &status.voters {
+            if !status.learners.contains(&id) {
+                return Err(MembershipError::NotMember(id));
+            }
+            if !status.is_caught_up(id) {
+                let lag = status.lag_of(id);
+                return Err(MembershipError::NotCaughtUp { node: id, lag });
+            }
+        }
+        let alive = self.count_alive(&voters).await;
+        if alive <= voters.len() / 2 {
             return Err(MembershipError::NoMajority {
-                voters: left.len(),
+                voters: voters.len(),
                 alive,
             });
         }
-        self.change(ChangeMembers::RemoveVoters(voters)).await
+        let voters = voters.iter().map(|id| u64::from(id.0)).collect();
+        self.change(ChangeMembers::ReplaceAllVoters(voters)).await
     }
 
     /// Ends a change of the voters that was begun and not ended, because who drove it went away.

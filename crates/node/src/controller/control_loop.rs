@@ -394,7 +394,7 @@ impl Reign {
         let change = match status.is_changing {
             // A change whose driver went away half way: nothing else can begin before it ends.
             true => Some(voters::Change::Finish),
-            false => voters::change(view, &status.voters, &status.learners, local.id()),
+            false => voters::change(view, &status),
         };
         let Some(change) = change else {
             if let Some(forget) = self.forgetting.next(view, &status, now) {
@@ -417,8 +417,7 @@ impl Reign {
                     let address = address.unwrap_or_default();
                     store.add_learner(node, &address).await
                 }
-                voters::Change::Promote(nodes) => store.promote(nodes).await,
-                voters::Change::Demote(nodes) => store.demote(nodes).await,
+                voters::Change::Voters(nodes) => store.set_voters(nodes).await,
                 voters::Change::HandOver(node) => store.transfer_leadership(node).await,
                 voters::Change::Finish => store.finish_change().await,
             };
