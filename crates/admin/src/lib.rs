@@ -381,6 +381,8 @@ impl Admin {
         };
         status.findings = health::findings(&status, &ailing);
         status.findings.extend(time);
+        let racks = health::racks::findings(&status.nodes, &view);
+        status.findings.extend(racks);
         let (holds, delays) = (view.catalog.holds(), self.controller.slow_nodes.delays());
         let slow = health::slow_nodes::findings(&status.nodes, &holds, &delays);
         // First, because they explain why replicas are not in sync.

@@ -27,6 +27,7 @@ mod panics;
 mod pause;
 mod planned;
 mod queues;
+mod racks;
 mod restore;
 mod rewriting;
 mod rolling;

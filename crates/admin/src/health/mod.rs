@@ -5,6 +5,7 @@ mod damage;
 pub(super) mod incomplete_restore;
 pub(super) mod misplaced_keys;
 pub(super) mod object_store;
+pub(super) mod racks;
 mod replicas;
 pub(super) mod slow_nodes;
 #[cfg(test)]

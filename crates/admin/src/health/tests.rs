@@ -576,3 +576,58 @@ fn damaged_records_are_named_with_what_can_be_done() {
         expected.map(|(how, text, node)| (how, text.to_owned(), node))
     );
 }
+
+/// Nodes in the racks of these letters, or in none for `-`.
+fn in_racks(racks: &str, voters: &[usize]) -> ClusterStatus {
+    let mut status = cluster(racks.len() as u32);
+    for (id, rack) in (1..).zip(racks.chars()) {
+        status.entry(id).rack = (rack != '-').then(|| rack.to_string());
+        status.nodes[id - 1].voter = voters.contains(&id);
+    }
+    status
+}
+
+#[test]
+fn a_rack_that_the_quorum_needs_is_named() {
+    let found = |status: &ClusterStatus| racks::Racks::of(&status.nodes)?.quorum();
+    let stops = |severity, racks: &str| {
+        let rest = "would stop the cluster: no majority of the 3 voters would be left";
+        finding(severity, &format!("the loss of rack {racks} {rest}"))
+    };
+    let moves = "votes move by themselves once three racks have active nodes";
+    assert_eq!(
+        found(&in_racks("aabc", &[1, 2, 3])),
+        Some(stops(Warning, "a").hint(moves))
+    );
+    assert_eq!(
+        found(&in_racks("abb", &[1, 2, 3])),
+        Some(stops(Notice, "b").hint("start a node in a third rack"))
+    );
+    for racks in ["abca", "aaa", "---", "ab-"] {
+        assert_eq!(found(&in_racks(racks, &[1, 2, 3])), None, "{racks}");
+    }
+    let mut status = in_racks("abc", &[1, 2, 3]);
+    status.lose(3);
+    assert_eq!(found(&status), Some(stops(Warning, "a or b").hint(moves)));
+    status.lose(2);
+    assert_eq!(found(&status), None);
+}
+
+#[test]
+fn a_partition_depends_on_a_rack_until_its_new_replica_is_in_sync() {
+    let status = in_racks("aabc", &[1, 3, 4]);
+    let found = |it: &Ailing| {
+        let all = [(it.partition.clone(), &*it.record, it.min_insync)];
+        let racks = racks::Racks::of(&status.nodes)?;
+        Some(racks.partitions(all.into_iter())?.text)
+    };
+    let mut moving = partition(0, &[1, 2, 3, 4], Some(1), &[1, 2, 3], &[]);
+    Arc::make_mut(&mut moving.record).adding = [NodeId(4)].into();
+    let text = format!(
+        "the loss of rack a would stop writes to partition {}: too few replicas would be left",
+        moving.partition
+    );
+    assert_eq!(found(&moving), Some(text));
+    Arc::make_mut(&mut moving.record).isr = (1..=4).map(NodeId).collect();
+    assert_eq!(found(&moving), None);
+}
