@@ -62,6 +62,7 @@ capabilities! {
     6 ExpiredBacklogs   "The request that expires a queue's messages below an offset."
     6 FilterHistory     "A subscription's earlier filters, and the request that prunes them."
     6 FinalTrims        "The start offsets that trims commit in the metadata."
+    6 FollowerFetches   "Leaders send Kafka consumers to followers. An older follower would refuse them."
     6 MemoryAccounts    "The requests that reserve memory for a new object on a node, and that report its account."
     6 MessageNumbering  "Whether the message indexes of a Protobuf schema count the entry types of maps."
     6 ParkedStates      "Queues park retries and other tracked messages, and store their states in a packed form."
