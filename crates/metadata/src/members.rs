@@ -357,8 +357,8 @@ impl Store {
     }
 
     /// The process that led the metadata has ended, beyond doubt. Nobody waits for its lease to run
-    /// out, which is for a leader that lives and is not heard: the first of the other voters stands
-    /// for election at once, and those who know of the end let it.
+    /// out, which is for a leader that lives and is not heard: the first of the other voters that is not
+    /// held out stands for election at once, and those who know of the end let it.
     #[boxed]
     pub async fn leader_has_ended(&self, leader: NodeId) {
         let (vote, seen) = {
@@ -368,7 +368,9 @@ impl Store {
         };
         let mut others = self.status().voters;
         others.remove(&leader);
-        let (Some(heir), true) = (others.first(), seen == Some(leader.0.into())) else {
+        let held = self.catalog().holds().nodes();
+        let heir = others.iter().min_by_key(|id| held.contains(id));
+        let (Some(heir), true) = (heir, seen == Some(leader.0.into())) else {
             return;
         };
         let own = self.inner.node;

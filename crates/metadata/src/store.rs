@@ -167,6 +167,7 @@ pub(super) struct Inner {
     pub(super) raft: Raft<Types, Machine>,
     /// A handle that only reads.
     pub(super) log: RaftLog,
+    pub(super) elections: raft::Elections,
     applying: watch::Sender<()>,
     pub(super) owner: mpsc::Sender<Message>,
     pub(super) view: watch::Receiver<Arc<View>>,
@@ -311,6 +312,7 @@ impl Store {
             node,
             raft,
             log: log_reader,
+            elections: raft::Elections::new(options.lease),
             applying,
             owner: owner.clone(),
             view: news.view,
@@ -324,7 +326,8 @@ impl Store {
         let weak = Arc::downgrade(&inner);
         tokio::spawn(async move {
             let told = propose::tell_checksums(weak.clone(), news.checksum);
-            tokio::join!(supervise(weak, owner, lead), told);
+            let paced = raft::pace_elections(weak.clone());
+            tokio::join!(supervise(weak, owner, lead), told, paced);
         });
         if voters == [raft_id] {
             // Nobody else can be elected: there is nothing to wait for.
@@ -444,6 +447,11 @@ impl Store {
             // It must not vote, nor confirm anything.
             _ if self.has_reverted() => Err(HandleError::Reverted),
             rpc => {
+                if rpc == RaftRpc::PreVote
+                    && let Some(refusal) = raft::refuse_held_out(&self.inner, &body)?
+                {
+                    return Ok(refusal);
+                }
                 let answer = raft::handle(&self.inner.raft, rpc, &body).await;
                 if let Err(HandleError::Reverted) = answer {
                     self.inner.reverted.store(true, Ordering::Relaxed);

@@ -10,6 +10,8 @@
 //! synced.
 
 pub mod control;
+#[doc(hidden)]
+pub mod election;
 mod epochs;
 mod fetch;
 mod follower;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use uuid::Uuid;
 
 use super::record::{Encoded, Record};
@@ -36,6 +36,7 @@ pub(crate) struct RaftLog {
     // Held only to look or to change, never across an await.
     memory: Arc<Mutex<Memory>>,
     queue: mpsc::Sender<Request>,
+    storing_vote: watch::Sender<bool>,
 }
 
 /// An opened log.
@@ -79,6 +80,7 @@ impl RaftLog {
             log: Self {
                 memory: Arc::new(Mutex::new(memory)),
                 queue,
+                storing_vote: watch::Sender::new(false),
             },
             ended,
         })
@@ -87,6 +89,11 @@ impl RaftLog {
     /// The last entry, or what was purged last.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.memory().last
+    }
+
+    /// Whether Raft is waiting for a vote to become durable. It handles no message meanwhile.
+    pub(crate) fn storing_vote(&self) -> watch::Receiver<bool> {
+        self.storing_vote.subscribe()
     }
 
     /// About how much memory the entries take.
@@ -241,6 +248,7 @@ impl RaftLogStorage<Types> for RaftLog {
         Self {
             memory: self.memory.clone(),
             queue: mpsc::channel(1).0,
+            storing_vote: self.storing_vote.clone(),
         }
     }
 
@@ -255,7 +263,9 @@ impl RaftLogStorage<Types> for RaftLog {
             self.send(vec![(record, encoded)], Done::Reply(reply))
                 .await?;
         } else {
+            self.storing_vote.send_replace(true);
             self.write(Record::Vote(*vote)).await?;
+            self.storing_vote.send_replace(false);
         }
         self.memory().vote = Some(*vote);
         Ok(())

@@ -4,7 +4,9 @@
 //! of the files, `recovery` reads them, `writer` writes them, `guard` tells whether they are all
 //! there, and `log` is what openraft sees of them. `machine`, `snapshot` and `rows` are its way to
 //! the state, `network` that to other nodes, and `wire` keeps their messages in the released format.
+//! `election` decides when openraft may start an election.
 
+mod election;
 mod guard;
 mod log;
 mod machine;
@@ -32,6 +34,7 @@ use super::topic_change::TopicChange;
 use pilgrimage_core::tier::Commit;
 use pilgrimage_core::types::{CleanupPatch, TierPatch};
 
+pub(super) use election::{Elections, pace_elections, refuse_held_out};
 pub(super) use guard::NAME as GUARD;
 pub(super) use log::{Opened as OpenedLog, RaftLog};
 pub(super) use machine::{Machine, encode_state};
