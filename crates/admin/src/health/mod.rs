@@ -130,6 +130,11 @@ impl Judge<'_> {
         if self.status.controller.is_none() {
             let hint = match voters.len() {
                 0 => None,
+                _ if majority <= voters.len() - silent.len() => Some(
+                    "a quorum of the voters responds, so wait for their election. If it takes long, check their \
+                     disks, the links between them and round_trip_ms"
+                        .into(),
+                ),
                 _ => Some(format!(
                     "a quorum needs {majority} of the {} ({}); start those that are down. If a majority \
                      is permanently lost: pilgrimage cluster recover --help",

@@ -297,6 +297,14 @@ fn metadata_that_nobody_leads_comes_first() {
 }
 
 #[test]
+fn recovery_is_not_advised_while_a_quorum_responds() {
+    let mut status = cluster(3);
+    status.controller = None;
+    let hint = findings(&status, &[]).remove(0).hint.unwrap();
+    assert!(hint.starts_with("a quorum of the voters responds") && !hint.contains("recover"));
+}
+
+#[test]
 fn gossip_that_does_not_arrive_is_said_of_who_is_not_heard() {
     let mut status = cluster(3);
     for node in &mut status.nodes[..2] {

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::join::{AGAIN, DOUBT, SEARCH, STRANGER, Silence};
+use super::join::{AGAIN, DOUBT, STRANGER, Silence};
 use super::strangers::describe;
 use crate::node::Node;
 use crate::partition;
 use pilgrimage_cluster::Probe;
 use pilgrimage_core::types::{Incarnation, NodeId};
-use pilgrimage_metadata::{Command, KEEP_STORAGE, Registration};
+use pilgrimage_metadata::{Command, Registration};
 
 /// After an outage of all nodes the metadata still calls them live. Whoever registers leaves the in-sync
 /// sets of its partitions to the others, and where one is enough, a dead one would be all that is left of
@@ -87,23 +87,16 @@ const ELECTION: Duration = Duration::from_secs(3);
 const PROBES: usize = 3;
 const PROBE: Duration = Duration::from_millis(500);
 
-/// A node's wait for the rest of its cluster.
+/// Why a node waits although its peers respond.
+const UNCONFIRMED: &str = "a quorum of the voters responds, but has not confirmed it yet; check their disks and \
+                           round_trip_ms";
+
+/// A node's wait for the rest of its cluster. It has no deadline: the others may be late, or their disks slow.
+#[derive(Default)]
 pub(super) struct Vigil {
     silence: Silence,
-    /// When it is given up, if the others are there.
-    deadline: Instant,
     /// Since when all others have another secret.
     estranged: Option<Instant>,
-}
-
-impl Default for Vigil {
-    fn default() -> Self {
-        Self {
-            silence: Silence::default(),
-            deadline: Instant::now() + SEARCH,
-            estranged: None,
-        }
-    }
 }
 
 impl Vigil {
@@ -145,26 +138,26 @@ impl Vigil {
             }
         }
         let missing = missing.join(", ");
+        let are_too_few = 2 * there <= voters.len();
         local.options().waits.send_replace(match missing.as_str() {
-            "" => String::new(),
+            "" if are_too_few => String::new(),
+            "" => format!("it waits for its registration: {UNCONFIRMED}"),
             missing => format!("it waits for other nodes of its cluster: {missing}{foreign}"),
         });
-        self.silence
-            .told(|| match missing.is_empty() && strangers.is_empty() {
-                true => tracing::warn!(reason, "cannot start yet"),
-                false => tracing::warn!(
-                    reason,
-                    missing,
-                    with_another_secret = strangers.join(", "),
-                    "waiting for its cluster: a quorum of the voters must run. If they are permanently \
-                     lost, see `pilgrimage cluster recover --help`{foreign}"
-                ),
-            });
-        let are_too_few = 2 * there <= voters.len();
-        // Nothing is wrong with a node that is early: it waits for as long as it takes.
-        if are_too_few {
-            self.deadline = Instant::now() + SEARCH;
-        }
+        self.silence.told(|| match are_too_few {
+            false => tracing::warn!(
+                reason,
+                missing,
+                "waiting for its registration: {UNCONFIRMED}{foreign}"
+            ),
+            true => tracing::warn!(
+                reason,
+                missing,
+                with_another_secret = strangers.join(", "),
+                "waiting for its cluster: a quorum of the voters must run. If they are permanently \
+                 lost, see `pilgrimage cluster recover --help`{foreign}"
+            ),
+        });
         // While some are just missing, the one with the wrong secret may as well be the other.
         let estranged = strangers
             .first()
@@ -176,13 +169,7 @@ impl Vigil {
             (Some(_), since) => self.estranged = since.or(Some(Instant::now())),
             (None, _) => self.estranged = None,
         }
-        match self.deadline <= Instant::now() {
-            true => Err(format!(
-                "{reason}. If its storage was restored from an older copy, it cannot rejoin the cluster \
-                 as it is. {KEEP_STORAGE}"
-            )),
-            false => Ok(()),
-        }
+        Ok(())
     }
 }
 
