@@ -7,7 +7,7 @@ use super::{Finding, warning};
 use crate::NodeDescription;
 use pilgrimage_core::replication::slow::{Cause, Delays, Hold, Holds};
 use pilgrimage_core::types::NodeId;
-use pilgrimage_node::controller::slow_flush_ms;
+use pilgrimage_node::controller::{long_stalls_ms, slow_flush_ms};
 
 /// The nodes that are held out, and the disks that are slow although their node is not: it may be the only one, or all
 /// disks may be slow.
@@ -18,19 +18,15 @@ pub(crate) fn findings(
 ) -> Vec<Finding> {
     let findings = nodes.iter().filter_map(|node| {
         let (id, name) = (node.entry.id, &node.name);
-        let flush_ms = delays.get(&id).and_then(slow_flush_ms);
         let (cause, text) = match holds.current().find(|(held, _)| *held == id) {
             Some((_, hold)) => (hold.slowness.cause, held_out(name, hold)),
-            None => {
-                let flush = format!("a flush takes {} ms or more", flush_ms?);
-                (
-                    Cause::Disk,
-                    format!("the disk of node {name} is slow: {flush}"),
-                )
-            }
+            None => (Cause::Disk, slow_disk(name, delays.get(&id)?)?),
         };
         let hint = match cause {
-            Cause::Disk => "check the disk's health, and its limits on IOPS and throughput",
+            Cause::Disk | Cause::Stalls => {
+                "check the disk's health, and its limits on IOPS and throughput"
+            }
+            Cause::Full => "free some space on its disk, or enlarge it",
             Cause::Cpu => "check the node's CPU limit, and its host for swapping and other load",
             Cause::Network => "check the node's link; if it is just far away, raise round_trip_ms",
         };
@@ -43,8 +39,27 @@ pub(crate) fn findings(
     findings.collect()
 }
 
+fn slow_disk(name: &str, delays: &Delays) -> Option<String> {
+    let what = match slow_flush_ms(delays) {
+        Some(ms) => format!("a flush takes {ms} ms or more"),
+        None => format!(
+            "three flushes within a minute took {} ms or more",
+            long_stalls_ms(delays)?
+        ),
+    };
+    Some(format!("the disk of node {name} is slow: {what}"))
+}
+
 fn held_out(name: &str, hold: &Hold) -> String {
     let what = match hold.slowness.cause {
+        Cause::Full => {
+            return format!(
+                "the disk of node {name} is full. The node is held out of leaderships and in-sync sets until it has \
+                 had free space for {}",
+                span(hold.probation_ms())
+            );
+        }
+        Cause::Stalls => "its disk stalled three times within a minute, for at least",
         Cause::Disk => "a flush of its disk took",
         Cause::Cpu => "it waited for a CPU for",
         Cause::Network => "a round trip over its network took",

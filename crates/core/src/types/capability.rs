@@ -58,6 +58,7 @@ capabilities! {
     5 UncleanEpochs     "A transactional id stores the unclean elections of its partitions."
 
     6 DetachedTopics    "The cancellations of topics that were removed from a queue, and their requests."
+    6 DiskFaults        "Holds for full and stuttering disks, and new partitions that start without the nodes that are held out."
     6 EarlierTimings    "A schedule's earlier timings that have unwritten times."
     6 ExpiredBacklogs   "The request that expires a queue's messages below an offset."
     6 FilterHistory     "A subscription's earlier filters, and the request that prunes them."

@@ -11,8 +11,8 @@ use crate::view::{Key, NodeEntry, NodeStatus, TopicEntry};
 use pilgrimage_core::placement::{self, NodeLoad};
 use pilgrimage_core::replication::control::{self, AlterAnswer, AlterPartition, Standing};
 use pilgrimage_core::types::{
-    Incarnation, LeaderEpoch, NodeId, Offset, Partition, PartitionEpoch, PartitionRecord, Replica,
-    Timestamp, TopicId, TopicSettings, limits,
+    Capability, Incarnation, LeaderEpoch, NodeId, Offset, Partition, PartitionEpoch,
+    PartitionRecord, Replica, Timestamp, TopicId, TopicSettings, limits,
 };
 
 /// Who is who, after what the command did to nodes.
@@ -109,6 +109,10 @@ impl State {
     ) {
         let (nodes, generation) = (self.known_nodes(), self.number());
         let epoch = self.new_epoch();
+        let held = match self.view.catalog.allows(Capability::DiskFaults) {
+            true => self.view.catalog.holds().nodes(),
+            false => BTreeSet::new(),
+        };
         for (partition, place) in (first..).map(Partition).zip(places) {
             let replicas: Vec<Replica> = place
                 .into_iter()
@@ -117,6 +121,11 @@ impl State {
             let mut record = control::create(&replicas, epoch, |id| nodes.is_live(id));
             record.added_at = added_at;
             record.first_epoch = epoch;
+            // E10: a node with a full disk would refuse the first records.
+            let record = self
+                .view
+                .without_held(topic, &record, &held)
+                .unwrap_or(record);
             self.put_partition((topic, partition), record, changes);
         }
     }

@@ -21,7 +21,7 @@ mod wiped;
 
 pub use auto_replication::spread;
 pub use heartbeat::Heartbeat;
-pub use slow_nodes::{ExchangeDelays, HoldOut, SlowNodes, slow_flush_ms};
+pub use slow_nodes::{ExchangeDelays, HoldOut, SlowNodes, long_stalls_ms, slow_flush_ms};
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::Slowness;
+use super::{Cause, Slowness};
 use crate::types::{NodeId, Timestamp};
 
 /// For how long a node must keep up to end its first hold. Each further hold doubles that.
@@ -24,9 +24,12 @@ pub struct Hold {
 }
 
 impl Hold {
-    /// For how long the node must keep up before it returns.
+    /// For how long the node must keep up before it returns. Free space is measured exactly, so it needs no longer proof.
     pub fn probation_ms(&self) -> u64 {
-        FIRST_PROBATION_MS << self.relapses.min(MOST_DOUBLINGS)
+        match self.slowness.cause {
+            Cause::Full => FIRST_PROBATION_MS,
+            _ => FIRST_PROBATION_MS << self.relapses.min(MOST_DOUBLINGS),
+        }
     }
 }
 
@@ -75,9 +78,10 @@ impl Recovery {
         for (node, slowness) in slow.filter(|(node, _)| members.contains(node)) {
             is_another_slow = true;
             if !held.contains(&node) {
-                let relapses = next
-                    .get(&node)
-                    .map_or(0, |it| it.relapses.saturating_add(1));
+                let relapses = next.get(&node).map_or(0, |last| {
+                    let was_slow = last.slowness.cause != Cause::Full;
+                    last.relapses.saturating_add(was_slow.into())
+                });
                 let hold = Hold {
                     slowness,
                     relapses,

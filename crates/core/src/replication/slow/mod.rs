@@ -5,13 +5,15 @@
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
 mod holds;
+mod stalls;
 #[cfg(test)]
 mod tests;
 mod verdict;
 mod window;
 
 pub use holds::{Hold, Holds, Recovery};
-pub use verdict::{Cause, Delays, HUNG_MS, Slowness, hangs_alone, judge};
+pub use stalls::Stalls;
+pub use verdict::{Cause, Delays, HUNG_MS, Slowness, disk_fault, hangs_alone, judge};
 pub use window::{Delay, Window};
 
 use std::collections::BTreeSet;
@@ -24,13 +26,18 @@ pub fn are_enough(in_sync: usize, min_insync: u32) -> bool {
     min_insync.max(2) as usize <= in_sync
 }
 
-/// E10: the voter that takes the role of a slow controller. None unless the `fast` voters are a quorum: an election
-/// that needs a slow vote may never end.
-pub fn next_controller(voters: &BTreeSet<NodeId>, fast: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-    let fast = Vec::from_iter(voters.iter().copied().filter(|voter| fast(*voter)));
-    fast.first()
-        .copied()
-        .filter(|_| voters.len() < 2 * fast.len())
+/// E10: the `fast` voter that takes the role of a slow controller, preferably one that is not `held` out. None unless
+/// the voters that `can_vote` are a quorum: an election does not end while it needs a disk that hangs.
+pub fn next_controller(
+    voters: &BTreeSet<NodeId>,
+    held: &BTreeSet<NodeId>,
+    fast: impl Fn(NodeId) -> bool,
+    can_vote: impl Fn(NodeId) -> bool,
+) -> Option<NodeId> {
+    let voting = Vec::from_iter(voters.iter().copied().filter(|voter| can_vote(*voter)));
+    let candidates = voting.iter().copied().filter(|voter| fast(*voter));
+    let successor = candidates.min_by_key(|voter| held.contains(voter));
+    successor.filter(|_| voters.len() < 2 * voting.len())
 }
 
 /// E10: gives the leadership of `node` to another in-sync replica that `may_lead`, and removes the node from the ISR

@@ -182,7 +182,84 @@ fn a_held_node_gives_up_its_leadership_and_leaves_only_an_isr_that_can_spare_it(
 }
 
 #[test]
-fn a_slow_controller_keeps_its_role_unless_the_fast_voters_are_a_quorum() {
-    let next = |fast: &[u32]| next_controller(&NODES.into(), |it| fast.contains(&it.0));
-    assert_eq!([next(&[1, 2]), next(&[2])], [Some(NodeId(1)), None]);
+fn a_slow_controller_gives_its_role_to_a_fast_voter_if_a_quorum_can_vote() {
+    let next = |held: &[u32], fast: &[u32], voting: &[u32]| {
+        let held = held.iter().copied().map(NodeId).collect();
+        let (fast, can_vote) = (
+            |it: NodeId| fast.contains(&it.0),
+            |it: NodeId| voting.contains(&it.0),
+        );
+        next_controller(&NODES.into(), &held, fast, can_vote).map(|it| it.0)
+    };
+    assert_eq!(next(&[], &[1, 2], &[1, 2]), Some(1));
+    assert_eq!(next(&[1], &[1, 2], &[1, 2]), Some(2));
+    assert_eq!(next(&[3], &[2], &[2, 3]), Some(2));
+    assert_eq!(next(&[3], &[2], &[2]), None);
+}
+
+#[test]
+fn a_full_disk_is_held_out_if_most_others_have_space_and_returns_after_ten_seconds_each_time() {
+    let verdicts = |full: &[u32]| {
+        let delays = |node: NodeId| Delays {
+            is_full: full.contains(&node.0),
+            ..Delays::default()
+        };
+        let all = BTreeMap::from(NODES.map(|node| (node, delays(node))));
+        NODES.map(|node| disk_fault(node, &all))
+    };
+    let causes = verdicts(&[3]).map(|it| it.map(|it| it.cause));
+    assert_eq!(causes, [None, None, Some(Cause::Full)]);
+    assert_eq!([verdicts(&[2, 3]), verdicts(&[1, 2, 3])], [[None; 3]; 2]);
+    let mut cluster = Cluster::default();
+    for _ in 0..3 {
+        assert!(cluster.second(&verdicts(&[3])));
+        assert_eq!((0..).take_while(|_| cluster.second(&[None; 3])).count(), 10);
+    }
+    assert_eq!(cluster.relapse([None; 3]), 10);
+}
+
+/// Probes three disks for three minutes, and returns each second in which a node stutters. `flush` says how long a
+/// flush takes that a node begins at some millisecond.
+fn stuttering(flush: impl Fn(NodeId, u64) -> u64) -> BTreeSet<(u64, NodeId)> {
+    let mut all = BTreeMap::from(NODES.map(|node| (node, Delays::default())));
+    // Each probe has the start of its current flush.
+    let mut probes = NODES.map(|it| (u64::from(it.0) * 60, Stalls::default(), Window::default()));
+    let mut found = BTreeSet::new();
+    for now in (0..180_000).step_by(100) {
+        for (node, (began, stalls, window)) in NODES.into_iter().zip(&mut probes) {
+            let took = flush(node, *began);
+            if *began + took <= now {
+                let delays = all.get_mut(&node).unwrap();
+                window.push(took as u32, 200 + took as u32);
+                (delays.flush_stalls, delays.flush) =
+                    (stalls.push(took as u32, now), window.summary());
+                *began += took + 200;
+            }
+        }
+        let faulty = NODES
+            .into_iter()
+            .filter(|node| disk_fault(*node, &all).is_some());
+        found.extend(faulty.map(|node| (now / 1000, node)));
+    }
+    found
+}
+
+#[test]
+fn a_disk_stutters_from_its_third_stall_until_a_minute_after_it_recovers_unless_others_stall_too() {
+    for period in [3_000, 5_000, 11_000, 19_000] {
+        for length in [800, 1_500, 1_900] {
+            let stalls = |at: u64| match (period..100_000).contains(&at) {
+                true => u64::saturating_sub(length, at % period).max(2),
+                false => 2,
+            };
+            let found = stuttering(|node, at| if node == SLOW { stalls(at) } else { 2 });
+            let ((first, _), (last, _)) = (*found.first().unwrap(), *found.last().unwrap());
+            assert_eq!(found, (first..=last).map(|it| (it, SLOW)).collect());
+            assert!((3 * period / 1000..=3 * period / 1000 + 2).contains(&first));
+            assert!((100..160).contains(&last), "{period} {length}: {last}");
+            assert_eq!(stuttering(|_, at| stalls(at)), BTreeSet::new());
+        }
+    }
+    let stays_slow = |node, at| if node == SLOW && at < 30_000 { 900 } else { 2 };
+    assert_eq!(stuttering(stays_slow), BTreeSet::new());
 }

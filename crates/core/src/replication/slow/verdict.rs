@@ -13,6 +13,8 @@ const FACTOR: u32 = 4;
 const NOTICEABLE_MS: u32 = 50;
 /// A disk hangs if one flush takes this long.
 pub const HUNG_MS: u32 = 2_000;
+/// A disk stutters if it stalls for this long three times in a minute.
+const STALL_MS: u32 = 500;
 
 /// What a node has measured.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -27,6 +29,12 @@ pub struct Delays {
     pub round_trips: BTreeMap<NodeId, Delay>,
     /// The node's own work delays its responses, so round trips say nothing about its network.
     pub is_busy: bool,
+    /// The three longest stalls of the disk in the last minute, longest first.
+    #[serde(default)]
+    pub flush_stalls: [u32; 3],
+    /// The node refuses records for lack of disk space.
+    #[serde(default)]
+    pub is_full: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +43,10 @@ pub enum Cause {
     Disk,
     Cpu,
     Network,
+    /// The disk stalls again and again. From cluster level 6.
+    Stalls,
+    /// The disk is full, and there are no delays to compare. From cluster level 6.
+    Full,
 }
 
 /// Why a node is slow: its delay, and the same delay of its peers.
@@ -71,6 +83,30 @@ pub fn judge(node: NodeId, all: &BTreeMap<NodeId, Delays>, round_trip_ms: u32) -
         .or_else(|| compare(Cause::Disk, own.flush.sustained, NOTICEABLE_MS, &flush))
         .or_else(|| hangs_alone(node, all, HUNG_MS))
         .or_else(network)
+}
+
+/// Whether the disk of `node` is full or stutters, while most other disks are not.
+pub fn disk_fault(node: NodeId, all: &BTreeMap<NodeId, Delays>) -> Option<Slowness> {
+    let own = all.get(&node)?;
+    let is_full = |peer| all.get(&peer).map(|it| u32::from(it.is_full));
+    if own.is_full && of_peers(node, all, &is_full) == Some(0) {
+        return Some(Slowness {
+            cause: Cause::Full,
+            delay_ms: 0,
+            peers_ms: 0,
+        });
+    }
+    // Peers that share the stalls may not have reported the third yet, and one stall of theirs excuses nothing.
+    let second = |peer| {
+        all.get(&peer)
+            .map(|it| it.flush_stalls[1].max(it.flush.sustained))
+    };
+    let (delay_ms, peers_ms) = (own.flush_stalls[2], of_peers(node, all, &second)?);
+    (STALL_MS.max(peers_ms.saturating_mul(FACTOR)) <= delay_ms).then_some(Slowness {
+        cause: Cause::Stalls,
+        delay_ms,
+        peers_ms,
+    })
 }
 
 /// Whether one flush of `node` has taken `least_ms` so far, while most other disks have had no such flush.

@@ -13,7 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 
-use super::{INTERVAL, is_recent, millis, slow_flush_ms};
+use super::{INTERVAL, is_disk_slow, is_recent, millis};
 use crate::controller::Controller;
 use crate::controller::peer_probe::{FEW, neighbours};
 use crate::node::Node;
@@ -90,8 +90,9 @@ pub(super) async fn run(controller: Arc<Controller>) {
         if std::mem::replace(&mut was_abandoned, is_abandoned) != is_abandoned {
             abandon_partitions(local, is_abandoned);
         }
-        let is_disk_slow = own.delays.as_ref().and_then(slow_flush_ms).is_some();
-        if !is_recent(activity.wrote) && own.held.is_empty() && !is_disk_slow {
+        let has_fault = own.delays.as_ref().is_some_and(is_disk_slow)
+            || local.space().is_short() && 1 < local.view().nodes().len();
+        if !is_recent(activity.wrote) && own.held.is_empty() && !has_fault {
             peers.round_trips.clear();
             continue;
         }

@@ -2,7 +2,7 @@
 //! [`pilgrimage_core::replication::slow`].
 //!
 //! `probe` measures this node, `exchange` swaps the results with its peers, and `referee` acts on them at the
-//! controller. Nothing is measured or sent while no records are written.
+//! controller. Nothing is measured or sent while no records are written and no disk is slow or full.
 
 mod exchange;
 mod probe;
@@ -30,6 +30,8 @@ const INTERVAL: Duration = Duration::from_millis(200);
 const RECENT: Duration = Duration::from_secs(5);
 /// A flush that operators are told of, whatever the other disks do.
 const SLOW_FLUSH_MS: u32 = 250;
+/// The same for a stall that comes three times in a minute.
+const LONG_STALL_MS: u32 = 1_000;
 
 /// The latest delays of this node and its peers.
 #[derive(Default)]
@@ -57,6 +59,15 @@ fn millis(duration: Duration) -> u32 {
 pub fn slow_flush_ms(delays: &Delays) -> Option<u32> {
     let hung = Some(delays.flushing_ms).filter(|ms| HUNG_MS <= *ms);
     hung.max(Some(delays.flush.sustained).filter(|ms| SLOW_FLUSH_MS <= *ms))
+}
+
+/// How long the repeated stalls of a node's disk take, if that is too long for any disk.
+pub fn long_stalls_ms(delays: &Delays) -> Option<u32> {
+    Some(delays.flush_stalls[2]).filter(|ms| LONG_STALL_MS <= *ms)
+}
+
+fn is_disk_slow(delays: &Delays) -> bool {
+    slow_flush_ms(delays).or(long_stalls_ms(delays)).is_some()
 }
 
 impl SlowNodes {
@@ -107,16 +118,18 @@ impl Controller {
         let (own, holds) = (self.node.id(), self.node.store().catalog().holds());
         let held = holds.current().find(|(node, _)| *node == own);
         // A node whose disk hangs cannot apply its own hold.
-        let disk = self.slow_nodes.of(own).as_ref().and_then(slow_flush_ms);
+        let disk = self.slow_nodes.of(own).filter(is_disk_slow);
         let cause = held
             .map(|(_, it)| it.slowness.cause)
             .or(disk.map(|_| Cause::Disk));
-        for (label, each) in [
-            ("disk", Cause::Disk),
-            ("cpu", Cause::Cpu),
-            ("network", Cause::Network),
-        ] {
-            metrics::gauge!(NODE_SLOW, "cause" => label).set(f64::from(cause == Some(each)));
+        let current = cause.map(|cause| match cause {
+            Cause::Disk | Cause::Stalls => "disk",
+            Cause::Full => "full",
+            Cause::Cpu => "cpu",
+            Cause::Network => "network",
+        });
+        for label in ["disk", "full", "cpu", "network"] {
+            metrics::gauge!(NODE_SLOW, "cause" => label).set(f64::from(current == Some(label)));
         }
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::{INTERVAL, millis};
 use crate::controller::Controller;
-use pilgrimage_core::replication::slow::Window;
+use pilgrimage_core::replication::slow::{Stalls, Window};
 
 /// The file in the storage directory that is flushed.
 const FILE: &str = "flush-probe";
@@ -28,14 +28,21 @@ pub(super) async fn run(controller: Arc<Controller>) {
     });
     // A disk that is full or failing is reported by the writes themselves.
     let file = file.await.ok().and_then(Result::ok);
+    // The stalls outlast a pause in the writes.
+    let (mut flush_stalls, origin) = (Stalls::default(), Instant::now());
     loop {
-        measure(&controller, file.as_ref()).await;
+        measure(&controller, file.as_ref(), &mut flush_stalls, origin).await;
         tokio::time::sleep(INTERVAL).await;
     }
 }
 
 /// Takes samples for as long as they are wanted.
-async fn measure(controller: &Controller, file: Option<&Arc<File>>) {
+async fn measure(
+    controller: &Controller,
+    file: Option<&Arc<File>>,
+    flush_stalls: &mut Stalls,
+    origin: Instant,
+) {
     let (known, own) = (&controller.slow_nodes, controller.node.id());
     let (mut flushes, mut stalls) = (Window::default(), Window::default());
     while known.is_measuring() {
@@ -50,12 +57,13 @@ async fn measure(controller: &Controller, file: Option<&Arc<File>>) {
             }
             known.update(own, |delays| delays.flushing_ms = millis(waited));
         };
-        flushes.push(
-            millis(flushed.unwrap_or_default()),
-            millis(began.elapsed() + INTERVAL),
-        );
+        let flushed = flushed.unwrap_or_default();
+        flushes.push(millis(flushed), millis(began.elapsed() + INTERVAL));
+        let now_ms = origin.elapsed().as_millis() as u64;
+        let longest = flush_stalls.push(millis(flushed.min(waited + HANG_TICK)), now_ms);
         known.update(own, |delays| {
-            (delays.flush, delays.flushing_ms) = (flushes.summary(), 0)
+            (delays.flush, delays.flushing_ms) = (flushes.summary(), 0);
+            (delays.flush_stalls, delays.is_full) = (longest, controller.node.space().is_short());
         });
 
         let stall = spawn_blocking(longest_stall).await.unwrap_or_default();

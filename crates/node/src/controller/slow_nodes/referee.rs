@@ -85,7 +85,7 @@ impl Referee {
             return;
         };
         let tasks = local.tasks().clone();
-        if let Some(successor) = Self::successor(controller, view, &delays, &verdicts) {
+        if let Some(successor) = self.successor(controller, view, &delays, &verdicts) {
             let name = local.name_of(successor);
             tracing::warn!(
                 to = name,
@@ -158,9 +158,11 @@ impl Referee {
             delays.is_some_and(|it| node.status.is_live() || HUNG_MS <= it.flushing_ms)
         };
         let judged = view.nodes().filter(is_judged);
+        let knows_faults = view.catalog.allows(Capability::DiskFaults);
         let verdict = |id| {
             let slowness = slow::judge(id, delays, round_trip_ms);
-            slowness.filter(|it| it.cause != Cause::Network || !is_catching_up(id))
+            let slowness = slowness.filter(|it| it.cause != Cause::Network || !is_catching_up(id));
+            slowness.or_else(|| slow::disk_fault(id, delays).filter(|_| knows_faults))
         };
         judged.map(|node| (node.id, verdict(node.id))).collect()
     }
@@ -168,6 +170,7 @@ impl Referee {
     /// A voter that should take the controller role, because this node is slow. The role moves before a flush counts as
     /// hung: that harms no write, and this node could not store its own hold.
     fn successor(
+        &self,
         controller: &Controller,
         view: &View,
         delays: &BTreeMap<NodeId, Delays>,
@@ -176,10 +179,20 @@ impl Referee {
         let local = &controller.node;
         let own = verdicts.get(&local.id()).copied().flatten();
         own.or_else(|| slow::hangs_alone(local.id(), delays, HUNG_MS / 2))?;
-        slow::next_controller(&local.store().status().voters, |id| {
-            let responds = controller.slow_nodes.has_just_reported(id);
-            id != local.id() && responds && is_active(view, id) && verdicts.get(&id) == Some(&None)
-        })
+        let is_fast =
+            |id| id != local.id() && is_active(view, id) && verdicts.get(&id) == Some(&None);
+        let can_vote = |id| {
+            let flushes = delays
+                .get(&id)
+                .is_some_and(|it| it.flushing_ms < HUNG_MS / 2);
+            flushes && controller.slow_nodes.has_just_reported(id)
+        };
+        slow::next_controller(
+            &local.store().status().voters,
+            &self.held,
+            is_fast,
+            can_vote,
+        )
     }
 }
 
