@@ -65,6 +65,7 @@ capabilities! {
     6 FinalTrims        "The start offsets that trims commit in the metadata."
     6 FollowerFetches   "Leaders send Kafka consumers to followers. An older follower would refuse them."
     6 MemoryAccounts    "The requests that reserve memory for a new object on a node, and that report its account."
+    6 MessageTraces     "Queues store how their messages ended, and the requests that trace the records of a key."
     6 MessageNumbering  "Whether the message indexes of a Protobuf schema count the entry types of maps."
     6 ParkedStates      "Queues park retries and other tracked messages, and store their states in a packed form."
     6 PolledQueues      "The request for whether a consumer has asked a queue for messages lately."
