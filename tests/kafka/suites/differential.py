@@ -47,7 +47,7 @@ NOT_OFFERED = {
         "(DescribeCluster|Metadata), operations: /ClusterAuthorizedOperations is 1280,",
         "DescribeGroups, operations: .*/AuthorizedOperations is 328,",
     ],
-    "Fetching from followers, `DescribeTopicPartitions`, the newest versions of some requests": [
+    "`DescribeTopicPartitions`, the newest versions of some requests": [
         "DescribeTopicPartitions is not announced",
         "(Produce|Fetch|ListOffsets|Metadata|OffsetCommit|OffsetFetch|Describe(Groups|LogDirs|Cluster|Quorum)) lacks newer versions",
     ],

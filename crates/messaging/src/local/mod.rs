@@ -1,5 +1,6 @@
 //! Topics as this node knows them, for a protocol whose clients go to each partition's leader themselves.
 
+mod follower;
 mod read;
 mod write;
 
@@ -205,6 +206,7 @@ impl LocalTopics {
             topic: LocalTopic(topic.clone()),
             handle,
             reads_uncommitted: false,
+            follows: false,
         })
     }
 }
@@ -266,13 +268,14 @@ impl LocalReplica {
 }
 
 /// A partition that this node led when it was looked up. Its reads and appends are never forwarded: they fail with
-/// `no_leader` once the leadership has moved.
+/// `no_leader` once the leadership has moved. One from [`LocalTopics::followed`] is a follower's, and only for reads.
 #[derive(Clone)]
 pub struct LedPartition {
     local: Arc<LocalTopics>,
     topic: LocalTopic,
     handle: PartitionHandle,
     reads_uncommitted: bool,
+    follows: bool,
 }
 
 impl LedPartition {
@@ -307,7 +310,7 @@ impl LedPartition {
         self.handle.end_before_copies(turn).await
     }
 
-    /// Changes whenever readers may see more of a partition of the topic that is led here, or its leaders change.
+    /// Changes whenever readers may see more of a partition of the topic on this node, or its leaders change.
     pub fn progress(&self) -> watch::Receiver<u64> {
         self.topic.0.led.subscribe()
     }

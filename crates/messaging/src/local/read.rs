@@ -60,8 +60,8 @@ impl LedPartition {
     /// Whether a [`read`](Self::read) at `offset` is known to find nothing. It is much cheaper than the read.
     pub fn ends_at(&self, offset: Offset) -> bool {
         let (role, log) = (self.handle.role(), self.handle.reader());
-        role.leads
-            && role.caught_up
+        self.is_served()
+            && (role.caught_up || self.follows)
             && log.high_watermark() == offset
             && self.readable_end() == offset
             && self.local.node.contact().is_current()
@@ -132,7 +132,7 @@ impl LedPartition {
         }
         let (mut epoch, mut last) = (None, None);
         loop {
-            if !self.handle.role().leads {
+            if !self.is_served() {
                 return Err(self.not_leader());
             }
             let batches = match self.read_batches(from, max_bytes).await {
@@ -188,6 +188,9 @@ impl LedPartition {
     }
 
     async fn read_batches(&self, from: Offset, max_bytes: usize) -> Result<Bytes, FetchError> {
+        if self.follows {
+            return Box::pin(self.read_followed(from, max_bytes)).await;
+        }
         let (reader, handle) = (&self.local.reader, &self.handle);
         // At the end, both kinds of read need the same checks that this node knows where that is.
         if !self.reads_uncommitted || self.readable_end() <= from {
@@ -208,7 +211,15 @@ impl LedPartition {
         stats.bytes_out.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    fn not_leader(&self) -> FetchError {
+    /// Whether this node still has the role that it had at the lookup.
+    fn is_served(&self) -> bool {
+        match self.follows {
+            true => self.is_in_sync_follower(),
+            false => self.handle.role().leads,
+        }
+    }
+
+    pub(super) fn not_leader(&self) -> FetchError {
         let partition = self.handle.name().clone();
         RouteError::NoLeader { partition }.into()
     }

@@ -73,7 +73,7 @@ pub struct Fetched {
 pub struct Reader {
     node: Arc<Node>,
     replicas: Arc<Replicas>,
-    coordinators: Arc<Coordinators>,
+    pub(crate) coordinators: Arc<Coordinators>,
     watches: Watches,
     positions: Desks,
     pub(crate) key_indexes: KeyIndexes,

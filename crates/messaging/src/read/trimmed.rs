@@ -39,14 +39,24 @@ impl Reader {
         let view = self.node.view();
         let record = view.partition(handle.reader().topic_id(), handle.name().partition);
         let is_alone = record.is_some_and(|record| record.replicas.len() == 1);
-        let failed_at = *self.catch_ups.failed_at();
-        if !is_alone && failed_at.is_none_or(|at| CATCH_UP_BACKOFF < at.elapsed()) {
-            let round = async { self.node.next_round().await.await };
-            if tokio::time::timeout(CATCH_UP_TIMEOUT, round).await != Ok(Ok(())) {
-                *self.catch_ups.failed_at() = Some(Instant::now());
-            }
+        if !is_alone {
+            self.catch_up_metadata().await;
         }
         handle.learn_start(&self.node.store().catalog());
+    }
+
+    /// Waits briefly for a read index, and returns whether this node has applied one.
+    pub(crate) async fn catch_up_metadata(&self) -> bool {
+        let failed_at = *self.catch_ups.failed_at();
+        if failed_at.is_some_and(|at| at.elapsed() <= CATCH_UP_BACKOFF) {
+            return false;
+        }
+        let round = async { self.node.next_round().await.await };
+        let is_current = tokio::time::timeout(CATCH_UP_TIMEOUT, round).await == Ok(Ok(()));
+        if !is_current {
+            *self.catch_ups.failed_at() = Some(Instant::now());
+        }
+        is_current
     }
 
     /// The batches of a read at `from`, without the records below the partition's start.

@@ -8,6 +8,7 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use super::wire::racks::in_racks;
 use crate::support::cluster::{Cluster, NAMES};
 use crate::support::shell::{self, Shell};
 use crate::support::{BINARY, Node};
@@ -98,8 +99,17 @@ async fn kafka_records_are_encrypted_at_rest() {
 
 #[tokio::test]
 async fn a_killed_leader_loses_and_doubles_nothing_for_kafka_clients() {
-    let mut cluster = Cluster::start_with(LISTENER).await;
-    let mut script = script("failover", &cluster.nodes[0]);
+    run_and_kill("failover", Cluster::start_with(LISTENER).await);
+}
+
+#[tokio::test]
+async fn a_consumer_reads_in_its_rack_and_misses_nothing_when_that_is_lost() {
+    run_and_kill("racks", in_racks(&[]).await);
+}
+
+/// Runs a script, and kills the node that it names.
+fn run_and_kill(name: &str, mut cluster: Cluster) {
+    let mut script = script(name, &cluster.nodes[0]);
     let mut script = script.stdout(Stdio::piped()).spawn().unwrap();
     let mut victim = String::new();
     let mut output = BufReader::new(script.stdout.take().unwrap());

@@ -14,6 +14,7 @@ mod health;
 mod input;
 mod produce;
 mod quotas;
+pub(crate) mod racks;
 mod record_limits;
 mod redrive;
 mod replicas;

@@ -1,8 +1,10 @@
-//! Fetch: reads the partitions that this node leads, and waits until they have enough records.
+//! Fetch: reads the partitions that this node leads or follows, and waits until they have enough records.
 
+mod racks;
 mod read_ahead;
 mod session;
 
+use std::cell::LazyCell;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
@@ -11,6 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
+use self::racks::Moves;
 use self::read_ahead::ReadAhead;
 use self::session::FetchSession;
 use super::{Call, Reply};
@@ -29,7 +32,7 @@ use pilgrimage_broker::budget::{
 };
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::kafka;
-use pilgrimage_core::types::Offset;
+use pilgrimage_core::types::{NodeId, Offset};
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::{
     FetchRequest, FetchRequestPartition, FetchResponse, FetchResponsePartition, FetchResponseTopic,
@@ -45,6 +48,7 @@ const INLINE_FETCH_BYTES: usize = 1024 * 1024;
 #[derive(Default)]
 pub(crate) struct Fetches {
     session: FetchSession,
+    moves: Moves,
     pub(crate) ahead: ReadAhead,
     pub(crate) codecs: Codecs,
 }
@@ -52,6 +56,8 @@ pub(crate) struct Fetches {
 /// One partition, and what has been read of it.
 struct Cursor {
     partition: LedPartition,
+    /// Where a follower sends the consumer if it cannot serve it.
+    leader: Option<NodeId>,
     next: Offset,
     max_bytes: usize,
     batches: Vec<u8>,
@@ -71,8 +77,21 @@ struct Cursor {
     is_prepared: bool,
 }
 
-/// A partition's index, and its cursor unless it has failed.
-type Part = (i32, Result<Cursor, Failure>);
+/// A partition's index, and its cursor unless it is not served.
+type Part = (i32, Result<Cursor, Refusal>);
+
+/// Why a partition is not served.
+enum Refusal {
+    Failed(Failure),
+    /// The consumer is to fetch from this node.
+    Redirect(NodeId),
+}
+
+impl From<Failure> for Refusal {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
+}
 
 /// The size of the response so far.
 struct Total<'a> {
@@ -103,29 +122,37 @@ pub(super) async fn fetch(
     let wait = Duration::from_millis(size(request.max_wait_ms) as u64);
     let deadline = Instant::now() + wait.min(FETCH_WAIT);
     let reads_committed = request.isolation_level != 0;
+    let rack = Some(request.rack_id.as_str()).filter(|it| !it.is_empty());
+    let is_near = rack.is_some_and(|it| call.topics().is_in_rack(it));
+    let (codecs, max_bytes) = (kept.codecs, size(request.max_bytes));
     let (mut topics, mut progress) = (Vec::new(), Vec::new());
     for wanted in request.topics {
         let topic = call.topic(Operation::Read, &wanted.topic).await;
         let mut parts: Vec<Part> = Vec::with_capacity(wanted.partitions.len());
         for at in wanted.partitions {
-            let partition = call.led(&topic, at.partition).await;
-            parts.push((
-                at.partition,
-                partition.and_then(|it| {
-                    Cursor::new(
-                        &call,
-                        it,
-                        &at,
-                        kept.codecs,
-                        size(request.max_bytes),
-                        reads_committed,
-                    )
-                }),
-            ));
+            let open = |it| Cursor::new(&call, it, &at, codecs, max_bytes, reads_committed);
+            let cursor = match (call.led(&topic, at.partition).await, &topic) {
+                (Err(failure), Ok(topic))
+                    if is_near && failure.code == ErrorCode::NOT_LEADER_OR_FOLLOWER =>
+                {
+                    Box::pin(racks::follow(&call, topic, &at, open)).await
+                }
+                (led, _) => led.and_then(open).map_err(Refusal::from),
+            };
+            parts.push((at.partition, cursor));
         }
         let first = parts.iter().find_map(|(_, cursor)| cursor.as_ref().ok());
         progress.extend(first.map(|cursor| cursor.partition.progress()));
         topics.push((wanted.topic, parts));
+    }
+    match rack {
+        Some(_) if is_near => {
+            Box::pin(kept.moves.release_stalled(&mut topics, max_partitions)).await
+        }
+        Some(rack) => kept
+            .moves
+            .redirect(&call, rack, &mut topics, max_partitions),
+        None => {}
     }
     let budgets = call.session.shared.admission.budgets();
     let (reads, memory) = (&budgets.reads, budgets.responses.of_caller());
@@ -135,7 +162,7 @@ pub(super) async fn fetch(
         memory: &memory,
         share: Share::default(),
         bytes: 0,
-        max_bytes: reads.bound(size(request.max_bytes).min(FETCH_BYTES)),
+        max_bytes: reads.bound(max_bytes.min(FETCH_BYTES)),
         is_full: call.is_over_quota,
         is_due: false,
     };
@@ -167,9 +194,11 @@ pub(super) async fn fetch(
         .max(pause.unwrap_or_default())
         .min(BRIEF_DELAY);
     kept.ahead.plan(&topics, &total);
+    let brokers = LazyCell::new(|| call.brokers());
+    let broker_id = |node| brokers.reachable(node).map(|(id, _)| id);
     let responses = topics.into_iter().map(|(topic, parts)| FetchResponseTopic {
         topic,
-        partitions: parts.into_iter().map(respond).collect(),
+        partitions: parts.into_iter().map(|it| respond(it, broker_id)).collect(),
     });
     let reply = call.respond(kept.session.respond(responses.collect()))?;
     let share = total.share;
@@ -201,7 +230,7 @@ async fn recheck_rights(call: &Call<'_>, topics: &mut [(String, Vec<Part>)]) {
         if let Err(failure) = call.authorize(Operation::Read, &topic).await {
             parts
                 .iter_mut()
-                .for_each(|part| part.1 = Err(failure.clone()));
+                .for_each(|part| part.1 = Err(failure.clone().into()));
         }
     }
 }
@@ -213,7 +242,7 @@ async fn read_all(topics: &mut [(String, Vec<Part>)], total: &mut Total<'_>) {
                 && !total.is_full
                 && let Err(failure) = cursor.read(total).await
             {
-                *part = Err(failure);
+                *part = Err(cursor.refuse(failure));
             }
             total.is_due |= part.is_err();
         }
@@ -277,6 +306,7 @@ impl Cursor {
             response_max_bytes,
             end: partition.known_end(),
             partition,
+            leader: None,
             next: Offset(at.fetch_offset.try_into().map_err(negative)?),
             max_bytes: size(at.partition_max_bytes),
             batches: Vec::new(),
@@ -377,13 +407,24 @@ impl Cursor {
     }
 }
 
-fn respond((partition_index, cursor): Part) -> FetchResponsePartition {
+fn respond(
+    (partition_index, cursor): Part,
+    broker_id: impl Fn(NodeId) -> Option<i32>,
+) -> FetchResponsePartition {
     let cursor = match cursor {
         Ok(cursor) => cursor,
-        Err(failure) => {
+        Err(refusal) => {
+            let elsewhere = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+            let (error_code, preferred_read_replica) = match refusal {
+                Refusal::Failed(failure) => (failure.code_or(elsewhere), -1),
+                Refusal::Redirect(node) => {
+                    broker_id(node).map_or((elsewhere, -1), |id| (ErrorCode::NONE, id))
+                }
+            };
             return FetchResponsePartition {
                 partition_index,
-                error_code: failure.code_or(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+                error_code,
+                preferred_read_replica,
                 high_watermark: -1,
                 ..FetchResponsePartition::default()
             };
@@ -402,7 +443,11 @@ fn respond((partition_index, cursor): Part) -> FetchResponsePartition {
         partition_index,
         high_watermark: hidden_end.map_or(end, |it| end.max(it.0.cast_signed())),
         last_stable_offset: end.min(partition.last_stable_offset().0.cast_signed()),
-        log_start_offset: partition.log_start().min(cursor.end).0.cast_signed(),
+        // librdkafka seeks to the beginning by this offset.
+        log_start_offset: match partition.knows_log_start() {
+            true => partition.log_start().min(cursor.end).0.cast_signed(),
+            false => -1,
+        },
         records: Some(cursor.batches.into()),
         ..FetchResponsePartition::default()
     }

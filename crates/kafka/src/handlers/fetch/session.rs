@@ -121,7 +121,9 @@ impl FetchSession {
                     let Some(mut entry) = entries.next() else {
                         return true;
                     };
-                    let offsets = (it.error_code == ErrorCode::NONE).then_some([
+                    let is_served =
+                        it.error_code == ErrorCode::NONE && it.preferred_read_replica < 0;
+                    let offsets = is_served.then_some([
                         it.high_watermark,
                         it.last_stable_offset,
                         it.log_start_offset,
