@@ -123,6 +123,7 @@ impl Broker {
         metrics::counter!(telemetry::UNCLEAN_ELECTIONS).increment(0);
         metrics::counter!(telemetry::COORDINATORS_ASTRAY).increment(0);
         metrics::counter!(telemetry::INVARIANT_VIOLATIONS).increment(0);
+        metrics::counter!(telemetry::PIPELINED_RESPONSES).increment(0);
         Ok(broker)
     }
 

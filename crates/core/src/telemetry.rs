@@ -130,6 +130,8 @@ pub const CORRUPT_READS: &str = "pilgrimage_corrupt_reads_total";
 pub const COMPRESSION_SAVED_BYTES: &str = "pilgrimage_log_compression_saved_bytes_total";
 /// Bytes deleted by retention.
 pub const RETENTION_DELETED_BYTES: &str = "pilgrimage_retention_deleted_bytes_total";
+/// Responses that leaders sent to followers without waiting for a fetch (PROTOCOL F7).
+pub const PIPELINED_RESPONSES: &str = "pilgrimage_pipelined_responses_total";
 /// Batch bytes copied from leaders.
 pub const REPLICATED_BYTES: &str = "pilgrimage_replicated_bytes_total";
 /// Batch bytes read again to see whether they are what they were.

@@ -68,6 +68,7 @@ capabilities! {
     6 MessageTraces     "Queues store how their messages ended, and the requests that trace the records of a key."
     6 MessageNumbering  "Whether the message indexes of a Protobuf schema count the entry types of maps."
     6 ParkedStates      "Queues park retries and other tracked messages, and store their states in a packed form."
+    6 PipelinedFetches  "Several responses to one fetch of a follower."
     6 PolledQueues      "The request for whether a consumer has asked a queue for messages lately."
     6 TopicChanges      "One entry that changes the settings, replicas and configs of a topic, and the pause for it."
     6 TopicOwners       "Reminders that leave a topic's keys as they are, and compaction by force."

@@ -136,6 +136,10 @@ const HELP: &[(&str, &str)] = &[
         REPAIRED_RANGES,
         "Ranges of records repaired from other replicas.",
     ),
+    (
+        PIPELINED_RESPONSES,
+        "Responses sent to followers without waiting for a fetch.",
+    ),
     (REPLICATED_BYTES, "Batch bytes fetched from leaders."),
     (REQUESTS, "HTTP requests served."),
     (REQUEST_SECONDS, "Time to respond to an HTTP request."),

@@ -154,6 +154,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/metadata/src/raft/snapshot.rs", 1),
     // A leader's last append: its writer replaces it while followers and readers take it.
     ("crates/node/src/partition/recent.rs", 1),
+    // What is in flight on a replication stream: one task reads the follower's reports while another writes responses.
+    ("crates/node/src/replica/pipelines.rs", 1),
     // The redriven copies at the end of a log: any reader that has searched for them caches the result.
     ("crates/node/src/partition/tail.rs", 1),
     // What heartbeats have shown: their task writes it, and requests read it.
