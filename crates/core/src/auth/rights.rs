@@ -15,6 +15,8 @@ type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::FixedState>
 pub const ADMIN: &str = "admin";
 /// The topic of the audit log.
 pub const AUDIT_TOPIC: &str = "__audit";
+/// The topic that keeps the delivery attempts of push subscriptions.
+pub const ATTEMPTS_TOPIC: &str = "__pilgrimage_attempts";
 
 /// An authenticated caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -209,7 +211,8 @@ impl Rights {
         let grant = match resource {
             Resource::Public => return operation.only_looks(),
             Resource::Topic(topic) => {
-                let sets_retention = operation == Operation::Alter && topic.as_str() == AUDIT_TOPIC;
+                let sets_retention = operation == Operation::Alter
+                    && [AUDIT_TOPIC, ATTEMPTS_TOPIC].contains(&topic.as_str());
                 let is_open = subject.is_admin() && (operation.only_looks() || sets_retention);
                 if topic.is_internal() && !is_open {
                     return false;

@@ -57,6 +57,7 @@ capabilities! {
     5 SqsRedrive        "Move tasks, allow policies, purged deduplication ids, and the requests for late deletes and letters."
     5 UncleanEpochs     "A transactional id stores the unclean elections of its partitions."
 
+    6 DeliveryHistory   "The topic of delivery attempts, and the requests that send again and end backoffs."
     6 DetachedTopics    "The cancellations of topics that were removed from a queue, and their requests."
     6 DiskFaults        "Holds for full and stuttering disks, and new partitions that start without the nodes that are held out."
     6 EarlierTimings    "A schedule's earlier timings that have unwritten times."
@@ -70,6 +71,7 @@ capabilities! {
     6 ParkedStates      "Queues park retries and other tracked messages, and store their states in a packed form."
     6 PipelinedFetches  "Several responses to one fetch of a follower."
     6 PolledQueues      "The request for whether a consumer has asked a queue for messages lately."
+    6 PushSettings      "A subscription's `pause_after`, and the alternatives of its filter."
     6 TopicChanges      "One entry that changes the settings, replicas and configs of a topic, and the pause for it."
     6 TopicOwners       "Reminders that leave a topic's keys as they are, and compaction by force."
 }
