@@ -50,7 +50,7 @@ pub(crate) fn letter(text: &str) -> Result<DeadLetterId, String> {
     parsed.ok_or_else(|| "expected PARTITION:OFFSET, such as 0:42".into())
 }
 
-fn message(text: &str) -> Result<(TopicName, Partition, Offset), String> {
+pub(crate) fn message(text: &str) -> Result<(TopicName, Partition, Offset), String> {
     let parsed = text.split_once('/').and_then(|(topic, rest)| {
         let at = letter(rest).ok()?;
         Some((
@@ -115,15 +115,21 @@ pub(crate) async fn redrive(
 }
 
 fn table(messages: &[DelayedMessage]) -> String {
+    let shown = |text: &str| output::printer::shown(text.as_bytes()).into_owned();
+    let mut headings = vec!["MESSAGE", "DUE", "DELIVERIES>", "KEY"];
+    let has_errors = messages.iter().any(|it| it.last_error.is_some());
+    headings.extend(has_errors.then_some("LAST ERROR"));
     let rows = messages.iter().map(|message| {
-        let record = &message.record;
-        let key = record.key.as_deref().unwrap_or_default();
-        vec![
+        let (record, last) = (&message.record, message.last_error.as_ref());
+        let error = last.and_then(|it| it.error.as_deref()).unwrap_or_default();
+        let mut row = vec![
             format!("{}/{}:{}", message.topic, record.partition, record.offset),
             output::time(message.due),
             message.attempts.to_string(),
-            crate::output::printer::shown(key.as_bytes()).into_owned(),
-        ]
+            shown(record.key.as_deref().unwrap_or_default()),
+        ];
+        row.extend(has_errors.then(|| shown(error)));
+        row
     });
-    output::table(&["MESSAGE", "DUE", "DELIVERIES>", "KEY"], rows.collect())
+    output::table(&headings, rows.collect())
 }

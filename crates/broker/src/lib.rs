@@ -59,7 +59,9 @@ pub use protocol_features::{HttpFeatures, KafkaFeatures, SqsFeatures};
 
 /// What protocols name of push subscriptions.
 pub mod subscriptions {
-    pub use pilgrimage_push::{PutSubscription, SubscriptionError, SubscriptionStatus};
+    pub use pilgrimage_push::{
+        AttemptSearch, PutSubscription, SubscriptionError, SubscriptionStatus,
+    };
 }
 
 /// What protocols name of schedules.

@@ -7,10 +7,11 @@ use reqwest::header::IF_NONE_MATCH;
 
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
-    DeadLetters, DeliveryAttempt, RedriveRequest, Redriven, RotateSecretRequest, Subscription,
-    SubscriptionList, SubscriptionPatch,
+    AttemptQuery, DeadLetters, DeliveryAttempt, DeliveryAttempts, RedriveRequest, Redriven,
+    ReplayRequest, ReplayRequestFields, RotateSecretRequest, Subscription, SubscriptionList,
+    SubscriptionPatch,
 };
-use pilgrimage_core::types::GroupName;
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName};
 
 /// How long a node waits for the endpoint's response to a test delivery, at most.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -122,6 +123,59 @@ impl Client {
     ) -> Result<DeliveryAttempt, ClientError> {
         let call = self.request(Method::POST, &path(name, "/test"));
         call.waiting(TEST_TIMEOUT).json().await
+    }
+
+    /// A page of a subscription's kept attempts, newest first.
+    ///
+    /// # Errors
+    /// `group_not_found`; any [`ClientError`].
+    pub async fn subscription_attempts(
+        &self,
+        name: &GroupName,
+        query: &AttemptQuery,
+    ) -> Result<DeliveryAttempts, ClientError> {
+        let call = self.request(Method::GET, &path(name, "/attempts"));
+        call.with(|request| request.query(query)).json().await
+    }
+
+    /// Sends a finished record once more. If the endpoint does not accept it, the returned attempt has an `error`.
+    ///
+    /// # Errors
+    /// `conflict` if it is pending, cancelled or excluded; `record_not_found`; `group_not_found`; any [`ClientError`].
+    pub async fn resend_to_subscription(
+        &self,
+        name: &GroupName,
+        topic: &TopicName,
+        partition: Partition,
+        offset: Offset,
+    ) -> Result<DeliveryAttempt, ClientError> {
+        let action = format!("/messages/{topic}/{partition}/{offset}/resend");
+        let call = self.request(Method::POST, &path(name, &action));
+        call.waiting(TEST_TIMEOUT).json().await
+    }
+
+    /// Sends all records again from a time on, which is RFC 3339, `-1h`, `timestamp:MILLISECONDS` or `earliest`.
+    ///
+    /// # Errors
+    /// `conflict` if `give_up_after` would make dead letters of them; `group_not_found`; any [`ClientError`].
+    pub async fn replay_subscription(
+        &self,
+        name: &GroupName,
+        since: &str,
+    ) -> Result<Subscription, ClientError> {
+        let since = since.to_owned();
+        let body = ReplayRequest::from(ReplayRequestFields { since });
+        let call = self.request(Method::POST, &path(name, "/replay"));
+        call.with(|call| call.json(&body)).json().await
+    }
+
+    /// Ends a subscription's backoffs and its endpoint's `Retry-After`, so that the waiting records are sent now.
+    ///
+    /// # Errors
+    /// `group_not_found`; any [`ClientError`].
+    pub async fn retry_subscription(&self, name: &GroupName) -> Result<Subscription, ClientError> {
+        let call = self.request(Method::POST, &path(name, "/retry"));
+        call.json().await
     }
 
     /// The newest dead letters of a subscription that have not been redriven: at most `limit`, oldest first.

@@ -21,6 +21,7 @@ mod fetch;
 mod produce;
 mod redirect;
 mod registry;
+mod resending;
 mod responses;
 mod router;
 mod routes;

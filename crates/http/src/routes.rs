@@ -19,7 +19,7 @@ use super::consume::{group_sse, groups, messages, offsets, queues, transactions}
 use super::fetch::{self, key, raw};
 use super::produce::{self, idempotency, publish};
 use super::router::{Access, ApiRouter, On, Router};
-use super::{App, registry, schedules, subscriptions};
+use super::{App, registry, resending, schedules, subscriptions};
 use crate::admin::kafka_transactions;
 use pilgrimage_broker::Admission;
 use pilgrimage_core::auth::Operation;
@@ -181,6 +181,13 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
             on(Alter, On::Any),
             routes!(subscriptions::rotate_subscription_secret),
         )
+        .on(
+            on(Describe, On::Any),
+            routes!(resending::list_subscription_attempts),
+        )
+        .on(on(Alter, On::Any), routes!(resending::resend_push_message))
+        .on(on(Alter, On::Any), routes!(resending::replay_subscription))
+        .on(on(Alter, On::Any), routes!(resending::retry_subscription))
         .on(
             on(Alter, On::Any),
             routes!(subscriptions::test_subscription),

@@ -47,7 +47,7 @@ impl<S: Sync> FromRequestParts<S> for Name {
     }
 }
 
-fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscription {
+pub(super) fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscription {
     let (definition, activity) = (status.definition, status.activity);
     let dead_letter = definition.dead_letter_topic();
     let counts = status.queue.as_ref().map(counts_of);
@@ -73,6 +73,7 @@ fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscription {
         key_ordered: settings.key_ordered,
         latest_per_key: settings.latest_per_key,
         give_up_after_ms: settings.give_up_after_ms,
+        pause_after_ms: settings.pause_after_ms,
         warning: activity.warning,
         timeout_ms: settings.timeout_ms,
         max_deliveries: settings.max_deliveries,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use super::store::{self, Definition};
+use super::store::{self, Definition, Outage};
 use super::{Endpoint, SubscriptionError, SubscriptionStatus, Subscriptions};
 use pilgrimage_core::types::{Code, GroupName};
 use pilgrimage_engine::group::REDRIVE;
@@ -116,7 +116,7 @@ impl Subscriptions {
     /// or had to be changed first, which assigns it again.
     pub async fn prepare_subscription(
         self: &Arc<Self>,
-        definition: &Definition,
+        definition: &Arc<Definition>,
     ) -> Result<Option<Endpoint>, SubscriptionError> {
         if let Some(reason) = self.lost_permission(definition) {
             if let Some(gate) = self.gate(definition) {
@@ -164,16 +164,17 @@ impl Subscriptions {
             .map(drop)
     }
 
-    /// Stores whether the endpoint is down, for the next runner. This one goes on, because the revision stays.
+    /// Stores the state of the endpoint, for the next runner. This one goes on, because the revision stays.
     pub(super) async fn store_outage(
         &self,
         of: &Definition,
-        is_down: bool,
+        outage: Outage,
     ) -> Result<(), SubscriptionError> {
         let stored = self.write_subscription(&of.name, |catalog, _| {
             let mut stored = store::existing(catalog, &of.name)?;
             if stored.queue == of.queue {
-                stored.is_down = is_down;
+                stored.is_down = outage.is_down;
+                (stored.down_since, stored.held_until) = (outage.down_since, outage.held_until);
             }
             Ok((Some(stored), ()))
         });

@@ -22,20 +22,19 @@ use crate::webhook::standing::Lane;
 use crate::webhook::target::Target;
 use pilgrimage_api::v1::{DeliveryAttempt, DeliveryAttemptFields, HEADER_SUBSCRIPTION};
 use pilgrimage_core::record::TRACEPARENT;
-use pilgrimage_core::types::{GroupName, Secret, Timestamp};
+use pilgrimage_core::types::{Secret, Timestamp};
 use pilgrimage_messaging::budget::Holder;
 
-/// The longest wait for the response to a test, whose caller waits too.
-const TEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a test waits for its turn.
-const TEST_WAIT: Duration = Duration::from_secs(10);
+/// The longest wait for the response to a request on demand, whose caller waits too.
+const DEMAND_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long such a request waits for its turn.
+const DEMAND_WAIT: Duration = Duration::from_secs(10);
 /// The memory for the headers that identify and sign a request.
 const SIGNATURE_BYTES: usize = 2048;
 
 pub struct Endpoint {
     subscriptions: Arc<Subscriptions>,
-    name: GroupName,
-    queue: GroupName,
+    pub(super) definition: Arc<Definition>,
     pub(super) target: Target,
     /// Whether the subscription sets `traceparent` itself.
     has_trace: bool,
@@ -49,7 +48,7 @@ pub struct Endpoint {
 impl Endpoint {
     pub(super) fn new(
         subscriptions: &Arc<Subscriptions>,
-        definition: &Definition,
+        definition: &Arc<Definition>,
     ) -> Result<Self, SubscriptionError> {
         let (name, settings) = (&definition.name, &definition.settings);
         let secrets =
@@ -68,8 +67,7 @@ impl Endpoint {
         let owner = owner.map_or_else(Holder::default, |it| Holder::user(it.name.as_str()));
         Ok(Self {
             subscriptions: subscriptions.clone(),
-            name: name.clone(),
-            queue: definition.queue.clone(),
+            definition: definition.clone(),
             has_trace: headers.contains_key(TRACEPARENT),
             target: Target::new(parse_url(&secrets.url)?, headers, owner, name.as_str()),
             keys,
@@ -87,7 +85,7 @@ impl Endpoint {
             [one] if !self.is_batched => own + one.rendered,
             _ => own,
         };
-        let bytes = own + delivery.request_bytes();
+        let bytes = own + delivery.request_bytes(self.is_batched);
         Need { lane, head, bytes }
     }
 
@@ -95,35 +93,36 @@ impl Endpoint {
         self.subscriptions.sender.permit(&self.target, need).await
     }
 
-    /// Sends one request with these messages, or a test without any. None if their records could not be read.
+    /// Sends one request with these messages. None if their records could not be read.
     pub(crate) async fn deliver(
         &self,
         delivery: &mut Delivery,
         permit: Permit,
     ) -> Option<(Outcome, DeliveryAttempt)> {
-        let timeout = match delivery.messages.is_empty() {
-            true => self.timeout.min(TEST_TIMEOUT),
-            false => self.timeout,
-        };
-        let mut request = Request::new(self, delivery);
+        let mut request = Request::new(self, delivery, None);
         let sender = &self.subscriptions.sender;
         let outcome = sender
-            .post(&self.target, &mut request, permit, timeout)
+            .post(&self.target, &mut request, permit, self.timeout)
             .await?;
         let attempt = request.attempt(&outcome);
         Some((outcome, attempt))
     }
 
-    pub(super) async fn test(&self) -> DeliveryAttempt {
-        let mut nothing = Delivery::new(Vec::new(), |_| None);
-        let permit = self.permit(self.need(Lane::DoubtfulFirst, &nothing));
-        if let Ok(permit) = tokio::time::timeout(TEST_WAIT, permit).await
-            && let Some((_, attempt)) = self.deliver(&mut nothing, permit).await
-        {
-            return attempt;
-        }
-        let why = "it was not sent, because other requests have the node's connections or memory for deliveries";
-        Request::new(self, &mut nothing).attempt(&Outcome::Unreachable(why.to_owned()))
+    /// Sends these messages with a new id, or a test without any, for a caller who waits.
+    pub(super) async fn send_on_demand(&self, delivery: &mut Delivery) -> DeliveryAttempt {
+        let permit = self.permit(self.need(Lane::DoubtfulFirst, delivery));
+        let mut request = Request::new(self, delivery, Some(Uuid::new_v4().to_string()));
+        let (sender, timeout) = (&self.subscriptions.sender, self.timeout.min(DEMAND_TIMEOUT));
+        let unsent = |why| Outcome::Unreachable(format!("it was not sent, because {why}"));
+        let outcome = match tokio::time::timeout(DEMAND_WAIT, permit).await {
+            Ok(permit) => {
+                let outcome = sender.post(&self.target, &mut request, permit, timeout);
+                let outcome = outcome.await;
+                outcome.unwrap_or_else(|| unsent("its record could not be read"))
+            }
+            Err(_) => unsent("other requests have the node's connections or memory for deliveries"),
+        };
+        request.attempt(&outcome)
     }
 }
 
@@ -133,18 +132,18 @@ struct Request<'a> {
     delivery: &'a mut Delivery,
     /// Known once it is rendered.
     id: String,
-    /// Makes the id of a test.
-    nonce: Option<Uuid>,
+    /// Makes the id of a request on demand.
+    nonce: Option<String>,
     /// The time with which it is signed.
     at: Timestamp,
     began: Instant,
 }
 
 impl<'a> Request<'a> {
-    fn new(endpoint: &'a Endpoint, delivery: &'a mut Delivery) -> Self {
+    fn new(endpoint: &'a Endpoint, delivery: &'a mut Delivery, nonce: Option<String>) -> Self {
         Self {
             endpoint,
-            nonce: delivery.messages.is_empty().then(Uuid::new_v4),
+            nonce,
             delivery,
             id: String::new(),
             at: endpoint.subscriptions.node.now(),
@@ -154,10 +153,12 @@ impl<'a> Request<'a> {
 
     fn payload(&self) -> Payload {
         let (endpoint, messages) = (self.endpoint, &self.delivery.messages[..]);
-        let mut payload = match (self.nonce, messages) {
-            (Some(nonce), _) => Payload::test(&endpoint.name, &nonce.to_string()),
-            (None, [one]) if !endpoint.is_batched => Payload::single(&endpoint.queue, &one.message),
-            (None, _) => Payload::batch(&endpoint.queue, messages),
+        let Definition { name, queue, .. } = &*endpoint.definition;
+        let scope = self.nonce.as_deref().unwrap_or(queue.as_str());
+        let mut payload = match messages {
+            [] => Payload::test(name, scope),
+            [one] if !endpoint.is_batched => Payload::single(scope, &one.message),
+            _ => Payload::batch(scope, messages),
         };
         // Two of them would make each other invalid.
         if !endpoint.has_trace {

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 
 use crate::{Definition, Endpoint, Subscriptions};
 use pilgrimage_core::types::{Capability, GroupName, NodeId};
+use pilgrimage_messaging::queues::feed::Feed;
 use pilgrimage_messaging::queues::routing::{Excluded, Route, Subscriber};
 use pilgrimage_node::node::rpc::ask;
 
@@ -21,8 +22,16 @@ pub(crate) struct FindExcluded(Vec<GroupName>);
 ask!(FindExcluded, "/subscription/excluded", Bulk, Excluded);
 
 impl Subscriptions {
+    /// The consumer of the subscription's queue.
+    pub(crate) fn feed_of(&self, endpoint: &Endpoint) -> Feed {
+        let (of, queues) = (&endpoint.definition, self.queues.clone());
+        let (topics, key_ordered) = (of.settings.topics.len(), of.settings.key_ordered);
+        let feed = Feed::new(queues, of.queue.clone(), topics, key_ordered);
+        feed.with_route(self.route_of(of, endpoint))
+    }
+
     /// None if the subscription needs every record.
-    pub(crate) fn route_of(&self, of: &Definition, endpoint: &Endpoint) -> Option<Route> {
+    fn route_of(&self, of: &Definition, endpoint: &Endpoint) -> Option<Route> {
         if endpoint.selection.is_open() {
             return None;
         }

@@ -10,11 +10,13 @@ mod delivery;
 mod endpoint;
 mod filter_changes;
 mod filtering;
+mod history;
 mod operations;
 mod payload;
 pub mod peer_server;
 mod pending;
 mod recovery;
+mod resending;
 mod selection;
 mod status;
 mod store;
@@ -29,6 +31,8 @@ use tokio::sync::Semaphore;
 use self::assignment::{Assignment, Definitions};
 pub use self::delivery::run;
 use self::endpoint::Endpoint;
+use self::history::History;
+pub use self::history::{AttemptSearch, KeptAttempts};
 pub use self::operations::PutSubscription;
 use self::payload::is_event;
 use self::status::Activities;
@@ -41,6 +45,7 @@ use crate::webhook::sender::Sender;
 pub use crate::webhook::settings::Settings;
 use pilgrimage_core::auth::AuthError;
 use pilgrimage_core::types::{Code, InvalidName};
+use pilgrimage_messaging::Reader;
 use pilgrimage_messaging::auth::Access;
 use pilgrimage_messaging::consumers::Consumers;
 use pilgrimage_messaging::coordinators::Coordinators;
@@ -58,6 +63,7 @@ pub struct Subscriptions {
     node: Arc<Node>,
     coordinators: Arc<Coordinators>,
     topics: Arc<Topics>,
+    reader: Arc<Reader>,
     groups: Arc<Groups>,
     queues: Arc<Queues>,
     deliveries: Arc<Deliveries>,
@@ -65,6 +71,7 @@ pub struct Subscriptions {
     consumers: Arc<Consumers>,
     access: Arc<Access>,
     sender: Sender,
+    history: Arc<History>,
     /// Serialises this node's changes, so that they do not conflict with each other.
     editing: Semaphore,
     activities: ArcSwap<Activities>,
@@ -83,6 +90,7 @@ impl Subscriptions {
             node: node.clone(),
             coordinators: coordinators.clone(),
             topics: messaging.topics.clone(),
+            reader: messaging.reader.clone(),
             groups: messaging.groups.clone(),
             queues: messaging.queues.clone(),
             deliveries: messaging.deliveries.clone(),
@@ -94,6 +102,7 @@ impl Subscriptions {
                 options.push_hosts.clone(),
                 &messaging.budgets,
             ),
+            history: Arc::new(History::new(node, messaging)),
             editing: Semaphore::new(1),
             activities: ArcSwap::default(),
             router: ArcSwapOption::empty(),

@@ -11,6 +11,7 @@ use uuid::Uuid;
 use super::store::{self, Definition, StoredSecrets};
 use super::{Endpoint, SubscriptionError, SubscriptionStatus, Subscriptions};
 use crate::filter_changes::FilterChange;
+use crate::pending::Delivery;
 use crate::webhook::secrets::Secrets;
 use crate::webhook::sender::{parse_url, shown};
 use crate::webhook::settings::{Settings, compile_filter, extra_headers, millis};
@@ -50,11 +51,11 @@ pub struct PutSubscription {
     pub only_create: bool,
 }
 
-fn invalid(detail: impl Into<String>) -> SubscriptionError {
+pub(crate) fn invalid(detail: impl Into<String>) -> SubscriptionError {
     SubscriptionError::Failed(Code::InvalidRequest, detail.into())
 }
 
-fn conflict(detail: impl Into<String>) -> SubscriptionError {
+pub(crate) fn conflict(detail: impl Into<String>) -> SubscriptionError {
     SubscriptionError::Failed(Code::Conflict, detail.into())
 }
 
@@ -72,7 +73,7 @@ async fn authorize(
 }
 
 /// Checks that the caller owns the subscription, or has `operation` on its name.
-fn check_managing(
+pub(crate) fn check_managing(
     user: Option<&Authenticated>,
     operation: Operation,
     of: &Definition,
@@ -84,7 +85,7 @@ fn check_managing(
 }
 
 /// Names the endpoint's host and the topics in the audit event of the caller's request.
-fn audit(user: Option<&Authenticated>, of: &Definition) {
+pub(crate) fn audit(user: Option<&Authenticated>, of: &Definition) {
     if let Some(user) = user {
         let topics: Vec<&str> = of.settings.topics.iter().map(TopicName::as_str).collect();
         user.set_audit_detail(|| format!("topics {} to {}", topics.join(", "), of.origin()));
@@ -110,6 +111,11 @@ fn blank(name: &GroupName, now: Timestamp) -> Result<(Definition, Secrets)> {
         owner: None,
         paused: None,
         is_down: false,
+        down_since: None,
+        held_until: None,
+        probes: 0,
+        retries: 0,
+        filter_changed_at: None,
         created_at: now,
         previous_secret_expires_at: None,
         start: (Start::Earliest, now),
@@ -236,6 +242,15 @@ impl Subscriptions {
                 "latest_per_key and give_up_after need cluster level 4: run `pilgrimage cluster finalize`",
             ));
         }
+        let filter = patch.filter.as_ref();
+        let has_any = filter.is_some_and(|it| !it.any_header.is_empty() || !it.any_json.is_empty());
+        if (has_any || settings.pause_after_ms.is_some())
+            && !catalog.allows(Capability::PushSettings)
+        {
+            return Err(conflict(
+                "any_header, any_json and pause_after need cluster level 6: run `pilgrimage cluster finalize`",
+            ));
+        }
         if definition
             .dead_letter_topic()
             .is_some_and(|own| settings.topics.contains(&own))
@@ -250,9 +265,12 @@ impl Subscriptions {
         }
         definition.start.0 = request.start.unwrap_or(definition.start.0);
         definition.settings = settings;
-        let previous = secrets.filter.clone();
+        let previous = secrets.clone();
         patch_secrets(&mut secrets, patch)?;
-        self.keep_replaced_filter(&definition, &mut secrets, previous, change)?;
+        if !is_new {
+            definition.note_changes(&previous, &secrets, now)?;
+        }
+        self.keep_replaced_filter(&definition, &mut secrets, previous.filter, change)?;
         let secret = is_new.then(|| secrets.signing.clone());
         self.store_secrets(catalog, &mut definition, secrets)?;
         audit(user, &definition);
@@ -295,7 +313,7 @@ impl Subscriptions {
         self.status_of(user, definition).await
     }
 
-    async fn status_of(
+    pub(crate) async fn status_of(
         &self,
         user: Option<&Authenticated>,
         definition: Definition,
@@ -321,7 +339,7 @@ impl Subscriptions {
     }
 
     /// The definition, for a caller with `operation` on its name.
-    async fn definition(
+    pub(crate) async fn definition(
         &self,
         user: Option<&Authenticated>,
         operation: Operation,
@@ -335,6 +353,17 @@ impl Subscriptions {
             return Err(SubscriptionError::Failed(Code::NotReady, detail));
         }
         store::existing(&catalog, name)
+    }
+
+    /// Refuses `what` until the cluster has the level for it.
+    pub(crate) async fn require(&self, capability: Capability, what: &str) -> Result<()> {
+        if self.node.allows_by_now(capability).await {
+            return Ok(());
+        }
+        Err(conflict(format!(
+            "{what} needs cluster level {}: run `pilgrimage cluster finalize`",
+            capability.level()
+        )))
     }
 
     /// Says why the subscription may not deliver: the operator excludes its host, or its owner lacks permission.
@@ -413,6 +442,7 @@ impl Subscriptions {
                 return Ok(());
             }
             definition.paused = None;
+            definition.probe_at_once();
             self.check_host_of(definition).map_err(conflict)?;
             self.check_permitted(definition).map_err(|why| {
                 conflict(format!(
@@ -460,8 +490,9 @@ impl Subscriptions {
         let definition = self.definition(user, Operation::Describe, name).await?;
         check_managing(user, Operation::Alter, &definition)?;
         audit(user, &definition);
-        let endpoint = Endpoint::new(self, &definition)?;
-        let attempt = endpoint.test().await;
+        let endpoint = Endpoint::new(self, &Arc::new(definition.clone()))?;
+        let mut nothing = Delivery::new(Vec::new(), |_| None);
+        let attempt = endpoint.send_on_demand(&mut nothing).await;
         if attempt.error.is_none() {
             self.end_outage(&definition.queue).await;
         }

@@ -40,9 +40,9 @@ fn id_of(text: &str) -> String {
     )
 }
 
-/// The same for every delivery of a record by one subscription, on any node.
-fn record_id(queue: &GroupName, message: &Message) -> String {
-    id_of(&format!("{queue}/{}", message.token.without_attempt()))
+/// The same for every delivery of a record within a scope, on any node. A subscription's scope is its queue.
+fn record_id(scope: &str, message: &Message) -> String {
+    id_of(&format!("{scope}/{}", message.token.without_attempt()))
 }
 
 /// Whether the record was produced as a CloudEvent.
@@ -110,11 +110,11 @@ impl Payload {
     }
 
     /// One record's value. What is not valid in an HTTP header is percent-encoded or left out.
-    pub(super) fn single(queue: &GroupName, message: &Message) -> Self {
+    pub(super) fn single(scope: &str, message: &Message) -> Self {
         let (stored, record) = (&message.record, &message.record.record);
         let kind = content_type(&record.headers, record.format);
         let body = record.value.clone().unwrap_or_default();
-        let mut payload = Self::new(record_id(queue, message), kind, message.attempt, body);
+        let mut payload = Self::new(record_id(scope, message), kind, message.attempt, body);
         let headers = &mut payload.headers;
         if let Ok(topic) = HeaderValue::from_str(message.topic.as_str()) {
             headers.insert(HEADER_TOPIC, topic);
@@ -134,9 +134,9 @@ impl Payload {
     }
 
     /// Several records as JSON; as a CloudEvents batch if all of them are events.
-    pub(super) fn batch(queue: &GroupName, pending: &[Pending]) -> Self {
+    pub(super) fn batch(scope: &str, pending: &[Pending]) -> Self {
         let messages = Vec::from_iter(pending.iter().map(|it| &it.message));
-        let ids: Vec<String> = messages.iter().map(|it| record_id(queue, it)).collect();
+        let ids: Vec<String> = messages.iter().map(|it| record_id(scope, it)).collect();
         let are_events = messages.iter().all(|it| is_event(&it.record.record));
         let (kind, start, end) = match are_events {
             true => (HeaderValue::from_static(CLOUDEVENT_BATCH), "[", "]"),

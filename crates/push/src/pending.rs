@@ -38,6 +38,8 @@ pub(crate) struct Pending {
     pub(crate) memory: usize,
     /// The most that rendering it allocates.
     pub(crate) rendered: usize,
+    /// Whether that includes its value, which only a batch copies.
+    is_batched: bool,
 }
 
 impl Pending {
@@ -56,6 +58,7 @@ impl Pending {
             due: delays.fold(*timestamp, Timestamp::max),
             memory: if memory <= INLINE_BYTES { 0 } else { memory },
             rendered: rendered_bytes(&message, is_batched),
+            is_batched,
             message,
         }
     }
@@ -110,8 +113,27 @@ impl Delivery {
     }
 
     /// The most memory that loading and rendering them takes.
-    pub(crate) fn request_bytes(&self) -> usize {
-        self.messages.iter().map(|it| it.memory + it.rendered).sum()
+    pub(crate) fn request_bytes(&self, is_batched: bool) -> usize {
+        let each = self
+            .messages
+            .iter()
+            .map(|it| match is_batched && !it.is_batched {
+                // The subscription has got batches since it was acquired. JSON writes a byte as up to six.
+                true => it.memory + it.rendered + 6 * it.size,
+                false => it.memory + it.rendered,
+            });
+        each.sum()
+    }
+
+    /// Deliveries of at most `size` of its messages each.
+    pub(crate) fn split(self, size: usize) -> impl Iterator<Item = Self> {
+        let (mut rest, mut cached) = (self.messages.into_iter(), self.cached);
+        std::iter::from_fn(move || {
+            let messages = Vec::from_iter(rest.by_ref().take(size));
+            let memory = messages.iter().map(|it| it.memory).sum();
+            let cached = cached.as_mut().map(|share| share.split(memory));
+            (!messages.is_empty()).then_some(Self { messages, cached })
+        })
     }
 
     pub(crate) fn unload(&mut self) {

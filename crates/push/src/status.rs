@@ -12,7 +12,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Subscriptions;
-use super::store::Definition;
+use super::store::{Definition, Outage};
+use crate::warnings::above_retention;
 use pilgrimage_api::v1::{DeliveryAttempt, SubscriptionFilter};
 use pilgrimage_core::health::{ConsumerKind, HealthState, Sample};
 use pilgrimage_core::types::{GroupName, NodeId, Timestamp};
@@ -28,12 +29,14 @@ const RATE_SECONDS: i64 = 10;
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Queues that are described at once.
 const AT_ONCE: usize = 32;
+/// A shorter `Retry-After` is not worth a write to the metadata.
+const LONG_HOLD_MS: i64 = 30_000;
 
 /// What a subscription has done since it came to this node.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Activity {
     pub is_probing: bool,
-    /// Set if its queue is full, an outage uses up attempts, or it waits for the node's share.
+    /// Set if its queue is full, an outage uses up attempts, or it waits for the node's share or for its endpoint.
     #[serde(default)]
     pub warning: Option<String>,
     pub delivered: u64,
@@ -46,13 +49,52 @@ pub struct Activity {
     /// Since when it has waited for the node's connections or memory.
     #[serde(skip)]
     pub(crate) short_since: Option<Instant>,
+    /// While it is probing, the time from which `pause_after` counts.
+    #[serde(skip)]
+    pub(crate) down_since: Option<Timestamp>,
+    /// The end of the endpoint's `Retry-After`, and that of its last long one.
+    #[serde(skip)]
+    pub(crate) held_until: Option<Timestamp>,
+    #[serde(skip)]
+    pub(crate) long_held_until: Option<Timestamp>,
 }
 
 impl Activity {
     pub(super) fn at_start(of: &Definition) -> Self {
         Self {
             is_probing: of.is_down,
+            down_since: of.down_since,
+            held_until: of.held_until,
+            long_held_until: of.held_until,
             ..Self::default()
+        }
+    }
+
+    pub(crate) fn outage(&self) -> Outage {
+        Outage {
+            is_down: self.is_probing,
+            down_since: self.down_since.filter(|_| self.is_probing),
+            held_until: self.long_held_until,
+        }
+    }
+
+    /// Takes in a `Retry-After` for the whole endpoint.
+    pub(crate) fn hold(&mut self, now: Timestamp, wait: Duration) {
+        let until = Timestamp(now.0 + wait.as_millis() as i64);
+        self.held_until = self.held_until.max(Some(until));
+        // The other requests in flight usually get the same header.
+        if now.max(self.long_held_until.unwrap_or(now)).0 + LONG_HOLD_MS <= until.0 {
+            self.long_held_until = Some(until);
+        }
+    }
+
+    /// Forgets what a change of the definition has ended.
+    pub(crate) fn follow(&mut self, before: &Definition, after: &Definition) {
+        if before.probes != after.probes {
+            self.down_since = None;
+        }
+        if before.retries != after.retries {
+            (self.held_until, self.long_held_until) = (None, None);
         }
     }
 
@@ -175,7 +217,11 @@ impl Subscriptions {
         if of.paused.is_some() {
             sample.states.push(HealthState::Paused);
         } else if status.activity.is_probing && has_records {
-            sample.failure_warning = status.activity.warning;
+            let kept = self.queues.topic_above_retention(partitions);
+            let kept = timeout(DESCRIBE_TIMEOUT, kept).await.unwrap_or_default();
+            let warnings = [kept.map(above_retention), status.activity.warning];
+            let warnings = warnings.into_iter().flatten();
+            sample.failure_warning = warnings.reduce(|all, next| format!("{all}; {next}"));
             sample.states.push(HealthState::Failing);
         } else if status.queue.is_none() {
             sample.states.push(HealthState::Unknown);
@@ -202,7 +248,8 @@ impl Subscriptions {
                 .full
                 .warning(&queue)
                 .or_else(|| activity.outage_warning())
-                .or_else(|| activity.shortage_warning());
+                .or_else(|| activity.shortage_warning())
+                .or_else(|| activity.hold_warning(self.node.now()));
             if !with_attempts {
                 activity.recent = VecDeque::new();
             }

@@ -36,7 +36,7 @@ pub struct Definition {
     pub name: GroupName,
     /// The queue behind it. A later subscription of the same name has another.
     pub queue: GroupName,
-    /// Changes with every write, except one of `is_down` or one that prunes the earlier filters.
+    /// Changes with every write, except one of the [`Outage`] or one that prunes the earlier filters.
     pub revision: Uuid,
     pub settings: Settings,
     /// The URL's scheme, host and port; without [`Capability::WebhookSecrets`] also its path.
@@ -48,11 +48,38 @@ pub struct Definition {
     /// Whether the endpoint was last found to be down. Older binaries ignore it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_down: bool,
+    /// Since when. Older binaries ignore this field and the next four too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) down_since: Option<Timestamp>,
+    /// The end of the endpoint's last long `Retry-After`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) held_until: Option<Timestamp>,
+    /// Counts the changes after which an endpoint that is down is tried at once.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(super) probes: u32,
+    /// Counts those of them that also end a `Retry-After`.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(super) retries: u32,
+    /// When the filter was last replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) filter_changed_at: Option<Timestamp>,
     pub created_at: Timestamp,
     pub previous_secret_expires_at: Option<Timestamp>,
     /// Where it starts in new topics, and when the last of them was added.
     pub(super) start: (Start, Timestamp),
     pub(super) secrets: StoredSecrets,
+}
+
+fn is_zero(count: &u32) -> bool {
+    *count == 0
+}
+
+/// What a runner stores about its endpoint for the next one: the fields of [`Definition`] with these names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Outage {
+    pub(super) is_down: bool,
+    pub(super) down_since: Option<Timestamp>,
+    pub(super) held_until: Option<Timestamp>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -66,6 +93,37 @@ impl Definition {
     /// None for a name that no subscription has.
     pub fn dead_letter_topic(&self) -> Option<TopicName> {
         format!("{}.push-dead-letters", self.name).parse().ok()
+    }
+
+    /// Lets the runner try an endpoint that is down at once. `pause_after` starts over.
+    pub(super) fn probe_at_once(&mut self) {
+        (self.probes, self.down_since) = (self.probes.wrapping_add(1), None);
+    }
+
+    /// The same, and the endpoint's `Retry-After` no longer counts.
+    pub(super) fn end_waits(&mut self) {
+        self.probe_at_once();
+        (self.retries, self.held_until) = (self.retries.wrapping_add(1), None);
+    }
+
+    /// Notes what follows from a change of the secret parts.
+    pub(super) fn note_changes(
+        &mut self,
+        before: &Secrets,
+        after: &Secrets,
+        now: Timestamp,
+    ) -> Result<(), SubscriptionError> {
+        let (old, new) = (parse_url(&before.url)?, parse_url(&after.url)?);
+        if old.origin() != new.origin() {
+            // Another server has not asked for a break.
+            self.end_waits();
+        } else if old != new || before.headers != after.headers {
+            self.probe_at_once();
+        }
+        if before.filter != after.filter {
+            self.filter_changed_at = Some(now);
+        }
+        Ok(())
     }
 
     /// Its key in the catalog.

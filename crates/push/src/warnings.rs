@@ -4,14 +4,24 @@ use std::time::Duration;
 
 use crate::webhook::pacing::uses_attempt_while_probing;
 use crate::{Activity, Definition, PutSubscription, Subscriptions};
+use pilgrimage_core::types::{Timestamp, TopicName};
 use pilgrimage_messaging::From as Start;
 
 const EXCLUDED_RECORDS_CANCEL: &str = "latest_per_key applies before the filter: a record that the filter excludes \
     still cancels the pending record of its key";
 const WAITS_FOR_SHARE: &str = "it waits for its share of the node's connections and memory for deliveries; raise the \
     node's memory_limit or open-file limit, or pause the subscriptions whose endpoints are slow or down";
+const START_HAS_NO_EFFECT: &str = "start has no effect, because it applies only to topics that are new to the \
+    subscription; to send records again, use `pilgrimage subscription replay`";
 /// A shorter wait for the node's share is not reported.
 const BRIEF_WAIT: Duration = Duration::from_secs(1);
+
+/// For a subscription whose endpoint is down.
+pub(crate) fn above_retention(topic: TopicName) -> String {
+    format!(
+        "its undelivered records keep topic {topic} above its retention, which pause_after or give_up_after would bound"
+    )
+}
 
 impl Subscriptions {
     /// The warning for a request that changes the definition `before` to `after`.
@@ -33,9 +43,23 @@ impl Subscriptions {
                 ));
             }
         }
+        // A deployment may repeat `latest` with each PUT, and expects nothing of it.
+        if let Some(before) = before
+            && after.settings.topics.is_subset(&before.settings.topics)
+            && (request.start)
+                .is_some_and(|it| (it, before.start.0) != (Start::Latest, Start::Latest))
+        {
+            warnings.push(START_HAS_NO_EFFECT.to_owned());
+        }
         // A filter of only a key excludes all or none of a key's records.
         let splits_keys = request.patch.filter.as_ref().is_some_and(|filter| {
-            !filter.header.is_empty() || !filter.json.is_empty() || filter.text.is_some()
+            let lists = [
+                &filter.header,
+                &filter.json,
+                &filter.any_header,
+                &filter.any_json,
+            ];
+            filter.text.is_some() || lists.iter().any(|it| !it.is_empty())
         });
         if splits_keys && after.settings.latest_per_key {
             warnings.push(EXCLUDED_RECORDS_CANCEL.to_owned());
@@ -48,6 +72,14 @@ impl Activity {
     /// Set while the node's share holds the subscription up.
     pub(crate) fn shortage_warning(&self) -> Option<String> {
         (BRIEF_WAIT <= self.short_since?.elapsed()).then(|| WAITS_FOR_SHARE.to_owned())
+    }
+
+    /// Set during a long `Retry-After`.
+    pub(crate) fn hold_warning(&self, now: Timestamp) -> Option<String> {
+        let until = self.long_held_until.filter(|until| now < *until)?.rfc3339();
+        Some(format!(
+            "the endpoint has asked with Retry-After for no requests until {until}; a retry ends that wait"
+        ))
     }
 
     /// Set during an outage that slowly turns records into dead letters.

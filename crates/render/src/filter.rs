@@ -10,17 +10,25 @@ use pilgrimage_core::record::{Format, Record, RecordRef, check_json};
 
 /// Most headers and JSON values that a filter asks for.
 const CONDITIONS: usize = 16;
+/// Most alternative headers. They are found by lookup, so there may be more of them.
+const ANY_HEADERS: usize = 64;
 /// Most names in the pointers of a filter, all together: for each the record may have to be read once more.
 const POINTED: usize = 32;
+
+/// A header's name and value.
+type HeaderCondition = (Vec<u8>, Vec<u8>);
 
 /// Which records a reader wants.
 #[derive(Debug, Default)]
 pub struct Filter {
     key: Option<Bytes>,
-    headers: Vec<(Vec<u8>, Vec<u8>)>,
+    headers: Vec<HeaderCondition>,
     /// Pointers, each with the JSON text of its value.
     json: Vec<(String, String)>,
     text: Option<TextSearch>,
+    /// Of each of these two, one condition must hold, unless it has none.
+    any_header: Vec<HeaderCondition>,
+    any_json: Vec<(String, String)>,
 }
 
 impl Filter {
@@ -30,38 +38,43 @@ impl Filter {
         header_lines: Option<&[u8]>,
         json: Option<&str>,
     ) -> Result<Self, String> {
-        let header = |line: &[u8]| {
-            let colon = line.iter().position(|byte| *byte == b':');
-            let colon = colon.ok_or_else(|| "header must be NAME:VALUE".to_owned())?;
-            Ok((
-                line[..colon].to_vec(),
-                line[colon + 1..].trim_ascii_start().to_vec(),
-            ))
-        };
         let lines = header_lines
             .into_iter()
             .flat_map(|lines| lines.split(|byte| *byte == b'\n'));
-        let headers: Result<_, String> = lines.map(header).collect();
-        let part = |line: &str| {
-            pointer_and_value(line).ok_or_else(|| {
-                "json must be /POINTER:VALUE, a JSON pointer and a JSON value (strings in quotes)".to_owned()
-            })
-        };
+        let headers = lines.map(header_condition).collect::<Result<_, _>>()?;
         let lines = json.into_iter().flat_map(|lines| lines.split('\n'));
-        let json: Result<_, String> = lines.map(part).collect();
-        let (headers, json): (Vec<_>, Vec<(String, String)>) = (headers?, json?);
-        let pointed = json.iter().flat_map(|(pointer, _)| pointer.matches('/'));
-        if CONDITIONS < headers.len() + json.len() || POINTED < pointed.count() {
+        let filter = Self {
+            key,
+            headers,
+            json: lines.map(json_condition).collect::<Result<_, _>>()?,
+            ..Self::default()
+        };
+        filter.checked()
+    }
+
+    /// Adds alternatives: a record must have one of these headers, and one of these JSON values.
+    pub fn with_any(mut self, headers: &[String], json: &[String]) -> Result<Self, String> {
+        for line in headers {
+            self.any_header.push(header_condition(line.as_bytes())?);
+        }
+        for line in json {
+            self.any_json.push(json_condition(line)?);
+        }
+        self.checked()
+    }
+
+    fn checked(self) -> Result<Self, String> {
+        let json = self.json.iter().chain(&self.any_json);
+        let pointed = json.clone().flat_map(|(pointer, _)| pointer.matches('/'));
+        if CONDITIONS < self.headers.len() + json.count() || POINTED < pointed.count() {
             return Err(format!(
                 "a filter can have at most {CONDITIONS} header and JSON conditions, with at most {POINTED} pointer segments in total"
             ));
         }
-        Ok(Self {
-            key,
-            headers,
-            json,
-            text: None,
-        })
+        if ANY_HEADERS < self.any_header.len() {
+            return Err(format!("any_header can have at most {ANY_HEADERS} entries"));
+        }
+        Ok(self)
     }
 
     /// Adds `text=`. Every record contains the empty text.
@@ -72,18 +85,26 @@ impl Filter {
 
     /// Whether it lets everything through.
     pub fn is_open(&self) -> bool {
-        self.key.is_none() && self.headers.is_empty() && self.json.is_empty() && self.text.is_none()
+        self.key.is_none()
+            && self.headers.is_empty()
+            && self.any_header.is_empty()
+            && !self.reads_values()
     }
 
     /// Whether a comparison may read the whole record, and not only its key and headers.
     pub fn reads_values(&self) -> bool {
-        !self.json.is_empty() || self.text.is_some()
+        !self.json.is_empty() || !self.any_json.is_empty() || self.text.is_some()
     }
 
-    /// Bytes that every record that it lets through has as its key or as a header's value, unless keys are decoded.
-    pub fn anchor(&self) -> Option<&[u8]> {
+    /// Every record that it lets through has one of these as its key or as a header's value, unless keys are decoded.
+    /// None stands for any record.
+    pub fn anchors(&self) -> Vec<Option<&[u8]>> {
         let header = || self.headers.first().map(|(_, value)| &value[..]);
-        self.key.as_deref().or_else(header)
+        let alternatives = self.any_header.iter().map(|(_, value)| Some(&value[..]));
+        match self.key.as_deref().or_else(header) {
+            None if !self.any_header.is_empty() => alternatives.collect(),
+            required => vec![required],
+        }
     }
 
     pub fn lets_through(&self, record: &impl Fields, decoded: &Decoded) -> bool {
@@ -100,14 +121,15 @@ impl Filter {
         {
             return false;
         }
-        let has = |(name, value): &(Vec<u8>, Vec<u8>)| {
+        let has = |(name, value): &HeaderCondition| {
             record.any_header(|n, v| n.as_bytes().eq_ignore_ascii_case(name) && v == value)
         };
         let contains = |text: &TextSearch| text.matches(record, decoded);
-        if !self.headers.iter().all(has) || !self.text.as_ref().is_none_or(contains) {
+        let has_any = || self.any_header.is_empty() || self.any_header.iter().any(has);
+        if !self.headers.iter().all(has) || !has_any() || !self.text.as_ref().is_none_or(contains) {
             return false;
         }
-        if self.json.is_empty() {
+        if self.json.is_empty() && self.any_json.is_empty() {
             return true;
         }
         let value = record.value().filter(|_| record.format() == Format::Json);
@@ -118,7 +140,22 @@ impl Filter {
         let is_there =
             |(pointer, wanted): &(String, String)| json_pointer::is_at(text, pointer, wanted);
         self.json.iter().all(is_there)
+            && (self.any_json.is_empty() || self.any_json.iter().any(is_there))
     }
+}
+
+fn header_condition(line: &[u8]) -> Result<HeaderCondition, String> {
+    let colon = line.iter().position(|byte| *byte == b':');
+    let colon = colon.ok_or_else(|| "header must be NAME:VALUE".to_owned())?;
+    let value = line[colon + 1..].trim_ascii_start();
+    Ok((line[..colon].to_vec(), value.to_vec()))
+}
+
+fn json_condition(line: &str) -> Result<(String, String), String> {
+    pointer_and_value(line).ok_or_else(|| {
+        "json must be /POINTER:VALUE, a JSON pointer and a JSON value (strings in quotes)"
+            .to_owned()
+    })
 }
 
 /// A pointer may contain colons itself: the first one behind which there is a JSON value counts.

@@ -97,6 +97,11 @@ async fn create_sends_every_option_and_set_changes_only_what_is_named() {
     expected["filter"] = json!({"key": "k", "header": ["a:b"], "text": "x"});
     let filtered = run("set billing --filter-key k --filter-header a=b --filter-text x -o json");
     assert_has(&filtered.json(), &expected);
+    expected["filter"] = json!({"any_header": ["a:b", "a:c"], "any_json": ["/n:1"]});
+    expected["pause_after_ms"] = json!(60_000);
+    let any = "--filter-any-header a=b --filter-any-header a=c --filter-any-json /n=1";
+    let filtered = run(&format!("set billing {any} --pause-after 1m -o json"));
+    assert_has(&filtered.json(), &expected);
     (expected["filter"], expected["header_count"]) = (json!({}), json!(0));
     assert_has(
         &run("set billing --no-filter --no-headers -o json").json(),
@@ -171,6 +176,26 @@ async fn a_subscription_is_tested_paused_redriven_and_deleted() {
     // After three tests and the failed delivery.
     assert_eq!(endpoint.request(5).await.text(), "first");
 
+    wait_until("kept attempts", || async {
+        lines(&run("attempts billing --since -1h")).len() == 3
+    })
+    .await;
+    let failed = lines(&run("attempts billing --failed --message orders/0:0"));
+    assert!(failed.len() == 2 && failed[1].contains("500"), "{failed:?}");
+    assert!(run("attempts billing -n 1").err.contains("raise --limit"));
+    assert!(
+        run("resend billing orders/0:0")
+            .text()
+            .contains("status 200")
+    );
+    run("resend billing orders/0:9").failed(3, "no such record");
+    assert_eq!(
+        run("retry billing").text(),
+        "subscription billing is retrying now"
+    );
+    run("replay billing --since -1h").ok();
+    assert_eq!(endpoint.request(7).await.text(), "first");
+
     assert_eq!(run("delete billing").text(), "subscription billing deleted");
     assert_eq!(run("list -o json").json(), json!([]));
     for action in [
@@ -179,6 +204,8 @@ async fn a_subscription_is_tested_paused_redriven_and_deleted() {
         "resume",
         "test",
         "rotate-secret",
+        "attempts",
+        "retry",
         "dead-letters",
         "redrive",
         "delete",

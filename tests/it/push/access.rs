@@ -126,7 +126,19 @@ async fn permissions_hold_at_creation_and_while_it_runs_and_secrets_stay_hidden(
         .await
         .denied("alter group t");
     eve.delete(&path("t")).await.denied("delete group t");
-    for action in ["pause", "resume", "rotate-secret", "test", "redrive"] {
+    eve.attempts("t", "", 1).await;
+    let replay = format!("{}/replay", path("t"));
+    let replayed = eve.post(&replay, json!({"since": "earliest"})).await;
+    replayed.denied("alter group t");
+    for action in [
+        "pause",
+        "resume",
+        "rotate-secret",
+        "test",
+        "redrive",
+        "retry",
+        "messages/t/0/0/resend",
+    ] {
         eve.act_on("t", action).await.denied("alter group t");
     }
     ada.act_on("t", "redrive").await.denied("write topic t");

@@ -8,9 +8,12 @@ mod description;
 mod failures;
 mod filtered_reminders;
 mod filters;
+mod history;
 mod outages;
 mod pausing;
 mod policy;
+mod reconfiguring;
+mod resending;
 mod secrecy;
 mod sharing;
 mod transport;
@@ -54,6 +57,16 @@ impl Caller {
         wait_for(&format!("{value} at {pointer} of {name}"), || async {
             let described = self.get(&path(name)).await.json();
             (described.pointer(pointer) == Some(&value)).then_some(described)
+        })
+        .await
+    }
+
+    /// The kept attempts that `query` selects, once there are `count`.
+    async fn attempts(&self, name: &str, query: &str, count: usize) -> Vec<Value> {
+        wait_for(&format!("{count} attempts with {query}"), || async {
+            let page = self.get(&format!("{}/attempts?{query}", path(name))).await;
+            let attempts = page.json()["attempts"].as_array()?.clone();
+            (attempts.len() == count).then_some(attempts)
         })
         .await
     }

@@ -4,9 +4,11 @@ mod settings;
 mod tables;
 
 use clap::{Args, Subcommand};
-use pilgrimage::api::v1::{DeadLetterId, RotateSecretRequest, Subscription};
+use pilgrimage::api::v1::{
+    AttemptQuery, DeadLetterId, DeliveryAttempt, RotateSecretRequest, Subscription,
+};
 use pilgrimage::client::{Client, ClientError};
-use pilgrimage::types::{Code, GroupName, TopicName};
+use pilgrimage::types::{Code, GroupName, Offset, Partition, TopicName, limits};
 use serde_json::json;
 
 use crate::commands::messages::{self, MessageAction};
@@ -55,7 +57,7 @@ enum Action {
         #[arg(long = "topic", short, value_name = "TOPIC")]
         topics: Vec<TopicName>,
         /// Remove the filter.
-        #[arg(long, conflicts_with_all = ["filter_key", "filter_header", "filter_json", "filter_text"])]
+        #[arg(long, conflicts_with_all = ["filter_key", "filter_header", "filter_json", "filter_text", "filter_any_header", "filter_any_json"])]
         no_filter: bool,
         /// Remove the extra headers.
         #[arg(long, conflicts_with = "headers")]
@@ -67,6 +69,44 @@ enum Action {
     List,
     /// Show a subscription's settings, backlog, last error and recent attempts.
     Describe {
+        /// The subscription's name.
+        name: GroupName,
+    },
+    /// Show the kept attempts, newest first. `pilgrimage trace` finds those of a key.
+    Attempts {
+        /// The subscription's name.
+        name: GroupName,
+        /// Only the attempts of this record.
+        #[arg(long, value_name = "TOPIC/PARTITION:OFFSET")]
+        message: Option<String>,
+        /// Only the failed attempts.
+        #[arg(long)]
+        failed: bool,
+        /// Only the attempts since this time (2026-01-31, RFC 3339, -1h, timestamp:MILLISECONDS).
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+        since: Option<String>,
+        /// Maximum number of attempts.
+        #[arg(long, short = 'n', default_value_t = 100)]
+        limit: usize,
+    },
+    /// Send one finished record again. The exit code is 1 if the endpoint does not accept it.
+    Resend {
+        /// The subscription's name.
+        name: GroupName,
+        /// The record, as `attempts` shows it.
+        #[arg(value_name = "TOPIC/PARTITION:OFFSET", value_parser = messages::message)]
+        message: (TopicName, Partition, Offset),
+    },
+    /// Send all records since a time again.
+    Replay {
+        /// The subscription's name.
+        name: GroupName,
+        /// The time of the first record (2026-01-31, RFC 3339, -1h, timestamp:MILLISECONDS), or earliest.
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+        since: String,
+    },
+    /// Retry now: end all backoffs, and the wait that the endpoint has asked for.
+    Retry {
         /// The subscription's name.
         name: GroupName,
     },
@@ -183,7 +223,40 @@ pub(crate) async fn run(
             let resumed = client.resume_subscription(&name).await.map_err(failure)?;
             output.one(&resumed, || format!("subscription {name} resumed"))
         }
-        Action::Test { name } => test(&client, &name, output).await,
+        Action::Attempts {
+            name,
+            message,
+            failed,
+            since,
+            limit,
+        } => {
+            let mut query = AttemptQuery::default();
+            (query.message, query.failed, query.since) = (message, failed.then_some(true), since);
+            attempts(&client, &name, query, limit, output).await
+        }
+        Action::Resend { name, message } => {
+            let (topic, partition, offset) = message;
+            let attempt = client.resend_to_subscription(&name, &topic, partition, offset);
+            print_attempt(attempt.await.map_err(failure)?, "delivery", output)
+        }
+        Action::Replay { name, since } => {
+            let replayed = client.replay_subscription(&name, &since).await;
+            let replayed = replayed.map_err(failure)?;
+            output.one(&replayed, || match replayed.paused_reason {
+                Some(_) => {
+                    format!("subscription {name} sends the records again once it is resumed")
+                }
+                None => format!("subscription {name} is sending the records again"),
+            })
+        }
+        Action::Retry { name } => {
+            let retried = client.retry_subscription(&name).await.map_err(failure)?;
+            output.one(&retried, || format!("subscription {name} is retrying now"))
+        }
+        Action::Test { name } => {
+            let attempt = client.test_subscription(&name).await.map_err(failure)?;
+            print_attempt(attempt, "test delivery", output)
+        }
         Action::RotateSecret { name, overlap } => {
             let mut request = RotateSecretRequest::default();
             request.overlap = overlap;
@@ -244,19 +317,45 @@ fn print_secret(subscription: &Subscription, done: &str, output: Output) -> Resu
     })
 }
 
-async fn test(client: &Client, name: &GroupName, output: Output) -> Result<(), Failure> {
-    let attempt = client.test_subscription(name).await.map_err(failure)?;
+/// Prints up to `limit` attempts, from as many pages as that takes.
+async fn attempts(
+    client: &Client,
+    name: &GroupName,
+    mut query: AttemptQuery,
+    limit: usize,
+    output: Output,
+) -> Result<(), Failure> {
+    let mut all = Vec::new();
+    let kept_from = loop {
+        query.limit = Some((limit - all.len()).min(limits::PAGE_MAX));
+        let page = client.subscription_attempts(name, &query).await;
+        let page = page.map_err(failure)?;
+        all.extend(page.attempts);
+        query.page_token = page.next_page_token;
+        if query.page_token.is_none() || limit <= all.len() {
+            break page.kept_from;
+        }
+    };
+    if query.page_token.is_some() {
+        output::remark("there are more: raise --limit to see them");
+    } else if let Some(time) = kept_from {
+        let time = output::time(time);
+        output::remark(&format!("attempts before {time} may be missing"));
+    }
+    output.many(&all, || tables::attempts(&all))
+}
+
+/// Prints the outcome of a request that was sent on demand, and fails if that did.
+fn print_attempt(attempt: DeliveryAttempt, what: &str, output: Output) -> Result<(), Failure> {
     // A script gets the failed attempt too.
     if attempt.error.is_none() || output != Output::Table {
         output.one(&attempt, || {
             let (result, ms) = (tables::result(&attempt), attempt.duration_ms);
-            format!("the endpoint accepted the test delivery: {result} in {ms} ms")
+            format!("the endpoint accepted the {what}: {result} in {ms} ms")
         })?;
     }
     match attempt.error {
-        Some(error) => Err(Failure::failed(format!(
-            "the test delivery failed: {error}"
-        ))),
+        Some(error) => Err(Failure::failed(format!("the {what} failed: {error}"))),
         None => Ok(()),
     }
 }

@@ -28,6 +28,12 @@ pub(super) struct Settings {
     /// Only records whose key, headers or value contain this text, in any case.
     #[arg(long, value_name = "TEXT")]
     filter_text: Option<String>,
+    /// Only records with at least one of these headers; repeat it for each, such as each event type.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = input::pair)]
+    filter_any_header: Vec<(String, String)>,
+    /// Only records whose JSON value matches at least one of these; repeat it for each.
+    #[arg(long, value_name = "/POINTER=VALUE", value_parser = json_filter::parse)]
+    filter_any_json: Vec<JsonFilter>,
     /// Maximum requests in flight. Default: 16.
     #[arg(long, value_name = "N")]
     concurrency: Option<u32>,
@@ -47,6 +53,9 @@ pub(super) struct Settings {
     /// Default: never.
     #[arg(long, value_name = "DURATION|never")]
     give_up_after: Option<String>,
+    /// Pause the subscription when its endpoint has been down for this long. Default: never.
+    #[arg(long, value_name = "DURATION|never")]
+    pause_after: Option<String>,
     /// Retry backoff after the first failed delivery; doubles with each further one. Default: 1s.
     #[arg(long, value_name = "DURATION")]
     backoff: Option<String>,
@@ -69,11 +78,17 @@ impl Settings {
         let mut filter = SubscriptionFilter::default();
         filter.key = self.filter_key;
         filter.text = self.filter_text;
-        for (name, value) in self.filter_header {
-            filter.header.push(format!("{name}:{value}"));
+        for (conditions, given) in [
+            (&mut filter.header, self.filter_header),
+            (&mut filter.any_header, self.filter_any_header),
+        ] {
+            conditions.extend(given.iter().map(|(name, value)| format!("{name}:{value}")));
         }
-        for (pointer, value) in self.filter_json {
-            filter.json.push(format!("{pointer}:{value}"));
+        for (conditions, given) in [
+            (&mut filter.json, self.filter_json),
+            (&mut filter.any_json, self.filter_any_json),
+        ] {
+            conditions.extend(given.iter().map(|(at, value)| format!("{at}:{value}")));
         }
 
         let mut patch = SubscriptionPatch::default();
@@ -87,6 +102,7 @@ impl Settings {
         patch.timeout = self.timeout;
         patch.max_deliveries = self.max_deliveries;
         patch.give_up_after = self.give_up_after;
+        patch.pause_after = self.pause_after;
         patch.backoff = self.backoff;
         patch.max_backoff = self.max_backoff;
         if !self.headers.is_empty() {

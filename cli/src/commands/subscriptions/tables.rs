@@ -58,7 +58,10 @@ fn conditions(filter: &SubscriptionFilter) -> Vec<String> {
     let headers = filter.header.iter().map(|header| ("header", header));
     let json = filter.json.iter().map(|json| ("json", json));
     let text = filter.text.iter().map(|text| ("text", text));
+    let any_header = filter.any_header.iter().map(|it| ("any_header", it));
+    let any_json = filter.any_json.iter().map(|it| ("any_json", it));
     let all = key.chain(headers).chain(json).chain(text);
+    let all = all.chain(any_header).chain(any_json);
     all.map(|(kind, value)| format!("{kind}={}", shown(value)))
         .collect()
 }
@@ -114,6 +117,10 @@ pub(super) fn describe(one: &Subscription) -> String {
             "Give up after",
             one.give_up_after_ms.map_or_else(|| "never".into(), millis),
         ),
+        (
+            "Pause after",
+            one.pause_after_ms.map_or_else(|| "never".into(), millis),
+        ),
         ("Extra headers", one.header_count.to_string()),
         ("Dead letters", one.dead_letter.clone()),
         ("Owner", one.owner.as_deref().map_or_else(none, shown)),
@@ -130,7 +137,7 @@ pub(super) fn describe(one: &Subscription) -> String {
     }
 }
 
-fn attempts(attempts: &[DeliveryAttempt]) -> String {
+pub(super) fn attempts(attempts: &[DeliveryAttempt]) -> String {
     let rows = attempts.iter().map(|attempt| {
         let first = match (&attempt.topic, attempt.partition, attempt.offset) {
             (Some(topic), Some(partition), Some(offset)) => format!("{topic}/{partition}:{offset}"),

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::Record;
+use super::{DeliveryAttempt, Record};
 use crate::fields::{Fields, macro_rules_derive};
 
 /// A message that is due later.
@@ -16,6 +16,9 @@ pub struct DelayedMessage {
     pub due: i64,
     /// Its deliveries so far.
     pub attempts: u32,
+    /// For a subscription, the last failed request with this message, if that is still kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_error: Option<DeliveryAttempt>,
     /// The message.
     pub record: Record,
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 use super::{HeaderValues, QueueCounts};
 use crate::fields::{Fields, macro_rules_derive};
@@ -58,6 +58,9 @@ pub struct SubscriptionPatch {
     /// most 366 days, or `never`, the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub give_up_after: Option<String>,
+    /// The subscription pauses when its endpoint has been down for this long. At most 366 days, or `never`, the default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pause_after: Option<String>,
     /// How long the endpoint has to respond, at most 15 min; by default 30 s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<String>,
@@ -89,7 +92,7 @@ fn secret_headers<'de, D: Deserializer<'de>>(
     Option::deserialize(from).map_err(|_| D::Error::custom("headers must be an object of strings"))
 }
 
-/// The conditions that a record must all meet to be delivered. They are those of a read.
+/// The conditions that a record must all meet to be delivered.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
@@ -106,6 +109,12 @@ pub struct SubscriptionFilter {
     /// The key, a header or the value contains this text, in any case.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
+    /// The record has at least one of these headers, each as `NAME:VALUE`; up to 64.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "strings")]
+    pub any_header: Vec<String>,
+    /// The value is JSON with at least one of these values, each as `/POINTER:VALUE`.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "strings")]
+    pub any_json: Vec<String>,
 }
 
 fn strings<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
@@ -155,7 +164,7 @@ pub struct Subscription {
     /// Why it is paused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused_reason: Option<String>,
-    /// What puts its records at risk: its queue is full, or an outage uses up their attempts.
+    /// What holds up its records or puts them at risk, such as a full queue or a long `Retry-After`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
     /// The topics whose records are delivered.
@@ -179,6 +188,9 @@ pub struct Subscription {
     /// How long after it was due an undelivered record becomes a dead letter; absent = never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub give_up_after_ms: Option<u64>,
+    /// How long the endpoint may be down before the subscription pauses; absent = for ever.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause_after_ms: Option<u64>,
     /// How long the endpoint has to respond.
     pub timeout_ms: u32,
     /// Failed deliveries after which a record becomes a dead letter.
@@ -233,13 +245,13 @@ pub struct DeliveryAttempt {
     pub timestamp: i64,
     /// Its `webhook-id`.
     pub id: String,
-    /// The topic of its first record; absent for a test.
+    /// The topic of its first record, or of the one that was looked up; absent for a test or a deleted topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
-    /// The partition of its first record; absent for a test.
+    /// The partition of that record; absent for a test.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<u32>,
-    /// The offset of its first record; absent for a test.
+    /// The offset of that record; absent for a test.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset: Option<u64>,
     /// Number of records; 0 for a test.
@@ -254,6 +266,49 @@ pub struct DeliveryAttempt {
     pub error: Option<String>,
     /// How long it took.
     pub duration_ms: u64,
+}
+
+/// Which of a subscription's kept attempts to list.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+#[non_exhaustive]
+pub struct AttemptQuery {
+    /// Only the attempts of this record, as `TOPIC/PARTITION:OFFSET`.
+    pub message: Option<String>,
+    /// With `true` only the failed attempts, and with `false` only the accepted ones.
+    pub failed: Option<bool>,
+    /// Only the attempts since this time: RFC 3339, `-1h` or `timestamp:MILLISECONDS`.
+    pub since: Option<String>,
+    /// Maximum number of attempts of the page.
+    pub limit: Option<usize>,
+    /// The `next_page_token` of the previous page.
+    pub page_token: Option<String>,
+}
+
+/// A page of a subscription's kept attempts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
+#[non_exhaustive]
+pub struct DeliveryAttempts {
+    /// The attempts, newest first. An attempt appears a moment after it has ended.
+    pub attempts: Vec<DeliveryAttempt>,
+    /// Attempts before this time, in milliseconds since the epoch, may have been deleted or were not searched.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_from: Option<i64>,
+    /// Send this as `page_token` to get the next page; absent on the last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_page_token: Option<String>,
+}
+
+/// A request to send a subscription's records again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ReplayRequest {
+    /// The time of the first record: RFC 3339, `-1h`, `timestamp:MILLISECONDS`, or `earliest`.
+    pub since: String,
 }
 
 /// The subscriptions, by name.

@@ -37,6 +37,7 @@ mod parked;
 mod prepared;
 mod read;
 pub mod released;
+mod replay;
 mod reserve;
 mod runs;
 mod salt;

@@ -121,7 +121,13 @@ impl Patch for SubscriptionPatch {
     ];
 
     fn canonical(name: String, value: Value) -> Result<(String, Value), ApiError> {
-        let durations = ["timeout", "backoff", "max_backoff", "give_up_after"];
+        let durations = [
+            "timeout",
+            "backoff",
+            "max_backoff",
+            "give_up_after",
+            "pause_after",
+        ];
         Ok(as_duration(name, value, &durations))
     }
 }

@@ -40,13 +40,13 @@ const LETTERS: usize = 1_000;
 pub(crate) struct MessagePath {
     /// The message's topic.
     #[param(value_type = String)]
-    topic: TopicName,
+    pub(crate) topic: TopicName,
     /// Its partition.
     #[param(value_type = u32)]
-    partition: Partition,
+    pub(crate) partition: Partition,
     /// Its offset.
     #[param(value_type = u64)]
-    offset: Offset,
+    pub(crate) offset: Offset,
 }
 
 impl<S: Sync> FromRequestParts<S> for MessagePath {
@@ -155,7 +155,8 @@ pub(crate) fn for_subscriptions(
     (schemas, paths, handler)
 }
 
-fn page_start(token: &str) -> Option<(TopicName, Partition, Offset)> {
+/// Parses `TOPIC/PARTITION/OFFSET`.
+pub(crate) fn page_start(token: &str) -> Option<(TopicName, Partition, Offset)> {
     let (topic, rest) = token.split_once('/')?;
     let (partition, offset) = rest.split_once('/')?;
     let (partition, offset) = (plain_number(partition)?, plain_number(offset)?);
@@ -188,6 +189,10 @@ pub(crate) async fn list_delayed(
     caller: Caller,
     desk: Desk,
 ) -> Result<Response, ApiError> {
+    let subscription = match &consumer {
+        Consumer::Subscription(name) => Some(name.clone()),
+        Consumer::Queue(_) => None,
+    };
     let (messages, _) = consumer.open(&app, &caller, Purpose::List).await?;
     let invalid = || ApiError::invalid("page_token is not the next_page_token of this list");
     let token = params.page_token.as_deref();
@@ -197,6 +202,10 @@ pub(crate) async fn list_delayed(
     let page = match params.key.and_then(|_| query::bytes(&uri, "key")) {
         Some(key) => messages.delayed_with_key(&key, from, limit).await?,
         None => messages.delayed(from, limit).await?,
+    };
+    let last_errors = match &subscription {
+        Some(name) => app.subscriptions.last_errors(name, &page.messages).await,
+        None => Vec::new(),
     };
     let (layout, plain) = (Layout::of_page(&headers), Decoded::default());
     let mut out = b"{\"messages\":[".to_vec();
@@ -210,6 +219,10 @@ pub(crate) async fn list_delayed(
         put(&mut out, &message.due.0);
         out.extend_from_slice(b",\"attempts\":");
         put(&mut out, &message.attempts);
+        if let Some(Some(attempt)) = last_errors.get(index) {
+            out.extend_from_slice(b",\"last_error\":");
+            put(&mut out, attempt);
+        }
         out.extend_from_slice(b",\"record\":{");
         put_stored(&mut out, message.partition, &message.record, &plain, layout);
         out.push(b'}');

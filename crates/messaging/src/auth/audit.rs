@@ -158,20 +158,14 @@ impl Access {
         records: &[pilgrimage_api::v1::Addressed],
     ) -> Result<(), ProduceError> {
         let name = TopicName::try_from(AUDIT_TOPIC).map_err(TopicError::from)?;
-        if self.node.find_topic(&name).is_none() {
-            let settings = TopicPatch {
-                partitions: Some(1),
-                // Like the groups' topic, it follows the size of the cluster.
-                auto_replication: Some(true),
-                retention_ms: Some(Some(RETENTION_MS)),
-                retention_bytes: Some(Some(RETENTION_BYTES)),
-                ..TopicPatch::default()
-            };
-            match self.topics.put_any_topic(&name, &settings.into()).await {
-                Ok(_) | Err(TopicError::Exists(_)) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
-        self.writer.append_internal(&name, records).await
+        let settings = TopicPatch {
+            partitions: Some(1),
+            // Like the groups' topic, it follows the size of the cluster.
+            auto_replication: Some(true),
+            retention_ms: Some(Some(RETENTION_MS)),
+            retention_bytes: Some(Some(RETENTION_BYTES)),
+            ..TopicPatch::default()
+        };
+        self.writer.append_internal(&name, settings, records).await
     }
 }

@@ -16,7 +16,11 @@ use pilgrimage_engine::queue::{Exits, Extent, Position, Refusal, Settings, Uncop
 use pilgrimage_node::coordinator::{Desk, Subject};
 use pilgrimage_node::node::{RouteError, TopicError};
 
-fn check_copied(desk: &mut Desk<'_>, name: &GroupName, extents: &[Extent]) -> Result<(), Denial> {
+pub(super) fn check_copied(
+    desk: &mut Desk<'_>,
+    name: &GroupName,
+    extents: &[Extent],
+) -> Result<(), Denial> {
     let checked = drain(desk, name, extents).check(name);
     checked.map_err(|refusal| Denial::Queue(refusal.into()))
 }

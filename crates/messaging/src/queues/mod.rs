@@ -1,5 +1,6 @@
 //! Work queues: the requests to their coordinators, and their configuration.
 
+mod above_retention;
 pub(super) mod acknowledge;
 mod acquire;
 pub(super) mod background_scans;
@@ -19,6 +20,7 @@ mod moved_keys;
 pub(super) mod read_cache;
 pub(super) mod record_cursor;
 mod reminder_topics;
+pub(super) mod replay;
 pub(super) mod retention_floor;
 pub mod routing;
 mod unreadable_delays;

@@ -38,7 +38,7 @@ use crate::topics::Topics;
 use pilgrimage_core::record::{Batch, Header, Mark, Record, TransactionTag};
 use pilgrimage_core::types::memory::Pressure;
 use pilgrimage_core::types::{
-    Acks, Offset, Partition, Timestamp, TimestampType, TopicName, limits,
+    Acks, Offset, Partition, Timestamp, TimestampType, TopicName, TopicPatch, limits,
 };
 use pilgrimage_node::node::rpc::{Append, NotLeader};
 use pilgrimage_node::node::{Node, RouteError, Topic, TopicError, name_of};
@@ -225,12 +225,20 @@ impl Writer {
         })
     }
 
-    /// Appends the broker's own records to an internal topic, which the public methods refuse.
-    pub(super) async fn append_internal(
+    /// Appends the broker's own records to an internal topic, which the public methods refuse. A missing one is created
+    /// with `settings`.
+    pub async fn append_internal(
         &self,
         topic: &TopicName,
+        settings: TopicPatch,
         records: &[(Option<Partition>, Record)],
     ) -> Result<(), ProduceError> {
+        if self.node.find_topic(topic).is_none() {
+            match Box::pin(self.topics.put_any_topic(topic, &settings.into())).await {
+                Ok(_) | Err(TopicError::Exists(_)) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
         let (topic, now) = (self.node.existing_topic(topic).await?, self.node.now());
         let mark = |spread| Once::No.marking(records, now, spread);
         let spread = self.spread_of(&topic, records, &Once::No, now, mark);

@@ -44,6 +44,11 @@ impl Holding {
         }
     }
 
+    /// Takes further memory from this handle of the budget, which may be that of another owner.
+    pub(super) fn charge_to(&mut self, budget: Budget) {
+        self.budget = budget;
+    }
+
     fn room(&self, standing: Standing, held: usize) -> usize {
         room(standing, held, self.budget.free(), self.budget.size())
     }

@@ -15,7 +15,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use uuid::Uuid;
 
 use self::runner::Runner;
 use super::Subscriptions;
@@ -35,14 +34,71 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 const OUTAGE_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
+/// One state of a subscription's assignment.
+#[derive(Clone)]
+struct Version {
+    definition: Arc<Definition>,
+    needs_upkeep: bool,
+    /// Cancelled once there is a later version, or the task is to stop.
+    ended: CancellationToken,
+}
+
 /// The task of one subscription.
 struct Task {
-    /// The revision and `needs_upkeep` of its assignment. A change of either restarts it.
-    version: (Uuid, bool),
-    definition: Arc<Definition>,
+    version: watch::Sender<Version>,
     stop: CancellationToken,
-    ended: CancellationToken,
     activity: watch::Sender<Activity>,
+}
+
+impl Task {
+    fn spawn(
+        subscriptions: &Arc<Subscriptions>,
+        assignment: Assignment,
+        tasks: &Tasks,
+        stop: CancellationToken,
+    ) -> Self {
+        let definition = assignment.definition;
+        let activity = watch::Sender::new(Activity::at_start(&definition));
+        let (version, versions) = watch::channel(Version {
+            definition: definition.clone(),
+            needs_upkeep: assignment.needs_upkeep,
+            ended: stop.child_token(),
+        });
+        let task = Self {
+            version,
+            stop: stop.clone(),
+            activity: activity.clone(),
+        };
+        let subscriptions = subscriptions.clone();
+        tasks.spawn("subscription", async move {
+            tokio::join!(
+                store_outages(&subscriptions, &definition, activity.subscribe(), &stop),
+                serve(&subscriptions, versions, &activity, &stop),
+            );
+        });
+        task
+    }
+
+    /// Passes the assignment on if it has changed, and returns whether it has.
+    fn update(&self, assignment: Assignment) -> bool {
+        let Assignment {
+            definition,
+            needs_upkeep,
+        } = assignment;
+        let is_same = {
+            let known = self.version.borrow();
+            (known.definition.revision, known.needs_upkeep) == (definition.revision, needs_upkeep)
+        };
+        if !is_same {
+            let next = Version {
+                definition,
+                needs_upkeep,
+                ended: self.stop.child_token(),
+            };
+            self.version.send_replace(next).ended.cancel();
+        }
+        !is_same
+    }
 }
 
 /// Runs this node's subscriptions in `tasks` until `stop`.
@@ -50,6 +106,7 @@ struct Task {
 pub async fn run(subscriptions: Arc<Subscriptions>, tasks: Tasks, stop: CancellationToken) {
     let router = Router::spawn(subscriptions.queues.clone(), &tasks);
     subscriptions.router.store(Some(Arc::new(router)));
+    subscriptions.history.start(&tasks, &stop);
     let sweep = async {
         let mut definitions = Definitions::default();
         loop {
@@ -63,8 +120,9 @@ pub async fn run(subscriptions: Arc<Subscriptions>, tasks: Tasks, stop: Cancella
         () = supervise(&subscriptions, &tasks, &stop) => {}
         () = sweep => {}
     }
-    // The router ends with the last runner.
+    // The router and the writer of the history end with the last runner.
     subscriptions.router.store(None);
+    subscriptions.history.recorder.store(None);
 }
 
 async fn supervise(subscriptions: &Arc<Subscriptions>, tasks: &Tasks, stop: &CancellationToken) {
@@ -85,50 +143,13 @@ async fn supervise(subscriptions: &Arc<Subscriptions>, tasks: &Tasks, stop: &Can
             stays
         });
         for (queue, assignment) in assigned {
-            let Assignment {
-                definition,
-                needs_upkeep,
-            } = assignment;
-            let version = (definition.revision, needs_upkeep);
-            if running
-                .get(&queue)
-                .is_some_and(|task| task.version == version)
-            {
-                continue;
+            if let Some(task) = running.get(&queue) {
+                is_changed |= task.update(assignment);
+            } else {
+                let task = Task::spawn(subscriptions, assignment, tasks, stop.child_token());
+                running.insert(queue, task);
+                is_changed = true;
             }
-            let (previous, activity) = match running.remove(&queue) {
-                Some(task) => {
-                    task.stop.cancel();
-                    (Some(task.ended), task.activity)
-                }
-                None => (None, watch::Sender::new(Activity::at_start(&definition))),
-            };
-            let task = Task {
-                version,
-                definition: definition.clone(),
-                stop: stop.child_token(),
-                ended: CancellationToken::new(),
-                activity: activity.clone(),
-            };
-            let (subscriptions, stop, ended) =
-                (subscriptions.clone(), task.stop.clone(), task.ended.clone());
-            tasks.spawn("subscription", async move {
-                let _ended = ended.drop_guard();
-                if let Some(previous) = previous {
-                    previous.cancelled().await;
-                }
-                tokio::join!(
-                    store_outages(&subscriptions, &definition, activity.subscribe(), &stop),
-                    serve(
-                        subscriptions.clone(),
-                        definition.clone(),
-                        activity,
-                        stop.clone()
-                    ),
-                );
-            });
-            running.insert(queue, task);
-            is_changed = true;
         }
         if is_changed {
             let all = running.iter();
@@ -136,7 +157,7 @@ async fn supervise(subscriptions: &Arc<Subscriptions>, tasks: &Tasks, stop: &Can
                 (
                     queue.clone(),
                     Running {
-                        definition: task.definition.clone(),
+                        definition: task.version.borrow().definition.clone(),
                         activity: task.activity.clone(),
                     },
                 )
@@ -149,41 +170,76 @@ async fn supervise(subscriptions: &Arc<Subscriptions>, tasks: &Tasks, stop: &Can
     }
 }
 
-/// Keeps `is_down` of the stored definition in line with the runner, until `stop`.
+/// Keeps the outage in the stored definition in line with the runner, until `stop`.
 async fn store_outages(
     subscriptions: &Subscriptions,
     of: &Definition,
     mut activity: watch::Receiver<Activity>,
     stop: &CancellationToken,
 ) -> Option<()> {
-    let mut is_down = of.is_down;
+    let mut stored = Activity::at_start(of).outage();
     loop {
-        stop.run_until_cancelled(activity.wait_for(|it| it.is_probing != is_down))
-            .await?
-            .ok()?;
-        is_down = !is_down;
-        retry(&of.name, stop, || subscriptions.store_outage(of, is_down)).await?;
-        if !is_down {
+        let changed = activity.wait_for(|it| it.outage() != stored);
+        let outage = stop.run_until_cancelled(changed).await?.ok()?.outage();
+        retry(&of.name, stop, || subscriptions.store_outage(of, outage)).await?;
+        if std::mem::replace(&mut stored, outage).is_down && !outage.is_down {
             stop.run_until_cancelled(sleep(OUTAGE_INTERVAL)).await?;
         }
     }
 }
 
+/// Delivers until `stop`. One runner outlasts all changes but a pause, and with it its requests and its locks.
 async fn serve(
-    subscriptions: Arc<Subscriptions>,
-    definition: Arc<Definition>,
-    activity: watch::Sender<Activity>,
-    stop: CancellationToken,
+    subscriptions: &Arc<Subscriptions>,
+    versions: watch::Receiver<Version>,
+    activity: &watch::Sender<Activity>,
+    stop: &CancellationToken,
 ) {
-    let prepare = || subscriptions.prepare_subscription(&definition);
-    let Some(Some(endpoint)) = retry(&definition.name, &stop, prepare).await else {
-        return;
-    };
-    let holder = endpoint.target.holder.clone();
-    let runner = Runner::new(&subscriptions, &definition, endpoint, activity);
-    if let Some(reason) = holder.scope(runner.run(&stop)).await {
-        let pause = || subscriptions.suspend_subscription(&definition, reason);
-        retry(&definition.name, &stop, pause).await;
+    let mut runner = None::<Box<Runner>>;
+    let mut before = versions.borrow().definition.clone();
+    while !stop.is_cancelled() {
+        let Version {
+            definition, ended, ..
+        } = versions.borrow().clone();
+        activity.send_modify(|it| it.follow(&before, &definition));
+        before = definition.clone();
+        let prepare = || subscriptions.prepare_subscription(&definition);
+        let preparing = Box::pin(retry(&definition.name, &ended, prepare));
+        let prepared = match &mut runner {
+            Some(runner) => Box::pin(runner.wait_for(preparing)).await,
+            None => preparing.await,
+        };
+        let mut pause_reason = None;
+        match prepared {
+            // The version has ended meanwhile.
+            None => continue,
+            Some(None) => {}
+            Some(Some(endpoint)) => {
+                let holder = endpoint.target.holder.clone();
+                let running = match runner.take() {
+                    Some(mut running) => {
+                        running.reconfigure(endpoint);
+                        running
+                    }
+                    None => Box::new(Runner::new(subscriptions, endpoint, activity.clone())),
+                };
+                pause_reason = holder.scope(runner.insert(running).run(&ended)).await;
+                if pause_reason.is_none() {
+                    continue;
+                }
+            }
+        }
+        if let Some(runner) = runner.take() {
+            Box::pin(runner.finish()).await;
+        }
+        if let Some(reason) = pause_reason {
+            let pause = || subscriptions.suspend_subscription(&definition, reason);
+            retry(&definition.name, &ended, pause).await;
+        }
+        ended.cancelled().await;
+    }
+    if let Some(runner) = runner {
+        Box::pin(runner.finish()).await;
     }
 }
 

@@ -2,6 +2,7 @@
 //! everything that has collected meanwhile.
 
 mod acquiring;
+mod changes;
 mod outdated;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,18 +16,19 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use self::acquiring::Acquired;
+use self::acquiring::{Acquired, Taken};
 use self::outdated::GONE;
 use super::RETRY_BACKOFF;
 use super::attempts::Attempts;
 use super::batching::Batching;
 use super::holding::Holding;
 use super::next_permit::NextPermit;
+use crate::history::{QueueId, Recorder};
 use crate::pending::{Delivery, Pending};
 use crate::webhook::backoff;
 use crate::webhook::capacity::Permit;
 use crate::webhook::lineup::Lineup;
-use crate::webhook::pacing::{History, Pacing, Sent, Verdict};
+use crate::webhook::pacing::{History, Pacing, Sent, Verdict, holds_endpoint, splits_batch};
 use crate::webhook::standing::{Conduct, Standing};
 use crate::{Activity, Definition, Endpoint, LOCK, Outcome, Subscriptions};
 use pilgrimage_api::v1::DeliveryAttempt;
@@ -56,7 +58,8 @@ enum Event {
     /// The queue has applied its replacements.
     Scanned(Result<State, GroupError>),
     Acquired(Feed, Result<Acquired, GroupError>),
-    Responded(Delivery, Sent, Outcome, DeliveryAttempt),
+    /// With the endpoint as it was when the request began.
+    Responded(Arc<Endpoint>, Delivery, Sent, Outcome, DeliveryAttempt),
     /// The records could not be read again.
     Unsent(Delivery, Sent),
     /// With the time at which the request began.
@@ -73,6 +76,8 @@ pub(super) struct Runner {
     endpoint: Arc<Endpoint>,
     activity: watch::Sender<Activity>,
     started: Instant,
+    /// Keeps the attempts under this id. None if the node was already stopping.
+    recorder: Option<(Arc<Recorder>, QueueId)>,
     pacing: Pacing,
     conduct: Conduct,
     permit: NextPermit,
@@ -109,30 +114,31 @@ pub(super) struct Runner {
     send_at: Instant,
     is_failing: bool,
     pause_reason: Option<&'static str>,
-    /// The definition has changed, and another runner is about to take over.
-    is_replaced: bool,
+    /// The definition has changed, and the runner has yet to get it.
+    is_changing: bool,
+    /// Whether the feed was made for an earlier definition.
+    is_feed_outdated: bool,
+    /// Messages that were read after a change, and wait for its filter.
+    unselected: Option<Taken>,
 }
 
 impl Runner {
     pub(super) fn new(
         subscriptions: &Arc<Subscriptions>,
-        definition: &Arc<Definition>,
         endpoint: Endpoint,
         activity: watch::Sender<Activity>,
     ) -> Self {
+        let definition = endpoint.definition.clone();
         let (settings, now) = (&definition.settings, Instant::now());
-        let (queue, topics) = (definition.queue.clone(), settings.topics.len());
         let (mut pacing, is_down) = (Pacing::new(settings), activity.borrow().is_probing);
         if is_down {
             pacing.continue_outage();
         }
-        let feed = Feed::new(
-            subscriptions.queues.clone(),
-            queue,
-            topics,
-            settings.key_ordered,
-        )
-        .with_route(subscriptions.route_of(definition, &endpoint));
+        let held_until = activity.borrow().held_until.unwrap_or_default();
+        let held_ms = u64::try_from(held_until.0 - subscriptions.node.now().0).unwrap_or(0);
+        pacing.hold_until(Duration::from_millis(held_ms).min(backoff::RETRY_AFTER_MAX));
+        let feed = subscriptions.feed_of(&endpoint);
+        let recorder = subscriptions.history.recorder.load_full();
         let memory = subscriptions
             .sender
             .capacity
@@ -143,6 +149,7 @@ impl Runner {
             endpoint: Arc::new(endpoint),
             activity,
             started: now,
+            recorder: recorder.map(|it| (it, QueueId::of(&definition.queue))),
             pacing,
             conduct: Conduct::default(),
             permit: NextPermit::Unwanted,
@@ -167,13 +174,15 @@ impl Runner {
             send_at: now,
             is_failing: false,
             pause_reason: None,
-            is_replaced: false,
+            is_changing: false,
+            is_feed_outdated: false,
+            unselected: None,
         }
     }
 
     /// Delivers until `stop`, or until the subscription has to pause for the reason that it returns.
-    pub(super) async fn run(mut self, stop: &CancellationToken) -> Option<&'static str> {
-        while self.pause_reason.is_none() && !self.is_replaced && !stop.is_cancelled() {
+    pub(super) async fn run(&mut self, stop: &CancellationToken) -> Option<&'static str> {
+        while self.pause_reason.is_none() && !stop.is_cancelled() {
             let now = Instant::now();
             // A successful test has ended the outage.
             if self.pacing.is_probing() && !self.activity.borrow().is_probing {
@@ -208,12 +217,11 @@ impl Runner {
                 self.handle(event);
             }
         }
-        Box::pin(self.finish()).await;
         self.pause_reason
     }
 
     /// Lets requests in flight end, and releases the other messages for the next runner.
-    async fn finish(&mut self) {
+    pub(super) async fn finish(mut self: Box<Self>) {
         self.permit = NextPermit::Unwanted;
         self.activity.send_modify(|it| it.short_since = None);
         let deadline = Instant::now() + STOP_GRACE;
@@ -283,8 +291,11 @@ impl Runner {
             }
             let endpoint = self.endpoint.clone();
             self.work.push(Box::pin(async move {
-                match endpoint.deliver(&mut delivery, permit).await {
-                    Some((outcome, attempt)) => Event::Responded(delivery, sent, outcome, attempt),
+                let delivered = endpoint.deliver(&mut delivery, permit).await;
+                match delivered {
+                    Some((outcome, attempt)) => {
+                        Event::Responded(endpoint, delivery, sent, outcome, attempt)
+                    }
                     None => Event::Unsent(delivery, sent),
                 }
             }));
@@ -306,6 +317,14 @@ impl Runner {
                 end.is_some_and(|end| *end <= now)
             };
             let (delivery, _) = self.lineup.peek(turn)?;
+            let batch = self.definition.settings.batch as usize;
+            if batch < delivery.messages.len() {
+                // The setting was lowered.
+                self.lineup.split_each(|(delivery, history)| {
+                    delivery.split(batch).map(move |part| (part, history))
+                });
+                continue;
+            }
             let is_searching = self.pacing.is_probing() && self.feed.is_none();
             if is_searching || delivery.messages.iter().any(is_expired) {
                 self.permit.postpone();
@@ -368,28 +387,18 @@ impl Runner {
                     Err(error) => self.queue_failed(&error, now),
                 }
             }
-            Event::Responded(delivery, sent, outcome, attempt) => {
-                let retry_after = match &outcome {
-                    Outcome::Status(_, Some(text)) => {
-                        let received = Timestamp(attempt.timestamp + attempt.duration_ms as i64);
-                        backoff::retry_after(text, received)
-                    }
-                    _ => None,
-                };
-                let verdict = self
-                    .pacing
-                    .finish(now - self.started, sent, &outcome, retry_after);
-                let is_up = attempt.status.is_some() && !self.pacing.is_probing();
-                let took = Duration::from_millis(attempt.duration_ms);
-                self.conduct.finish(sent.at(), took, is_up);
-                self.settle(delivery, verdict, &attempt, retry_after);
+            Event::Responded(endpoint, delivery, sent, outcome, attempt) => {
+                if let Some((recorder, queue)) = &self.recorder {
+                    recorder.keep(*queue, &attempt, &delivery.messages);
+                }
+                match self.is_void(&endpoint, &attempt) {
+                    true => self.send_again(delivery, sent, now),
+                    false => self.take_response(delivery, sent, &outcome, &attempt, now),
+                }
                 self.report(attempt);
             }
             Event::Unsent(delivery, sent) => {
-                self.conduct.cancel(sent.at());
-                let history = self.pacing.cancel(now - self.started, sent);
-                let due = now - self.started + RETRY_BACKOFF;
-                self.lineup.hold((delivery, history), due);
+                self.send_again(delivery, sent, now);
                 self.end_waiting(|it| it.is_gone().then_some(GONE));
             }
             Event::Acknowledged(actions, began, Ok(results)) => {
@@ -416,6 +425,55 @@ impl Runner {
                 self.queue_failed(&error, now);
             }
         }
+    }
+
+    fn take_response(
+        &mut self,
+        delivery: Delivery,
+        sent: Sent,
+        outcome: &Outcome,
+        attempt: &DeliveryAttempt,
+        now: Instant,
+    ) {
+        let received = Timestamp(attempt.timestamp + attempt.duration_ms as i64);
+        let retry_after = match outcome {
+            Outcome::Status(_, Some(text)) => backoff::retry_after(text, received),
+            _ => None,
+        };
+        if let Some(wait) = retry_after.filter(|_| holds_endpoint(outcome)) {
+            self.activity.send_modify(|it| it.hold(received, wait));
+        }
+        let elapsed = now - self.started;
+        let verdict = self.pacing.finish(elapsed, sent, outcome, retry_after);
+        let is_up = attempt.status.is_some() && !self.pacing.is_probing();
+        let took = Duration::from_millis(attempt.duration_ms);
+        self.conduct.finish(sent.at(), took, is_up);
+        let (count, max_deliveries) = (
+            delivery.messages.len(),
+            self.definition.settings.max_deliveries,
+        );
+        if let Verdict::Fail { is_blamed } = verdict
+            && 1 < count
+            && splits_batch(attempt.status, attempt.attempt, max_deliveries)
+        {
+            let (history, wait) = (
+                History::of_part(elapsed, is_blamed),
+                retry_after.unwrap_or_default(),
+            );
+            for half in delivery.split(count.div_ceil(2)) {
+                self.lineup.hold((half, history), elapsed + wait);
+            }
+            return;
+        }
+        self.settle(delivery, verdict, attempt, retry_after);
+    }
+
+    /// Lines a delivery up again whose request says nothing about it or about the endpoint.
+    fn send_again(&mut self, delivery: Delivery, sent: Sent, now: Instant) {
+        self.conduct.cancel(sent.at());
+        let history = self.pacing.cancel(now - self.started, sent);
+        let due = now - self.started + RETRY_BACKOFF;
+        self.lineup.hold((delivery, history), due);
     }
 
     fn queue_failed(&mut self, error: &GroupError, now: Instant) {
@@ -500,9 +558,14 @@ impl Runner {
         });
     }
 
-    fn report(&self, attempt: DeliveryAttempt) {
+    /// Shows an attempt in the status, and pauses if the outage has lasted for `pause_after`.
+    fn report(&mut self, attempt: DeliveryAttempt) {
         let (subscription, is_probing) = (self.definition.name.as_str(), self.pacing.is_probing());
+        let (ended, mut down_ms) = (Timestamp(attempt.timestamp + attempt.duration_ms as i64), 0);
         self.activity.send_modify(|activity| {
+            let since = activity.down_since.filter(|_| activity.is_probing);
+            activity.down_since = is_probing.then(|| since.unwrap_or(ended));
+            down_ms = activity.down_since.map_or(0, |since| ended.0 - since.0);
             match (
                 std::mem::replace(&mut activity.is_probing, is_probing),
                 is_probing,
@@ -516,5 +579,9 @@ impl Runner {
             }
             activity.record(attempt);
         });
+        let limit = self.definition.settings.pause_after_ms;
+        if !self.is_changing && limit.is_some_and(|limit| limit as i64 <= down_ms) {
+            self.pause_reason = Some("the endpoint was down for longer than pause_after");
+        }
     }
 }

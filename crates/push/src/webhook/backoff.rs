@@ -8,7 +8,7 @@ use crate::webhook::Settings;
 use pilgrimage_core::types::Timestamp;
 
 /// The longest `Retry-After` that is honoured.
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
+pub(crate) const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 
 /// The delay after the failure of this attempt. `jitter` is random, and adds up to a quarter.
 pub(crate) fn delay(settings: &Settings, attempt: u32, jitter: u8) -> Duration {

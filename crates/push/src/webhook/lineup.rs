@@ -67,6 +67,22 @@ impl<T> Lineup<T> {
         self.held.retain(|_, delivery| keep(delivery));
     }
 
+    /// Replaces every delivery with those that `split` makes of it.
+    pub(crate) fn split_each<I: Iterator<Item = T>>(&mut self, mut split: impl FnMut(T) -> I) {
+        let untried = std::mem::take(&mut self.untried);
+        self.untried = untried.into_iter().flat_map(&mut split).collect();
+        for ((due, _), delivery) in std::mem::take(&mut self.held) {
+            split(delivery).for_each(|part| self.hold(part, due));
+        }
+    }
+
+    /// Makes all held deliveries due.
+    pub(crate) fn end_holds(&mut self) {
+        for delivery in std::mem::take(&mut self.held).into_values() {
+            self.hold(delivery, Duration::ZERO);
+        }
+    }
+
     /// The delivery whose turn it is.
     pub(crate) fn peek(&self, turn: Turn) -> Option<&T> {
         match turn {

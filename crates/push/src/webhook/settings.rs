@@ -18,7 +18,8 @@ const RATE_LIMIT_MAX: u32 = 1_000_000;
 const TIMEOUT_MAX: Duration = Duration::from_secs(15 * 60);
 const DELIVERIES_MAX: u32 = 100;
 const BACKOFF_MAX: Duration = Duration::from_secs(12 * 3600);
-const GIVE_UP_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
+/// For `give_up_after` and `pause_after`.
+const LIMIT_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 const BATCH_MAX: u32 = 1_000;
 const FILTER_BYTES: usize = 4 * 1024;
 const EXTRA_HEADERS: usize = 32;
@@ -58,6 +59,9 @@ pub struct Settings {
     pub latest_per_key: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub give_up_after_ms: Option<u64>,
+    /// From cluster level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause_after_ms: Option<u64>,
 }
 
 impl Default for Settings {
@@ -75,6 +79,7 @@ impl Default for Settings {
             batch: 1,
             latest_per_key: false,
             give_up_after_ms: None,
+            pause_after_ms: None,
         }
     }
 }
@@ -88,6 +93,10 @@ impl Settings {
         };
         let duration = |name, text: &Option<String>, current: u32, max| match text {
             Some(text) => millis(name, text, max),
+            None => Ok(current),
+        };
+        let limit = |name, text: &Option<String>, current: Option<u64>| match text {
+            Some(text) => millis_or_never(name, text),
             None => Ok(current),
         };
         let mut settings = Self {
@@ -107,10 +116,8 @@ impl Settings {
             )?,
             batch: patch.batch.unwrap_or(self.batch),
             latest_per_key: patch.latest_per_key.unwrap_or(self.latest_per_key),
-            give_up_after_ms: patch
-                .give_up_after
-                .as_deref()
-                .map_or(Ok(self.give_up_after_ms), give_up_after)?,
+            give_up_after_ms: limit("give_up_after", &patch.give_up_after, self.give_up_after_ms)?,
+            pause_after_ms: limit("pause_after", &patch.pause_after, self.pause_after_ms)?,
         };
         // The one that was not given yields.
         match (&patch.backoff, &patch.max_backoff) {
@@ -149,13 +156,16 @@ pub(crate) fn compile_filter(filter: &SubscriptionFilter) -> Result<Filter, Refu
     let lines = |all: &[String]| (!all.is_empty()).then(|| all.join("\n"));
     let (header, json) = (lines(&filter.header), lines(&filter.json));
     let texts = [&filter.key, &header, &json, &filter.text];
-    if FILTER_BYTES < texts.into_iter().flatten().map(String::len).sum::<usize>() {
+    let alternatives = filter.any_header.iter().chain(&filter.any_json);
+    let texts = texts.into_iter().flatten().chain(alternatives);
+    if FILTER_BYTES < texts.map(String::len).sum::<usize>() {
         return Err(invalid(format!(
             "a filter has at most {FILTER_BYTES} bytes"
         )));
     }
     let key = filter.key.clone().map(Bytes::from);
     let parsed = Filter::parse(key, header.as_deref().map(str::as_bytes), json.as_deref());
+    let parsed = parsed.and_then(|it| it.with_any(&filter.any_header, &filter.any_json));
     let parsed = parsed.map_err(|why| invalid(format!("filter: {why}")))?;
     Ok(parsed.containing(filter.text.as_deref()))
 }
@@ -171,14 +181,12 @@ fn topic(name: &str) -> Result<TopicName, Refused> {
     }
 }
 
-fn give_up_after(text: &str) -> Result<Option<u64>, Refused> {
+fn millis_or_never(name: &str, text: &str) -> Result<Option<u64>, Refused> {
     match parse_span(text) {
-        Some(after) if !after.is_zero() && after <= GIVE_UP_MAX => {
-            Ok(Some(after.as_millis() as u64))
-        }
+        Some(after) if !after.is_zero() && after <= LIMIT_MAX => Ok(Some(after.as_millis() as u64)),
         _ if text.trim().eq_ignore_ascii_case("never") => Ok(None),
         _ => Err(invalid(format!(
-            "give_up_after must be a duration from 1ms to 366d, or never{}",
+            "{name} must be a duration from 1ms to 366d, or never{}",
             duration_hint(text)
         ))),
     }

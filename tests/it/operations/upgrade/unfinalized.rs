@@ -87,6 +87,11 @@ async fn what_needs_level_6_is_refused_at_level_5_and_changes_nothing() {
             api.put(&format!("{binding}?one_key_form=false"), key).await,
             api.put(queue, json!({"topics": ["first"]})).await,
             api.put(hook, json!({"filter": {"key": "k"}})).await,
+            api.put(hook, json!({"pause_after": "1d"})).await,
+            api.put(hook, json!({"filter": {"any_header": "a:b"}}))
+                .await,
+            api.get(&format!("{hook}/attempts")).await,
+            api.post(&format!("{hook}/retry"), json!({})).await,
         ]
     };
     let state = async || {

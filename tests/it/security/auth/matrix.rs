@@ -124,6 +124,10 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("POST /v1/subscriptions/{name}/resume", &["describe group"], 404),
     ("POST /v1/subscriptions/{name}/rotate-secret", &["describe group"], 404),
     ("POST /v1/subscriptions/{name}/test", &["describe group"], 404),
+    ("GET /v1/subscriptions/{name}/attempts", &["describe group"], 404),
+    ("POST /v1/subscriptions/{name}/retry", &["describe group"], 404),
+    ("POST /v1/subscriptions/{name}/replay", &["describe group"], 404),
+    ("POST /v1/subscriptions/{name}/messages/{topic}/{partition}/{offset}/resend", &["describe group"], 404),
     ("POST /v1/subscriptions/{name}/redrive", &["describe group"], 404),
     ("GET /v1/subscriptions/{name}/delayed", &["read group"], 404),
     ("DELETE /v1/subscriptions/{name}/messages/{topic}/{partition}/{offset}", &["describe group"], 404),
@@ -336,6 +340,7 @@ fn body(route: &str) -> Value {
         _ if template.contains("/dead-letters/") => {
             json!({"letters": [{"partition": 0, "offset": 0}]})
         }
+        (_, "replay") => json!({"since": "earliest"}),
         (_, "records") => json!({"records": records}),
         (_, "transactions") => json!({"records": {"orders": records}}),
         (_, "schema") => json!({"value": {"subject": "missing"}}),

@@ -16,6 +16,7 @@ mod latest;
 mod parking;
 mod preparing;
 mod rebuild;
+mod replay;
 mod router;
 mod runs;
 mod sim;

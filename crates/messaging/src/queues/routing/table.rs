@@ -129,7 +129,8 @@ impl Lane {
     fn anchors(&self) -> BTreeSet<Option<u32>> {
         let earlier = self.filters.earlier.iter().map(|(_, filter)| filter);
         let filters = earlier.chain([&self.filters.current]);
-        filters.map(|it| it.anchor().map(crc32c::crc32c)).collect()
+        let anchors = filters.flat_map(|it| it.anchors());
+        anchors.map(|it| it.map(crc32c::crc32c)).collect()
     }
 
     fn position(&self, head: Option<u64>) -> u64 {

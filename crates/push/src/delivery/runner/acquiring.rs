@@ -26,17 +26,22 @@ const STALL_INTERVAL: Duration = Duration::from_millis(250);
 /// A filter that has to read more than this runs on a blocking thread.
 const INLINE_FILTER_BYTES: usize = 64 * 1024;
 
+/// Acquired messages, with the share that covers their records.
+pub(super) type Taken = (Vec<Message>, Share);
+
 /// The messages of one acquire.
 #[derive(Default)]
 pub(super) struct Acquired {
     selected: Vec<Pending>,
     excluded: Vec<Token>,
+    /// All of them, if the subscription has changed.
+    unselected: Vec<Message>,
     /// Covers the records until they are cached or unloaded.
-    _read: Share,
+    read: Share,
 }
 
 impl Acquired {
-    fn select(endpoint: &Endpoint, (messages, read): (Vec<Message>, Share), view: &View) -> Self {
+    fn select(endpoint: &Endpoint, (messages, read): Taken, view: &View) -> Self {
         let (mut selected, mut excluded) = (Vec::new(), Vec::new());
         for mut message in messages {
             // The queue is about to drop the messages of a deleted topic.
@@ -50,11 +55,20 @@ impl Acquired {
         Self {
             selected,
             excluded,
-            _read: read,
+            unselected: Vec::new(),
+            read,
         }
     }
 
-    async fn of(endpoint: Arc<Endpoint>, taken: (Vec<Message>, Share), view: Arc<View>) -> Self {
+    /// `view` must be from after the read, so that a record that was written after a change never meets the old filter.
+    pub(super) async fn of(endpoint: Arc<Endpoint>, taken: Taken, view: Arc<View>) -> Self {
+        if !endpoint.definition.is_current(&view.catalog) {
+            return Self {
+                unselected: taken.0,
+                read: taken.1,
+                ..Self::default()
+            };
+        }
         let bytes: usize = taken.0.iter().map(|it| it.record.record.size()).sum();
         if bytes <= INLINE_FILTER_BYTES || !endpoint.selection.reads_values() {
             return Self::select(&endpoint, taken, &view);
@@ -85,7 +99,7 @@ impl Runner {
     }
 
     pub(super) fn acquire(&mut self, now: Instant) {
-        if self.feed.is_none() {
+        if self.feed.is_none() || self.follow_change() {
             return;
         }
         let (held, batch) = (self.locks.len(), self.definition.settings.batch as usize);
@@ -120,23 +134,22 @@ impl Runner {
 
     /// Queues the messages that the subscription wants for sending, and ends the others.
     pub(super) fn admit(&mut self, mut acquired: Acquired, now: Instant) {
-        let mut messages = std::mem::take(&mut acquired.selected);
-        // Taken after the read: a record that was written after a change never meets the old settings.
-        if !self
-            .definition
-            .is_current(&self.subscriptions.node.view().catalog)
-        {
-            self.is_replaced = true;
-            let tokens = messages
-                .iter()
-                .map(|it| it.message.token)
-                .chain(acquired.excluded);
-            return self.locks.extend(tokens.map(|token| (token, now)));
+        if !acquired.unselected.is_empty() {
+            let locks = acquired.unselected.iter();
+            self.locks.extend(locks.map(|it| (it.token, now + it.lock)));
+            self.unselected = Some((acquired.unselected, acquired.read));
+            return;
         }
+        let mut messages = std::mem::take(&mut acquired.selected);
         let count = messages.len() + acquired.excluded.len();
         self.may_have_more |= count != 0;
         if self.lineup.untried() + self.lineup.held() == 0 {
             self.scanned_at = self.scanned_at.and(Some(now));
+        }
+        // These have waited for a change, so their locks and replacements must be checked first.
+        if messages.first().is_some_and(|it| it.message.lock.is_zero()) {
+            self.renew_at = now;
+            self.scanned_at = self.scanned_at.and(Some(self.started));
         }
         let excluded = acquired.excluded.iter();
         self.actions

@@ -131,7 +131,8 @@ impl Runner {
                 state
                     .replaced
                     .contains(&it.message.token)
-                    .then_some(Action::Accept)
+                    // A release ends it as replaced, and not as delivered.
+                    .then_some(Action::Release { delay_ms: Some(0) })
             }),
             Err(error) => self.queue_failed(&error, now),
         }

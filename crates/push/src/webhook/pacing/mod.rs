@@ -57,6 +57,21 @@ pub(crate) fn uses_attempt_while_probing(status: u16) -> bool {
     !matches!(status, 200..300 | 410) && Failure::of_status(status) == Failure::Refused
 }
 
+/// Whether a batch is split after a failure with this status, instead of using an attempt of each of its records.
+/// Unless its content was refused, it is first retried as a whole, which keeps its `webhook-id`.
+pub(crate) fn splits_batch(status: Option<u16>, attempt: u32, max_deliveries: u32) -> bool {
+    match status.map(Failure::of_status) {
+        Some(Failure::Content) => true,
+        Some(Failure::Throttled) => false,
+        _ => max_deliveries.min(2) <= attempt,
+    }
+}
+
+/// Whether a `Retry-After` with this outcome is for the whole endpoint.
+pub(crate) fn holds_endpoint(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Status(429 | 503, _))
+}
+
 /// What is known about a delivery.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct History {
@@ -66,6 +81,8 @@ pub(crate) struct History {
     /// Whether it was held for a [`Failure::Gateway`].
     is_suspect: bool,
     is_blamed: bool,
+    /// Whether it was split off a batch that has failed.
+    is_part: bool,
 }
 
 impl History {
@@ -73,8 +90,15 @@ impl History {
         Self {
             since: now,
             is_retry,
-            is_suspect: false,
             is_blamed,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn of_part(now: Duration, is_blamed: bool) -> Self {
+        Self {
+            is_part: true,
+            ..Self::new(now, true, is_blamed)
         }
     }
 }
@@ -154,18 +178,27 @@ struct Probing {
 
 impl Pacing {
     pub(crate) fn new(settings: &Settings) -> Self {
+        let mut pacing = Self::default();
+        pacing.configure(settings);
+        pacing
+    }
+
+    /// Takes other settings, and keeps what it knows about the endpoint.
+    pub(crate) fn configure(&mut self, settings: &Settings) {
         let millis = |millis: u32| Duration::from_millis(millis.into());
         let longest = millis(settings.max_backoff_ms).clamp(PROBE_INTERVAL_MIN, PROBE_INTERVAL_MAX);
         let first = (millis(settings.backoff_ms) * 3 / 2).clamp(PROBE_INTERVAL_MIN, longest);
-        Self {
-            concurrency: settings.concurrency as usize,
-            rate_limit: settings.rate_limit,
-            probe_intervals: (first, longest),
-            ..Self::default()
-        }
+        self.concurrency = settings.concurrency as usize;
+        self.rate_limit = settings.rate_limit;
+        self.probe_intervals = (first, longest);
     }
 
-    /// Goes on probing an endpoint that an earlier runner found to be down, at once and with the oldest record.
+    /// Replaces the end of the endpoint's `Retry-After`.
+    pub(crate) fn hold_until(&mut self, end: Duration) {
+        self.held_until = end;
+    }
+
+    /// Goes on probing an endpoint that is known to be down, at once and with the oldest record.
     pub(crate) fn continue_outage(&mut self) {
         self.failures = FAILURES_UNTIL_DOWN;
         self.probing = Some(Probing {
@@ -233,7 +266,7 @@ impl Pacing {
             }
             Some(_) => 0,
             None => {
-                let mut free = self.concurrency - self.in_flight;
+                let mut free = self.concurrency.saturating_sub(self.in_flight);
                 if self.rate_limit != 0 {
                     free = free.min(self.rate_limit as usize);
                 }
@@ -307,7 +340,7 @@ impl Pacing {
             Outcome::Unreachable(_) => Failure::Unreachable,
         };
         let retry_after = retry_after.unwrap_or_default();
-        if matches!(outcome, Outcome::Status(429 | 503, _)) {
+        if holds_endpoint(outcome) {
             self.held_until = self.held_until.max(now + retry_after);
         }
         self.count_failure(now, sent.history, failure);
@@ -363,7 +396,7 @@ impl Pacing {
             Failure::Gateway if history.is_blamed => (0, 1),
             Failure::Gateway => (u32::from(!is_passed_over), 0),
             Failure::Throttled => (u32::from(!history.is_retry), 0),
-            Failure::Refused if is_passed_over => (0, 1),
+            Failure::Refused if is_passed_over || history.is_part => (0, 1),
             Failure::Refused => (u32::from(!history.is_retry), 0),
         };
         self.failures = self.failures.saturating_add(unexpected);

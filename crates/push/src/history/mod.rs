@@ -1,0 +1,56 @@
+//! Keeps the attempts of all subscriptions in one internal topic, whose retention bounds them. From cluster level 6.
+
+mod format;
+mod queries;
+mod search;
+mod writer;
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwapOption;
+use tokio::sync::Semaphore;
+
+pub(crate) use self::format::QueueId;
+pub use self::queries::{AttemptSearch, KeptAttempts};
+pub(crate) use self::writer::Recorder;
+use pilgrimage_core::types::Partition;
+use pilgrimage_messaging::Messaging;
+use pilgrimage_messaging::Reader;
+use pilgrimage_messaging::budget::{Budget, Exhausted, Part, ReadBudget};
+use pilgrimage_messaging::write::Writer;
+use pilgrimage_node::node::Node;
+
+/// Failures have a partition of their own, so that a flood of accepted requests does not push them out.
+const FAILED: Partition = Partition(0);
+const ACCEPTED: Partition = Partition(1);
+/// The memory of the attempts that wait to be written, without a memory limit.
+const BUFFER_BYTES: usize = 8 * 1024 * 1024;
+/// Searches that run on a node at once.
+const SEARCHES: usize = 4;
+
+pub(crate) struct History {
+    node: Arc<Node>,
+    reader: Arc<Reader>,
+    writer: Arc<Writer>,
+    reads: ReadBudget,
+    buffer: Budget,
+    searches: Semaphore,
+    /// Set while this node runs subscriptions.
+    pub(crate) recorder: ArcSwapOption<Recorder>,
+}
+
+impl History {
+    pub(crate) fn new(node: &Arc<Node>, messaging: &Messaging) -> Self {
+        let budgets = &messaging.budgets;
+        let part = Part::memory("push_history", Exhausted::Responses);
+        Self {
+            node: node.clone(),
+            reader: messaging.reader.clone(),
+            writer: messaging.writer.clone(),
+            reads: budgets.reads.clone(),
+            buffer: budgets.account.open(part, budgets.plan.cache(BUFFER_BYTES)),
+            searches: Semaphore::new(SEARCHES),
+            recorder: ArcSwapOption::empty(),
+        }
+    }
+}

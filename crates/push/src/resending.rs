@@ -1,0 +1,165 @@
+//! Sends finished records again, and waiting ones now. `user` is none on a node without authentication.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::history::QueueId;
+use crate::operations::{audit, check_managing, conflict};
+use crate::pending::{Delivery, Pending};
+use crate::{Definition, Endpoint, SubscriptionError, SubscriptionStatus, Subscriptions};
+use pilgrimage_api::v1::DeliveryAttempt;
+use pilgrimage_core::auth::Operation;
+use pilgrimage_core::record::{RedrivenCopy, StoredRecord};
+use pilgrimage_core::types::{
+    Capability, Code, GroupName, Offset, Partition, Timestamp, TopicName,
+};
+use pilgrimage_engine::queue::Position;
+use pilgrimage_messaging::auth::Authenticated;
+use pilgrimage_messaging::{FetchError, From as Start, GroupError, Message};
+
+type Result<T> = std::result::Result<T, SubscriptionError>;
+
+impl Subscriptions {
+    /// The definition, for a caller who may change it.
+    async fn managed(&self, user: Option<&Authenticated>, name: &GroupName) -> Result<Definition> {
+        let definition = self.definition(user, Operation::Describe, name).await?;
+        check_managing(user, Operation::Alter, &definition)?;
+        audit(user, &definition);
+        self.require(Capability::DeliveryHistory, "sending again")
+            .await?;
+        Ok(definition)
+    }
+
+    /// Sends one finished record from this node, and returns the attempt.
+    pub async fn resend(
+        self: &Arc<Self>,
+        user: Option<&Authenticated>,
+        name: &GroupName,
+        (topic, partition, offset): (TopicName, Partition, Offset),
+    ) -> Result<DeliveryAttempt> {
+        let definition = Arc::new(self.managed(user, name).await?);
+        if let Some(user) = user {
+            user.check_reads(&definition.settings.topics)?;
+        }
+        self.check_permitted(&definition).map_err(conflict)?;
+        let refuse = |code, why: &str| {
+            let detail = format!("cannot resend {topic}/{partition}:{offset}: {why}");
+            SubscriptionError::Failed(code, detail)
+        };
+        let missing = || {
+            refuse(
+                Code::RecordNotFound,
+                "the subscription's topics have no such record",
+            )
+        };
+        let known = self.node.find_topic(&topic);
+        let known = known.filter(|_| definition.settings.topics.contains(&topic));
+        let at = Position {
+            topic: known.ok_or_else(missing)?.entry.id,
+            partition,
+            offset,
+        };
+        let record = self.record_at(&topic, partition, offset).await?;
+        let record = record.ok_or_else(missing)?;
+        let Some(token) = self.queues.finished_token(&definition.queue, at).await? else {
+            return Err(refuse(
+                Code::Conflict,
+                "it is still pending, or was cancelled",
+            ));
+        };
+        let copy = RedrivenCopy::of_record(at.topic, &record.record);
+        let is_no_message = copy.is_some_and(|it| !it.is_for(&definition.queue))
+            || (definition.settings.latest_per_key && record.record.value.is_none());
+        let mut message = Message {
+            topic: topic.clone(),
+            partition,
+            record,
+            token,
+            attempt: 1,
+            lock: Duration::ZERO,
+        };
+        let (endpoint, view) = (Endpoint::new(self, &definition)?, self.node.view());
+        if is_no_message || !endpoint.selection.admit(&mut message, at.topic, &view) {
+            return Err(refuse(Code::Conflict, "the subscription excludes it"));
+        }
+        let pending = Pending::new(message, at.topic, endpoint.is_batched);
+        let mut delivery = Delivery::new(vec![pending], |_| None);
+        let attempt = Box::pin(endpoint.send_on_demand(&mut delivery)).await;
+        if let Some(recorder) = self.history.recorder.load_full() {
+            recorder.keep(QueueId::of(&definition.queue), &attempt, &delivery.messages);
+        }
+        if attempt.error.is_none() {
+            self.end_outage(&definition.queue).await;
+        }
+        Ok(attempt)
+    }
+
+    async fn record_at(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        offset: Offset,
+    ) -> Result<Option<StoredRecord>> {
+        let read = self.reader.records_from(topic, partition, offset.into(), 1);
+        match read.await {
+            Ok((records, _)) => Ok(records.into_iter().find(|it| it.offset == offset)),
+            Err(FetchError::Partition(_) | FetchError::OutOfRange { .. }) => Ok(None),
+            Err(error) => Err(GroupError::from(error).into()),
+        }
+    }
+
+    /// Sends all records again, or those since a time.
+    pub async fn replay(
+        &self,
+        user: Option<&Authenticated>,
+        name: &GroupName,
+        since: Option<Timestamp>,
+    ) -> Result<SubscriptionStatus> {
+        let definition = self.managed(user, name).await?;
+        let (settings, now) = (&definition.settings, self.node.now());
+        if let Some(user) = user {
+            user.check_reads(&settings.topics)?;
+        }
+        if since.is_some_and(|since| now < since) {
+            return Err(conflict(
+                "since is in the future, so there is nothing to send",
+            ));
+        }
+        let age = since.map_or(u64::MAX, |since| now.0.abs_diff(since.0));
+        if settings.give_up_after_ms.is_some_and(|limit| limit <= age) {
+            return Err(conflict(
+                "records older than give_up_after would become dead letters without a request: choose a later time, \
+                 or raise give_up_after first",
+            ));
+        }
+        let from = since.map_or(Start::Earliest, Start::Timestamp);
+        Box::pin(
+            self.queues
+                .rewind(&definition.queue, &settings.topics, from),
+        )
+        .await?;
+        // A new revision makes the runner check its locks, and ask its queue.
+        let changed = self.change_subscription(name, |_, _| Ok(())).await?;
+        self.status_of(user, changed).await
+    }
+
+    /// Ends the backoffs of all records, and the endpoint's `Retry-After`.
+    pub async fn retry_now(
+        &self,
+        user: Option<&Authenticated>,
+        name: &GroupName,
+    ) -> Result<SubscriptionStatus> {
+        let definition = self.managed(user, name).await?;
+        if definition.paused.is_some() {
+            return Err(conflict(format!(
+                "subscription {name} is paused: resume it first"
+            )));
+        }
+        self.queues.end_pauses(&definition.queue).await?;
+        let changed = self.change_subscription(name, |_, stored| {
+            stored.end_waits();
+            Ok(())
+        });
+        self.status_of(user, changed.await?).await
+    }
+}

@@ -1,0 +1,143 @@
+//! Sending finished records again, and waiting ones now.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use serde_json::{Value, json};
+
+use super::{bodies, numbered, path};
+use crate::support::Node;
+use crate::support::caller::{Caller, Reply};
+use crate::support::receiver::{Receiver, status, status_with};
+
+fn record(value: &str, kind: &str, delay: &str) -> Value {
+    json!({"value": value, "headers": {"type": kind, "deliver-after": delay}})
+}
+
+async fn replay(caller: &Caller, name: &str, since: &str) -> Reply {
+    let route = format!("{}/replay", path(name));
+    caller.post(&route, json!({"since": since})).await
+}
+
+#[tokio::test]
+async fn a_replay_sends_what_came_since_its_time_and_leaves_the_rest_as_it_is() {
+    let (node, receiver) = (Node::start().await, Receiver::start(|_| status(204)));
+    let caller = Caller::anonymous(&node);
+    caller.topic("t", &[]).await;
+    let filter = json!({"any_header": ["type:paid", "type:sent"]});
+    let settings = json!({"filter": filter, "concurrency": 1, "give_up_after": "1d"});
+    caller.subscribe("t", &receiver, settings).await.success();
+    let earlier = [record("waits", "paid", "1h"), record("old", "sent", "0s")];
+    caller.append("t", earlier).await;
+    let old = receiver.wait("/t", 1).await.remove(0);
+    let written: i64 = old.header("pilgrimage-timestamp").parse().unwrap();
+    let later = [
+        record("cancelled", "paid", "1h"),
+        record("excluded", "seen", "0s"),
+        record("new", "paid", "0s"),
+    ];
+    caller.append("t", later).await;
+    receiver.wait("/t", 2).await;
+    let cancelled = format!("{}/messages/t/0/2", path("t"));
+    caller.delete(&cancelled).await.success();
+    caller.subscription_with("t", "/backlog", json!(1)).await;
+
+    for (since, code) in [
+        ("-2d", 409),
+        ("earliest", 409),
+        ("2999-01-01", 409),
+        ("latest", 400),
+    ] {
+        replay(&caller, "t", since).await.expect(code);
+    }
+    let since = format!("timestamp:{}", written + 1);
+    replay(&caller, "t", &since).await.success();
+    receiver.wait("/t", 3).await;
+    caller.subscription_with("t", "/backlog", json!(1)).await;
+    let delayed = caller.get(&format!("{}/delayed", path("t"))).await.json();
+    let delayed = delayed["messages"].as_array().unwrap().iter();
+    assert_eq!(
+        Vec::from_iter(delayed.map(|it| &it["record"]["value"])),
+        ["waits"]
+    );
+
+    for (message, code) in [
+        ("t/0/0", 409),
+        ("t/0/2", 409),
+        ("t/0/3", 409),
+        ("t/0/9", 404),
+        ("t/7/0", 404),
+        ("u/0/0", 404),
+    ] {
+        let action = format!("messages/{message}/resend");
+        caller.act_on("t", &action).await.expect(code);
+    }
+    let resent = caller.act_on("t", "messages/t/0/1/resend").await.json();
+    assert_eq!(resent["status"], 204);
+    assert_eq!(caller.attempts("t", "message=t/0:1", 2).await[0], resent);
+    let requests = receiver.at("/t");
+    assert_eq!(bodies(&requests), ["old", "new", "new", "old"]);
+    let ids = BTreeSet::from_iter(requests.iter().map(|it| it.header("webhook-id")));
+    assert_eq!(ids.len(), 4);
+
+    let ignored = caller.put(&path("t"), json!({"start": "-1h"})).await;
+    assert!(ignored.header("pilgrimage-warning").contains("replay"));
+}
+
+#[tokio::test]
+async fn a_replay_of_reminders_sends_only_the_latest_of_each_key() {
+    let (node, receiver) = (Node::start().await, Receiver::start(|_| status(204)));
+    let caller = Caller::anonymous(&node);
+    caller.topic("t", &[]).await;
+    let settings = json!({"latest_per_key": true, "filter": {"any_json": [":1", ":2"]}});
+    caller.subscribe("t", &receiver, settings).await.success();
+    for (sent, value) in [(1, 1), (2, 2)] {
+        let records = [
+            json!({"key": "a", "value": value}),
+            json!({"key": "b", "value": 3}),
+        ];
+        caller.append("t", records).await;
+        receiver.wait("/t", sent).await;
+    }
+    caller.drained("t").await;
+    replay(&caller, "t", "earliest").await.success();
+    receiver.wait("/t", 3).await;
+    caller.drained("t").await;
+    assert_eq!(bodies(&receiver.at("/t")), ["1", "2", "2"]);
+}
+
+#[tokio::test]
+async fn a_retry_ends_backoffs_and_retry_after_but_not_the_delays_of_producers() {
+    let is_fixed = Arc::new(AtomicBool::new(false));
+    let fixed = is_fixed.clone();
+    let receiver = Receiver::start(move |request| match request.uri.path() {
+        _ if fixed.load(Ordering::SeqCst) => status(204),
+        "/refuses" => status(422),
+        _ => status_with(503, "retry-after", "3600"),
+    });
+    let node = Node::start().await;
+    let caller = Caller::anonymous(&node);
+    caller.topic("t", &[]).await;
+    caller.append("t", [record("waits", "any", "1h")]).await;
+    caller.append("t", numbered(0..3)).await;
+    let names = ["refuses", "rests"];
+    for name in names {
+        let settings = json!({"topics": ["t"], "backoff": "1h"});
+        caller.subscribe(name, &receiver, settings).await.success();
+    }
+    caller
+        .subscription_with("refuses", "/counts/delayed", json!(4))
+        .await;
+    caller
+        .subscription_with("rests", "/last_error/status", json!(503))
+        .await;
+    is_fixed.store(true, Ordering::SeqCst);
+    for name in names {
+        caller.act_on(name, "retry").await.success();
+        caller.subscription_with(name, "/delivered", json!(3)).await;
+        caller.subscription_with(name, "/backlog", json!(1)).await;
+    }
+    caller.act_on("rests", "pause").await.success();
+    caller.act_on("rests", "retry").await.expect(409);
+}
