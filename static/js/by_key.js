@@ -66,7 +66,7 @@ export function keySearch(kind, name, signal, reload) {
   let known = { topics: [], letterTopics: [], isEmpty: true, mayAlter: false };
   let [running, searched] = [new AbortController(), ""];
   signal.addEventListener("abort", () => running.abort());
-  const mayRead = (/** @type {string[]} */ topics) => may("read", "group", name) && topics.every((topic) => may("read", "topic", topic));
+  const mayRead = (/** @type {string[]} */ topics) => topics.every((topic) => may("read", "topic", topic));
 
   const list = table("Messages of the key", [
     { label: "Message", align: "main", text: (/** @type {Row} */ row) => row.place },

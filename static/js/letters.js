@@ -2,7 +2,7 @@
 
 import * as api from "./api.js";
 import { FormError, formDialog } from "./dialog.js";
-import { button, field, gauge, h, painted, table, toast } from "./dom.js";
+import { button, field, gauge, h, painted, setText, table, toast } from "./dom.js";
 import { count, plural, shortTime } from "./format.js";
 import { redriveGroup } from "./groups.js";
 import { pages } from "./read.js";
@@ -118,6 +118,9 @@ export function reasonsOf(letters) {
   return [...reasons].sort(([, a], [, b]) => b.length - a.length);
 }
 
+/** What a count of reasons covers, if that is not every pending letter. */
+export const sampleOf = ({ waiting, more }) => (more ? ` among the newest ${count(waiting.length)} letters` : "");
+
 /** A card of the reasons of those that wait. */
 export function reasonsCard() {
   let most = 0;
@@ -125,10 +128,13 @@ export function reasonsCard() {
     { label: "Reason", align: "main", text: ([reason]) => reason },
     { label: "Messages", align: "end", paint: painted(() => gauge(([, letters]) => letters.length, () => most)) },
   ], ([reason]) => reason);
+  const heading = h("h2", {}, "Failure reasons");
   return {
-    element: h("section", { class: "card flush titled" }, h("h2", {}, "Failure reasons"), list.element),
-    update({ waiting }) {
-      const reasons = reasonsOf(waiting).slice(0, REASONS);
+    element: h("section", { class: "card flush titled" }, heading, list.element),
+    update(box) {
+      const all = reasonsOf(box.waiting);
+      const reasons = all.slice(0, REASONS);
+      setText(heading, `${REASONS < all.length ? `Top ${REASONS} of ${count(all.length)} failure` : "Failure"} reasons${sampleOf(box)}`);
       most = reasons[0]?.[1].length ?? 0;
       list.update(reasons);
     },
@@ -181,7 +187,7 @@ export function redriveDialog(queue, { waiting, more }, done) {
     intro: "The messages are appended to their original topics again. Other queues, subscriptions and groups skip them.",
     content: [
       h("div", { class: "card flush preview", tabindex: "0", role: "region", "aria-label": "Messages to redrive" }, where.element),
-      more && h("p", { class: "hint" }, "Older dead letters are not listed here."),
+      more && h("p", { class: "hint" }, `This counts only the newest ${count(waiting.length)} dead letters. Older ones are redriven first, and may have other reasons.`),
       field("Maximum messages", most, "Partition by partition, oldest first."),
     ],
     action: "Redrive",

@@ -8,7 +8,7 @@ import { button, command, field, h, notice, toast } from "./dom.js";
 import { count, exactSpan, parseSpan, plural } from "./format.js";
 import { placeOf } from "./groups.js";
 import { healthFindings } from "./health.js";
-import { letterBox, reasonsOf, waitingCount, waitingIn } from "./letters.js";
+import { letterBox, reasonsOf, sampleOf, waitingCount, waitingIn } from "./letters.js";
 import { curl, mayAny } from "./session.js";
 import { facts, readCount, settingsForm } from "./settings.js";
 
@@ -29,7 +29,7 @@ export function queueFindings({ queue, box }, health) {
   const found = healthFindings(health).map((one) => {
     if (one.state !== "dead_letters") return one;
     if (box.denied) return { ...one, hint: `reading them and their reasons needs the read permission on topic ${queue.dead_letter}` };
-    return box.waiting.length === 0 ? one : { ...one, hint: `the most frequent reason is “${reasonsOf(box.waiting)[0][0]}”; ${one.hint}`, letters: true };
+    return box.waiting.length === 0 ? one : { ...one, hint: `the most frequent reason${sampleOf(box)} is “${reasonsOf(box.waiting)[0][0]}”; ${one.hint}`, letters: true };
   });
   if (queue.warning) found.push({ severity: "warning", text: queue.warning });
   if (queue.dead_letter_error) found.push({ severity: "warning", text: `${plural(queue.dying, "dead letter")} cannot be copied: ${queue.dead_letter_error}` });

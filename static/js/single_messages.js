@@ -152,7 +152,7 @@ export function delayedCard(kind, name, signal, reload) {
   /** @param {{ topics: string[], delayed: number, mayAlter: boolean }} state */
   async function update({ topics, delayed, mayAlter }) {
     mayCancel = mayAlter;
-    element.hidden = delayed === 0 || !may("read", "group", name) || !topics.every((topic) => may("read", "topic", topic));
+    element.hidden = delayed === 0 || !topics.every((topic) => may("read", "topic", topic));
     const now = performance.now();
     if (element.hidden || (delayed === total && now - readAt < DELAYED_POLL_MS)) return;
     [total, readAt] = [delayed, now];

@@ -78,7 +78,7 @@ function lettersCard(name, signal, reload) {
   const heading = h("h2", {}, "Dead letters");
   const errors = h("div", {});
   const sendBack = button("Redrive", { icon: "refresh", onclick: redrive });
-  const notAllowed = denied("Reading them needs the read permission on the subscription and its topics");
+  const notAllowed = denied("Reading them needs the read permission on the subscription's topics");
   const element = h("section", { class: "section", hidden: true },
     h("div", { class: "card-head wrap" }, heading, h("div", { class: "row" }, chooser.element, sendBack)), errors, list.element);
   let [dead, diedAt, readAt, shown] = [0, -Infinity, -Infinity, ""];
@@ -100,7 +100,7 @@ function lettersCard(name, signal, reload) {
   /** @param {Subscription} subscription */
   async function update(subscription) {
     const { topics, redacted, counts } = subscription;
-    const readable = may("read", "group", name) && topics.every((topic) => may("read", "topic", topic));
+    const readable = topics.every((topic) => may("read", "topic", topic));
     sendBack.hidden = !readable || redacted || !topics.every((topic) => may("write", "topic", topic));
     if (!readable) {
       if (errors.firstChild !== notAllowed) errors.replaceChildren(notAllowed);
