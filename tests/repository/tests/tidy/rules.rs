@@ -73,6 +73,7 @@ pub(super) const PURE: &[&str] = &[
     "crates/messaging/src/budget/ledger.rs",
     "crates/messaging/src/queues/routing/table.rs",
     "crates/push/src/webhook/address.rs",
+    "crates/push/src/history/format.rs",
     "crates/push/src/payload.rs",
     "crates/push/src/webhook/secrets.rs",
     "crates/push/src/webhook/signature.rs",
