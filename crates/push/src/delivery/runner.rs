@@ -116,6 +116,8 @@ pub(super) struct Runner {
     pause_reason: Option<&'static str>,
     /// The definition has changed, and the runner has yet to get it.
     is_changing: bool,
+    /// When it last got one. A renewal from before then does not show that a lock has outlasted the change.
+    changed_at: Instant,
     /// Whether the feed was made for an earlier definition.
     is_feed_outdated: bool,
     /// Messages that were read after a change, and wait for its filter.
@@ -175,6 +177,7 @@ impl Runner {
             is_failing: false,
             pause_reason: None,
             is_changing: false,
+            changed_at: now,
             is_feed_outdated: false,
             unselected: None,
         }
@@ -411,7 +414,7 @@ impl Runner {
                     }
                     if result.is_err() {
                         self.locks.remove(&token);
-                    } else if let Action::Renew { .. } = action {
+                    } else if matches!(action, Action::Renew { .. }) && self.changed_at <= began {
                         self.locks
                             .entry(token)
                             .and_modify(|end| *end = began + LOCK);

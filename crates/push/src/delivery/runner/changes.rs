@@ -52,7 +52,7 @@ impl Runner {
         self.endpoint = Arc::new(endpoint);
         // A replay or the removal of a topic voids locks. Nothing more is sent until their renewal has told which.
         self.locks.values_mut().for_each(|end| *end = now);
-        (self.renew_at, self.send_at) = (now, now);
+        (self.changed_at, self.renew_at, self.send_at) = (now, now, now);
         (self.is_changing, self.is_feed_outdated) = (false, true);
     }
 
