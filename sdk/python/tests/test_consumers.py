@@ -55,6 +55,7 @@ def test_a_handler_accepts_retries_or_rejects(client, http, name):
     wait_until(lambda: counts(http, name) == {"dead": 3, "delayed": 1})
     letters = {letter.value: letter.headers["dead-letter-reason"] for letter in queue.dead_letters()}
     assert letters.keys() == {"fails", None, TOMBSTONE} and letters[None] == "é" * 512
+    assert "StopIteration" in letters["fails"]
     assert queue.redrive() == 3
 
 

@@ -72,6 +72,15 @@ interface Held {
 
 const shortened = (reason: string): string => toText(toBytes(reason).subarray(0, REASON_BYTES));
 
+/** A handler can throw anything, even a value that has no text. */
+function described(error: unknown): string {
+  try {
+    return String(error);
+  } catch {
+    return "the handler threw a value that cannot be converted to text";
+  }
+}
+
 function acknowledgements(batch: Held[]): wire.AcknowledgeRequest {
   const request: Required<wire.AcknowledgeRequest> = { accept: [], release: [], reject: [], renew: [] };
   for (const { token, lock, verdict } of batch) {
@@ -142,7 +151,7 @@ export class Worker<T> {
       await inTraceOf(record, () => this.handler({ ...record, token, attempt, signal: held.lost.signal }));
       held.verdict = "accept";
     } catch (error) {
-      held.verdict = error instanceof Retry || error instanceof Reject ? error : new Retry();
+      held.verdict = error instanceof Retry || error instanceof Reject ? error : new Retry(undefined, { reason: described(error) });
       if (held.verdict !== error) this.transport.report(error);
     }
     this.#running--;

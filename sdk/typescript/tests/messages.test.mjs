@@ -72,6 +72,17 @@ describe("single messages and trace context", () => {
     assert.equal((await queue.deadLetters())[0].headers["dead-letter-reason"], "busy 2");
   });
 
+  test("a dead letter has the last error of its handler as the reason", async () => {
+    const [queue, stop] = [new Client(node.url, { onError() {} }).queue("broken"), new AbortController()];
+    await queue.configure({ maxDeliveries: 1 });
+    await client.publish("broken", "a");
+    await queue.work(() => {
+      stop.abort();
+      throw new RangeError("no such shelf");
+    }, { signal: stop.signal });
+    assert.equal((await queue.deadLetters())[0].headers["dead-letter-reason"], "RangeError: no such shelf");
+  });
+
   test("delayed messages are listed and cancelled", async () => {
     await client.queue("later").configure();
     await http(node, "PUT", "/v1/subscriptions/later", { topics: ["later"], url: `${node.url}/healthz` });

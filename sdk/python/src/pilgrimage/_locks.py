@@ -8,6 +8,8 @@ from . import _wire
 from ._time import Duration, duration_text, seconds, seconds_until
 
 _MAX_ACKNOWLEDGEMENTS = 1_000
+# Keeps a request below the node's limit of 1 MiB, even if JSON must escape every byte of its reasons.
+_MAX_REASONS = 128
 # The node refuses a whole acknowledgement for one value beyond these.
 _MAX_DELAY = 7 * 86400
 _MAX_REASON_BYTES = 1024
@@ -73,7 +75,11 @@ class Locks:
         for token, lock in islice(due, _MAX_ACKNOWLEDGEMENTS):
             request["renew"].append({"token": token, "lock": duration_text(lock.duration)})
             lock.renew_at = now + lock.duration / 3
+        reasons = 0
         for token, result in islice(self.results.items(), _MAX_ACKNOWLEDGEMENTS):
+            reasons += isinstance(result, Reject) or bool(result and result.reason)
+            if reasons > _MAX_REASONS:
+                break
             if result is None:
                 request["accept"].append(token)
             elif isinstance(result, Retry):

@@ -3,6 +3,7 @@
 import asyncio
 import threading
 import time
+import traceback
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Unpack
@@ -146,8 +147,8 @@ class Worker:
             await self._runner.call(message)
         except (Retry, Reject) as raised:
             result = raised
-        except Exception:
-            result = Retry()
+        except Exception as error:
+            result = Retry(reason="".join(traceback.format_exception_only(error)).strip())
             log.exception("attempt %d failed for %s/%d at offset %d", message.attempt, message.topic, message.partition, message.offset)
         with self._mutex:
             self._locks.handled(message.token, result)
