@@ -8,6 +8,7 @@
 //! This crate is internal to `pilgrimage`, which re-exports the part of it that is public API.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod buffers;
 mod datagram;
 mod gossip;
 mod link;
@@ -22,6 +23,7 @@ mod wire;
 #[cfg(test)]
 mod tests;
 
+pub use buffers::Buffers;
 pub use gossip::{GOSSIP_INTERVAL, Gossip, GossipEntry, GossipError, GossipOptions, Live};
 pub use link::ConnectError;
 pub use noise::HandshakeError;

@@ -2,7 +2,7 @@
 //! broke, and heard of at once when it breaks.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use hyper::client::conn::http2;
@@ -14,10 +14,10 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
-use super::Refused;
 use super::noise::{self, HandshakeError, NoiseStream};
 use super::peer::{Lane, Link};
 use super::wire::{Body, Hello};
+use super::{Buffers, Refused};
 use pilgrimage_core::types::NodeId;
 
 /// Bytes under way to a node on one connection, and on one stream of it, before it must read.
@@ -81,6 +81,7 @@ pub(super) struct Dialer {
     pub(super) key: Arc<Zeroizing<[u8; 32]>>,
     pub(super) own: watch::Receiver<Hello>,
     pub(super) refused: Refused,
+    pub(super) buffers: Arc<OnceLock<Buffers>>,
 }
 
 type Driver = http2::Connection<TokioIo<NoiseStream<TcpStream>>, Body, TokioExecutor>;
@@ -112,13 +113,20 @@ impl Dialer {
         };
         // About speed only.
         let _ = tcp.set_nodelay(true);
+        let mut window = STREAM_WINDOW;
+        if let Some(buffers) = self.buffers.get() {
+            buffers.apply_to(&tcp);
+            if lane == Lane::Copies {
+                window = buffers.replication_window;
+            }
+        }
         let own = self.own.borrow().clone();
         let (stream, hello) = noise::initiate(tcp, &self.key, &own, self.refused.clone()).await?;
         check(own.cluster, node, &hello)?;
         let (requests, driver) = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW.max(2 * window))
+            .initial_stream_window_size(window)
             .max_frame_size(FRAME_BYTES)
             .max_send_buf_size(SEND_BUFFER)
             .initial_max_send_streams(STREAMS as usize)

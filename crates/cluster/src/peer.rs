@@ -12,7 +12,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::Refused;
 use super::link::{Ask, ConnectError, Connection, Dialer, Keeper, WAITING};
 use super::noise::HandshakeError;
 use super::secret::{ClusterSecret, Purpose};
@@ -20,6 +19,7 @@ use super::wire::{
     Body, CLUSTER_HEADER, Hello, INCARNATION_HEADER, NODE_HEADER, PROBE_PATH, Refusal, TO_HEADER,
     collect, full,
 };
+use super::{Buffers, Refused};
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::types::{NodeId, Outcome, limits};
 
@@ -136,10 +136,17 @@ impl Peers {
                 key: Arc::new(secret.key(Purpose::Connections)),
                 own,
                 refused: Refused::default(),
+                buffers: Arc::default(),
             },
             tasks,
             known: Arc::default(),
         }
+    }
+
+    /// Sets the buffers of the connections that are opened from now on. Only the first call counts.
+    #[doc(hidden)]
+    pub fn set_buffers(&self, buffers: Buffers) {
+        let _ = self.dialer.buffers.set(buffers);
     }
 
     /// The node at an address (`host:port`), connected or not. A node that moves loses the

@@ -155,6 +155,17 @@ impl MemoryPlan {
         self.budget(10)
     }
 
+    /// For the records that followers have received from all leaders and not written yet. That is work under way, so
+    /// it fits into the room that [`Pressure`] leaves.
+    pub fn replication(self) -> usize {
+        self.part_up_to(8, limits::COPYING_KIB * 1024)
+    }
+
+    /// How many bytes one leader may send beyond those before its follower reads on. A round trip carries no more.
+    pub fn replication_window(self) -> usize {
+        self.part_up_to(128, 16 * MIB).max(4 * MIB)
+    }
+
     /// For a cache or an index that has `most` bytes without a limit. Together they get less than a quarter.
     pub fn cache(self, most: usize) -> usize {
         self.budget_up_to(2048 * MIB / most, most)
@@ -206,6 +217,7 @@ mod tests {
                 PROGRAM_BYTES + kept + budgets.iter().sum::<usize>() <= limit,
                 "{limit}"
             );
+            assert!(plan.replication() + 2 * plan.replication_window() <= limit / 8);
         }
         let refused = MemoryPlan::new(Some(128 << 20)).unwrap_err();
         assert_eq!(

@@ -21,7 +21,7 @@ use pilgrimage_core::types::NodeId;
 
 /// How long to wait before a full disk, or nodes that did not answer, are tried again.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long a node may take to send its state.
+/// How long a node may take to send its state at first. A narrow link needs longer, so it doubles with each timeout.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
@@ -69,15 +69,18 @@ impl Machine {
         );
         let mut others: Vec<u64> = progress.membership.nodes().map(|(id, _)| *id).collect();
         others.retain(|id| *id != self.own);
+        let mut timeout = PATIENCE;
         loop {
             for other in &others {
                 let Ok(node) = u32::try_from(*other).map(NodeId) else {
                     continue;
                 };
                 let call = self.transport.call(node, RaftRpc::State, Bytes::new());
-                let Ok(Ok(told)) = tokio::time::timeout(PATIENCE, call).await else {
+                let Ok(told) = tokio::time::timeout(timeout, call).await else {
+                    timeout = RaftRpc::State.timeout(0).min(2 * timeout);
                     continue;
                 };
+                let Ok(told) = told else { continue };
                 let whole = snapshot::decode(&told);
                 let Some((meta, state)) = whole
                     .ok()

@@ -28,6 +28,9 @@ use super::wire::{AppendResponse, Candidacy};
 use super::{Types, Vote};
 use pilgrimage_core::types::NodeId;
 
+/// An eighth of 2 Mbit/s, since records share the link.
+const SLOWEST_BYTES_PER_SECOND: usize = 32_000;
+
 /// What a node asks of another's metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RaftRpc {
@@ -78,6 +81,21 @@ impl RaftRpc {
             Self::ReadIndex => "read_index",
             Self::State => "state",
         }
+    }
+
+    /// How long a request with a body of `bytes` may take. A dead peer is noticed sooner, by its connection.
+    ///
+    /// openraft proposes fractions of the lease, but counts a late response. With its timeouts, what takes longer on a
+    /// narrow link or a slow disk would be sent again and again, and a controller on a busy link would lose its quorum.
+    #[doc(hidden)]
+    pub fn timeout(self, bytes: usize) -> Duration {
+        let seconds = match self {
+            // Its size is that of the response, which is not known.
+            Self::State => 1200,
+            Self::Snapshot | Self::Vote => 60,
+            _ => 10,
+        };
+        Duration::from_secs(seconds + (bytes / SLOWEST_BYTES_PER_SECOND) as u64)
     }
 
     /// The one of that name.
@@ -230,10 +248,6 @@ pub(crate) async fn handle(
     }
 }
 
-/// How long entries may take to get to another node and onto its disk. openraft proposes the time between two
-/// heartbeats: what takes longer on a narrow link would be sent again and again, and never be agreed on.
-const ENTRIES_PATIENCE: Duration = Duration::from_secs(5);
-
 /// Makes connections for openraft.
 pub(crate) struct Network {
     pub(crate) own: u64,
@@ -275,38 +289,34 @@ impl Peer {
         rpc: RaftRpc,
         action: RPCTypes,
         request: &Q,
-        option: &RPCOption,
     ) -> Result<A, RPCError<Types>> {
         let body = encode(request).map_err(|error| unreachable(&error))?;
-        let answer = self.send(rpc, body, option.hard_ttl()).await;
-        let answer = answer.ok_or_else(|| self.timeout(action, option))?;
+        let answer = self.send(rpc, action, body).await?;
         let answer = answer.map_err(|error| unreachable(&error))?;
         Ok(decode(rpc, &answer).map_err(|error| unreachable(&error))?)
     }
 
-    /// None when time is up.
     async fn send(
         &self,
         rpc: RaftRpc,
+        action: RPCTypes,
         body: Bytes,
-        limit: Duration,
-    ) -> Option<Result<Bytes, Unreachable>> {
+    ) -> Result<Result<Bytes, Unreachable>, Timeout<Types>> {
         let to = u32::try_from(self.target).map(NodeId);
         let Ok(to) = to else {
             let why = "no node has that id".into();
-            return Some(Err(Unreachable { sent: false, why }));
+            return Ok(Err(Unreachable { sent: false, why }));
         };
+        let timeout = rpc.timeout(body.len());
         let call = self.transport.call(to, rpc, body);
-        tokio::time::timeout(limit, call).await.ok()
-    }
-
-    fn timeout(&self, action: RPCTypes, option: &RPCOption) -> Timeout<Types> {
-        Timeout {
-            action,
-            id: self.own,
-            target: self.target,
-            timeout: option.hard_ttl(),
-        }
+        tokio::time::timeout(timeout, call)
+            .await
+            .map_err(|_| Timeout {
+                action,
+                id: self.own,
+                target: self.target,
+                timeout,
+            })
     }
 }
 
@@ -320,13 +330,9 @@ impl RaftNetworkV2<Types> for Peer {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
-        let option = match self.append {
-            RaftRpc::AppendEntries => RPCOption::new(ENTRIES_PATIENCE),
-            _ => option,
-        };
-        let call = self.call(self.append, RPCTypes::AppendEntries, &request, &option);
+        let call = self.call(self.append, RPCTypes::AppendEntries, &request);
         let response: AppendResponse = call.await?;
         let impossible =
             || unreachable(&io::Error::other("a conflict before the first entry")).into();
@@ -336,21 +342,20 @@ impl RaftNetworkV2<Types> for Peer {
     async fn vote(
         &mut self,
         request: VoteRequest<Types>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let request = Candidacy::from(request);
-        self.call(RaftRpc::Vote, RPCTypes::Vote, &request, &option)
-            .await
+        self.call(RaftRpc::Vote, RPCTypes::Vote, &request).await
     }
 
     // The default would grant what nobody was asked for.
     async fn pre_vote(
         &mut self,
         request: VoteRequest<Types>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let request = Candidacy::from(request);
-        self.call(RaftRpc::PreVote, RPCTypes::PreVote, &request, &option)
+        self.call(RaftRpc::PreVote, RPCTypes::PreVote, &request)
             .await
     }
 
@@ -359,30 +364,24 @@ impl RaftNetworkV2<Types> for Peer {
         vote: Vote,
         snapshot: SnapshotOf<Types, Bytes>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let body = encode_snapshot(&vote, &snapshot).map_err(|error| unreachable(&error))?;
-        let send = std::pin::pin!(self.send(RaftRpc::Snapshot, body, option.hard_ttl()));
+        let send = std::pin::pin!(self.send(RaftRpc::Snapshot, RPCTypes::InstallSnapshot, body));
         let answer = match select(send, std::pin::pin!(cancel)).await {
             Either::Left((answer, _)) => answer,
             Either::Right((closed, _)) => return Err(closed.into()),
         };
-        let answer = answer.ok_or_else(|| self.timeout(RPCTypes::InstallSnapshot, &option))?;
-        let answer = answer.map_err(|error| unreachable(&error))?;
+        let answer = answer?.map_err(|error| unreachable(&error))?;
         Ok(decode(RaftRpc::Snapshot, &answer).map_err(|error| unreachable(&error))?)
     }
 
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<Types>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        self.call(
-            RaftRpc::TransferLeader,
-            RPCTypes::TransferLeader,
-            &request,
-            &option,
-        )
-        .await
+        self.call(RaftRpc::TransferLeader, RPCTypes::TransferLeader, &request)
+            .await
     }
 }

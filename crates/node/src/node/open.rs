@@ -24,7 +24,7 @@ use super::rpc::{Peering, Wires};
 use super::{Node, read_index};
 use crate::partition::{self, ColdStore};
 use pilgrimage_cluster::{
-    ClusterSecret, GOSSIP_INTERVAL, Gossip, GossipOptions, Hello, Peers, SECRET_FILE_NAME,
+    Buffers, ClusterSecret, GOSSIP_INTERVAL, Gossip, GossipOptions, Hello, Peers, SECRET_FILE_NAME,
     SecretError, reachable,
 };
 use pilgrimage_core::tasks::Tasks;
@@ -33,6 +33,7 @@ use pilgrimage_core::types::memory::MemoryPlan;
 use pilgrimage_core::types::{Incarnation, TopicPatch};
 use pilgrimage_metadata::data_keys::check_master_keys;
 use pilgrimage_metadata::{MasterKeys, Stopped, Store, StoreOptions, View};
+use pilgrimage_storage::platform::limit_unsent;
 use pilgrimage_storage::{FileCache, StdDisk};
 use pilgrimage_tier::{Bucket, Reader};
 
@@ -166,6 +167,14 @@ impl Opened {
         bucket: Option<(Bucket, u64)>,
         memory: MemoryPlan,
     ) -> Result<(Arc<Node>, Startup), OpenError> {
+        let buffers = Buffers {
+            replication_window: memory.replication_window() as u32,
+            limit_unsent,
+        };
+        self.peers.set_buffers(buffers);
+        if let Some(listener) = &self.listener {
+            buffers.apply_to(listener);
+        }
         let peering = Peering::new(self.peers.clone(), self.store.view(), self.tasks.clone());
         self.wires.connect(peering.clone());
         let space = Arc::new(Space::default());

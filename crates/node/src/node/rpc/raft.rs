@@ -1,7 +1,5 @@
 //! Carries Raft messages over the connections between nodes.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
@@ -13,10 +11,8 @@ use pilgrimage_metadata::{RaftRpc, RaftTransport, Unreachable};
 
 /// A raft message, as it is (PROTOCOL 2.3): the last part of the path says which.
 pub const RAFT: &str = "/raft/";
-/// How long a raft message may take; raft itself gives up earlier on most.
-const RAFT_PATIENCE: Duration = Duration::from_secs(10);
-/// How long a piece of a snapshot may take on a slow network: as long as raft allows.
-const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(60);
+/// A larger request would delay the heartbeats and votes behind it on a narrow link.
+const CONTROL_BYTES: usize = 16 * 1024;
 
 /// Carries raft's messages over the plane between nodes. It exists before the store does, whose
 /// view says where the nodes are.
@@ -46,14 +42,12 @@ impl RaftTransport for Wires {
             let peer = peer.ok_or_else(unknown)?;
             let lane = match rpc {
                 RaftRpc::Snapshot | RaftRpc::State => Lane::Bulk,
+                _ if CONTROL_BYTES < body.len() => Lane::Bulk,
                 _ => Lane::Control,
             };
             let path = format!("{RAFT}{}", rpc.as_str());
-            let patience = match rpc {
-                RaftRpc::Snapshot | RaftRpc::State => SNAPSHOT_PATIENCE,
-                _ => RAFT_PATIENCE,
-            };
-            let answer = peer.call(lane, &path, full(body), patience).await;
+            let timeout = rpc.timeout(body.len());
+            let answer = peer.call(lane, &path, full(body), timeout).await;
             answer.map_err(|error: PeerError| Unreachable {
                 sent: error.outcome() != Outcome::Refused,
                 why: partition::chain(&error),
