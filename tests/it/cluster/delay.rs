@@ -12,8 +12,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use super::PARTITIONS;
 use super::run::Run;
+use crate::support::api::Api;
 use crate::support::cluster::{Cluster, loopback, rounds};
+use crate::support::wait_until;
 
 /// How long one way takes.
 type Delay = watch::Receiver<Duration>;
@@ -57,12 +60,10 @@ pub(super) async fn relay(listener: TcpListener, node: String, delay: Delay) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: a further kind of network fault"]
-async fn links_that_take_long_slow_the_nodes_down_and_lose_nothing() {
+/// A cluster whose nodes reach each other through relays, which work as long as the second value exists.
+async fn distant_cluster(delay: &Delay) -> (Cluster, JoinSet<()>) {
     let dir = tempfile::tempdir().unwrap();
     let (mut seats, mut relays) = (loopback(dir.path()), JoinSet::new());
-    let (delays, delay) = watch::channel(Duration::ZERO);
     for seat in &mut seats {
         let listener = TcpListener::bind((seat.host.as_str(), 0)).await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -72,7 +73,43 @@ async fn links_that_take_long_slow_the_nodes_down_and_lose_nothing() {
             .push(("PILGRIMAGE_ROUND_TRIP_MS", "500".into()));
         relays.spawn(relay(listener, seat.peer(), delay.clone()));
     }
-    let mut run = Run::start("links with delay", Cluster::seated(dir, seats).await).await;
+    (Cluster::seated(dir, seats).await, relays)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_dies_while_it_sends_ahead_of_its_followers_loses_nothing() {
+    let (delays, delay) = watch::channel(Duration::ZERO);
+    let (cluster, _relays) = distant_cluster(&delay).await;
+    let mut run = Run::start("pipelined replication", cluster).await;
+    for round in 0..rounds(1) {
+        delays.send(Duration::from_millis(15)).unwrap();
+        let victim = run
+            .cluster
+            .leader(&run.topic, round as u32 % PARTITIONS)
+            .await;
+        let leader = Api::of(&run.cluster.nodes[victim]);
+        let sent_ahead = async || leader.metric("pipelined_responses_total").await.unwrap();
+        let before = sent_ahead().await;
+        wait_until("responses without a fetch", || async {
+            before + 20.0 <= sent_ahead().await
+        })
+        .await;
+        let led = run.cluster.led(&run.topic, victim).await;
+        run.strike(led, |cluster| cluster.kill(&[victim]));
+        run.progress(10).await;
+        run.cluster.run(&[victim]).await;
+        run.heals().await;
+    }
+    delays.send(Duration::ZERO).unwrap();
+    run.check().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a further kind of network fault"]
+async fn links_that_take_long_slow_the_nodes_down_and_lose_nothing() {
+    let (delays, delay) = watch::channel(Duration::ZERO);
+    let (cluster, _relays) = distant_cluster(&delay).await;
+    let mut run = Run::start("links with delay", cluster).await;
     for round in 0..rounds(1) {
         let one_way = Duration::from_millis([150, 40, 80][round % 3]);
         run.strike([], |_| delays.send(one_way).unwrap());

@@ -57,6 +57,8 @@ pub struct Follower {
     /// another log: a late command to cut must not hit records that were fetched, and counted,
     /// since.
     round: u64,
+    /// The first round since which the log has only grown, under one leader. Fetches of these rounds may be continued.
+    unbroken_since: u64,
     stopped: Option<TruncationRefused>,
 }
 
@@ -79,6 +81,7 @@ impl Follower {
             },
             told: Offset::ZERO,
             round: 0,
+            unbroken_since: 0,
             stopped: None,
         }
     }
@@ -181,6 +184,32 @@ impl Follower {
         }
     }
 
+    /// The leader has continued an earlier response without a fetch (F7). Such a response can only append, and only
+    /// at the log end. After [`Step::Wait`], fetch again.
+    #[doc(hidden)]
+    pub fn continued(&mut self, continuation: &Fetch, answer: &FetchAnswer) -> Step {
+        let replica = self.record.replica(self.own);
+        let fits = self.unbroken_since <= continuation.round
+            && continuation.leader_epoch == self.record.leader_epoch
+            && continuation.fetch_offset == self.log.log_end
+            && replica.is_some_and(|replica| replica.generation == continuation.generation);
+        match *answer {
+            FetchAnswer::Ok { high_watermark, .. } if fits && self.stopped.is_none() => {
+                self.told = self.told.max(high_watermark);
+                self.raise();
+                Step::Append
+            }
+            _ => Step::Wait,
+        }
+    }
+
+    /// From now on, no response to an earlier fetch is used.
+    #[doc(hidden)]
+    pub fn abandon_fetches(&mut self) {
+        self.round += 1;
+        self.unbroken_since = self.round;
+    }
+
     /// T3: what is committed is removed only if an unclean election came after this replica's last
     /// record.
     fn cut(&mut self, request: &Fetch, to: Offset, step: Step) -> Step {
@@ -216,7 +245,7 @@ impl Follower {
 
     /// The log was cut, durably, to end at `log_end`.
     pub fn truncated(&mut self, log_end: Offset) {
-        self.round += 1;
+        self.abandon_fetches();
         self.log.log_end = log_end;
         self.log.durable_end = self.log.durable_end.min(log_end);
         self.log.high_watermark = self.log.high_watermark.min(log_end);
@@ -229,7 +258,7 @@ impl Follower {
             true => start,
             false => self.log.high_watermark.min(start),
         };
-        self.round += 1;
+        self.abandon_fetches();
         self.log = LogPosition {
             log_end: start,
             durable_end: start,
@@ -244,7 +273,7 @@ impl Follower {
         }
         if record.leader_epoch != self.record.leader_epoch {
             self.told = Offset::ZERO;
-            self.round += 1;
+            self.abandon_fetches();
         }
         self.record = record;
     }

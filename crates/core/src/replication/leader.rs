@@ -301,6 +301,25 @@ impl Leader {
         }
     }
 
+    /// Answers a [continuation](super::pipeline::Pipeline), which says nothing about what the follower has stored (F7).
+    #[doc(hidden)]
+    pub fn continued(&self, continuation: &Fetch, log_start: Offset) -> FetchAnswer {
+        if let Some(refused) = self.refusal(continuation) {
+            return refused;
+        }
+        if !self.followers.contains_key(&continuation.node) {
+            // Its progress no longer counts, so it has to fetch again.
+            return FetchAnswer::UnknownReplica;
+        }
+        if continuation.fetch_offset < log_start {
+            return FetchAnswer::OutOfRange { log_start };
+        }
+        FetchAnswer::Ok {
+            high_watermark: self.log.high_watermark,
+            log_start,
+        }
+    }
+
     fn refusal(&self, fetch: &Fetch) -> Option<FetchAnswer> {
         if self.deposed {
             return Some(FetchAnswer::NotLeader);

@@ -18,6 +18,8 @@ mod follower;
 mod heir;
 mod leader;
 #[doc(hidden)]
+pub mod pipeline;
+#[doc(hidden)]
 pub mod restore;
 #[doc(hidden)]
 pub mod slow;

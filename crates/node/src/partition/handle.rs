@@ -8,11 +8,13 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use super::encrypt::Unmasked;
+use super::follow::Heard;
 use super::recent::Recent;
 use super::tail::Tails;
 use super::{AppendError, ColdStore, MaintainError};
 use pilgrimage_core::producer::Original;
 use pilgrimage_core::record::{Header, PartOf, Producer};
+use pilgrimage_core::replication::pipeline::Link;
 use pilgrimage_core::replication::{
     AlterAnswer, Fetch, FetchAnswer, LogPosition, PartitionView, TrimmedOn,
 };
@@ -174,13 +176,12 @@ pub(super) enum Message {
         wants: bool,
         session: mpsc::UnboundedSender<Ready>,
     },
-    Copied {
-        request: Fetch,
-        answer: FetchAnswer,
-        batches: ReplicaBatches,
-        horizon: Horizon,
-        room: Option<OwnedSemaphorePermit>,
+    /// A continuation of an earlier response (F7).
+    Continue {
+        continuation: Fetch,
+        session: mpsc::UnboundedSender<Ready>,
     },
+    Copied(Heard),
     AlterAnswered {
         attempt: u64,
         answer: AlterAnswer,
@@ -311,24 +312,30 @@ impl PartitionHandle {
         batches: ReplicaBatches,
         room: Option<OwnedSemaphorePermit>,
     ) {
-        self.copied_from(Horizon::default(), request, answer, batches, room);
-    }
-
-    /// As [`copied`](Self::copied), from a leader whose log is compacted up to `horizon`.
-    pub(crate) fn copied_from(
-        &self,
-        horizon: Horizon,
-        request: Fetch,
-        answer: FetchAnswer,
-        batches: ReplicaBatches,
-        room: Option<OwnedSemaphorePermit>,
-    ) {
-        self.tell(Message::Copied {
+        self.heard(Heard {
             request,
             answer,
             batches,
-            horizon,
+            horizon: Horizon::default(),
+            link: Link::default(),
             room,
+        });
+    }
+
+    /// As [`copied`](Self::copied), with all that a response can say.
+    pub(crate) fn heard(&self, heard: Heard) {
+        self.tell(Message::Copied(heard));
+    }
+
+    /// As [`fetch`](Self::fetch), for the records after those that a follower was sent and may not have yet (F7).
+    pub(crate) fn continue_fetch(
+        &self,
+        continuation: Fetch,
+        session: mpsc::UnboundedSender<Ready>,
+    ) {
+        self.tell(Message::Continue {
+            continuation,
+            session,
         });
     }
 

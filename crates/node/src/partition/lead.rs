@@ -182,15 +182,9 @@ impl Lead {
         now_ms: u64,
     ) {
         let reader = own.reader();
-        self.core.trimmed(reader.log_start());
-        // Followers are served from the log itself, which may have grown before its writer has told: one that
-        // has all of it must not be told to cut what it then counts for having (T1).
-        let grown = reader.log_end();
-        if self.core.log().log_end < grown {
-            self.appended(grown, Some(own));
-        }
+        self.look_at_log(own);
         let end = self.core.log().log_end;
-        let mut answer = self.core.fetched(
+        let answer = self.core.fetched(
             &fetch,
             // Whole batches are copied: a follower that begins anew begins with one.
             reader.replica_start(),
@@ -198,13 +192,39 @@ impl Lead {
             now_ms,
             &mut self.effects,
         );
+        if wants {
+            self.respond(Parked { fetch, session }, answer, own);
+        }
+    }
+
+    /// F7: responds with the records that follow those in flight, as soon as there are any.
+    pub(super) fn continued(
+        &mut self,
+        fetch: Fetch,
+        session: mpsc::UnboundedSender<Ready>,
+        own: &PartitionHandle,
+    ) {
+        self.look_at_log(own);
+        let answer = self.core.continued(&fetch, own.reader().replica_start());
+        self.respond(Parked { fetch, session }, answer, own);
+    }
+
+    fn look_at_log(&mut self, own: &PartitionHandle) {
+        self.core.trimmed(own.reader().log_start());
+        // Followers are served from the log itself, which may have grown before its writer has told: one that
+        // has all of it must not be told to cut what it then counts for having (T1).
+        let grown = own.reader().log_end();
+        if self.core.log().log_end < grown {
+            self.appended(grown, Some(own));
+        }
+    }
+
+    /// Sends the answer, or parks the fetch if there are no records for it.
+    fn respond(&mut self, parked: Parked, mut answer: FetchAnswer, own: &PartitionHandle) {
         if let FetchAnswer::Ok { log_start, .. } = &mut answer {
-            *log_start = reader.log_start();
+            *log_start = own.reader().log_start();
         }
-        if !wants {
-            return;
-        }
-        let parked = Parked { fetch, session };
+        let fetch = parked.fetch;
         match answer {
             FetchAnswer::Ok { .. } if fetch.fetch_offset == self.core.log().log_end => {
                 self.parked.retain(|known| {
@@ -307,11 +327,10 @@ impl Lead {
             || self.core.maximal_isr().count() != record.isr.len()
             || !self.waiting.is_empty()
             || record.replicas.iter().any(|replica| {
-                let mut parked = self.parked.iter();
-                let idle = |parked: &Parked| {
-                    parked.fetch.node == replica.node && end <= parked.fetch.durable_offset
-                };
-                Some(replica.node) != record.leader && !parked.any(idle)
+                let is_parked = self.parked.iter().any(|it| it.fetch.node == replica.node);
+                let progress = self.core.progress(replica.node);
+                let is_idle = is_parked && progress.is_some_and(|(_, durable)| end <= durable);
+                Some(replica.node) != record.leader && !is_idle
             })
     }
 

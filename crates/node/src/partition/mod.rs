@@ -34,6 +34,7 @@ mod uncommitted;
 
 pub use append::{Enqueued, Reservation};
 pub use cold::{ColdError, ColdStore};
+pub(crate) use follow::Heard;
 pub(crate) use group_commit::GroupCommit;
 pub use handle::{
     AppendRequest, Appended, Assignment, PartitionHandle, Ready, ReplicaProgress, Request, Role,

@@ -3,6 +3,7 @@
 mod durable;
 mod journal;
 mod once;
+mod pipeline;
 mod recent;
 
 use std::path::Path;

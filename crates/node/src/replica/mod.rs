@@ -6,6 +6,7 @@ mod compaction;
 mod log_dirs;
 mod log_ends;
 mod nonempty_marker;
+mod pipelines;
 mod proposals;
 mod reconcile;
 mod repair;
@@ -46,7 +47,7 @@ use self::replication_stream::{Following, Live};
 use self::retention::Known;
 use crate::node::{Node, OpenError, blocking, topics_dir};
 use crate::partition::{self, GroupCommit, Proposal};
-use pilgrimage_core::types::{Partition, Timestamp, TopicId, limits};
+use pilgrimage_core::types::{Partition, Timestamp, TopicId};
 use pilgrimage_metadata::View;
 use pilgrimage_storage::{Journal, KnownKeys, Replayed, StdDisk};
 
@@ -113,7 +114,7 @@ impl Replicas {
             group_commit: GroupCommit::start(journal, node.stats().clone(), node.files().clone()),
             discoveries: discoveries.clone(),
             damaged: damaged.subscribe(),
-            copying: Arc::new(Semaphore::new(limits::COPYING_KIB)),
+            copying: Arc::new(Semaphore::new(node.memory().replication() / 1024)),
             live: Live::default(),
             retention_floor: watch::Sender::default(),
             first_uncopied: OnceLock::new(),

@@ -1,9 +1,9 @@
 //! Replication between two nodes: one stream to each node that leads a partition which this one
 //! follows.
 //!
-//! Fetch requests go one way and responses the other. Each partition has at most one request
-//! outstanding, which bounds what a stream buffers. The leader responds only when it has something new,
-//! so an idle partition costs nothing. The messages of all partitions that are ready together leave as one frame.
+//! Fetch requests go one way and responses the other. Each partition has at most one request outstanding, and on a
+//! long link a window of responses to it. The leader responds only when it has something new, so an idle partition
+//! costs nothing. The messages of all partitions that are ready together leave as one frame.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -17,12 +17,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::Replicas;
-use crate::node::Space;
+use super::pipelines::{Pipelines, records_of};
 use crate::node::rpc::{Messages, PartitionKey, body, frame, put_message};
-use crate::partition::{PartitionHandle, Ready, Request, Upstream};
+use crate::node::{Node, Space};
+use crate::partition::{Heard, PartitionHandle, Ready, Request, Upstream};
 use pilgrimage_cluster::{Body, Lane, WireError};
+use pilgrimage_core::replication::pipeline::{Link, Response};
 use pilgrimage_core::replication::{Fetch, FetchAnswer};
-use pilgrimage_core::types::NodeId;
+use pilgrimage_core::types::{Capability, NodeId};
 use pilgrimage_storage::{Gap, Horizon, ReadError, ReplicaBatches};
 
 /// Bytes of records in one answer.
@@ -47,6 +49,9 @@ struct FetchRequest {
     fetch: Fetch,
     /// Whether an answer is wanted.
     wants: bool,
+    /// Whether the follower takes several responses to a fetch (F7).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pipelined: bool,
 }
 
 /// One answer in the stream; batches follow.
@@ -65,6 +70,12 @@ struct FetchResponse {
     /// Present if compaction may have changed the batches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     horizon: Option<Horizon>,
+    /// Whether `fetch` is the leader's continuation of an earlier response.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    ahead: bool,
+    /// Whether another response follows without a fetch.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    continues: bool,
 }
 
 /// Which partitions follow a leader on which node. Published by the task that owns the topics.
@@ -123,6 +134,7 @@ async fn stream(
         return partitions.has_changed().is_err();
     };
     let (copying, space) = (&replicas.copying, replicas.node.space().clone());
+    let budget_kib = replicas.node.memory().replication() / 1024;
     let (outgoing, messages) = mpsc::channel(WAITING);
     let opened = peer.stream(Lane::Copies, REPLICATE, body(messages), PATIENCE);
     let mut answers = match opened.await {
@@ -135,7 +147,7 @@ async fn stream(
         requests,
     };
     let mut joined: BTreeMap<PartitionKey, PartitionHandle> = BTreeMap::new();
-    let sending = send_requests(asked, outgoing, &space);
+    let sending = send_requests(asked, outgoing, &replicas.node);
     tokio::pin!(sending);
     partitions.mark_changed();
     let ended = loop {
@@ -162,12 +174,18 @@ async fn stream(
                 Ok(Some((response, mut batches))) => {
                     if let Some(handle) = joined.get(&response.key) {
                         let producers = (response.producers as usize).min(batches.len());
+                        let mut link = Link {
+                            is_ahead: response.ahead,
+                            continues: response.continues,
+                        };
                         if is_kept_out(&space, handle) {
                             batches.truncate(producers);
+                            // What follows would not continue the log.
+                            link.continues = false;
                         }
                         space.spend(batches.len());
                         // What waits for the disk waits here, and at the leader, not in memory.
-                        let units = (batches.len() / 1024) as u32;
+                        let units = batches.len().div_ceil(1024).min(budget_kib) as u32;
                         let room = match units {
                             0 => None,
                             units => copying.clone().acquire_many_owned(units).await.ok(),
@@ -178,8 +196,14 @@ async fn stream(
                             begins_chain: response.begins_chain,
                             gap: response.gap,
                         };
-                        let horizon = response.horizon.unwrap_or_default();
-                        handle.copied_from(horizon, response.fetch, response.answer, batches, room);
+                        handle.heard(Heard {
+                            request: response.fetch,
+                            answer: response.answer,
+                            batches,
+                            horizon: response.horizon.unwrap_or_default(),
+                            link,
+                            room,
+                        });
                     }
                 }
                 Ok(None) => break false,
@@ -205,8 +229,9 @@ fn is_kept_out(disk: &Space, partition: &PartitionHandle) -> bool {
 async fn send_requests(
     mut asked: mpsc::UnboundedReceiver<Request>,
     outgoing: mpsc::Sender<Bytes>,
-    disk: &Space,
+    node: &Node,
 ) -> Result<(), WireError> {
+    let (disk, mut pipelined) = (node.space(), false);
     // D3: the last room on the disk is for what the cluster itself must remember. A copy that asks for
     // nothing falls out of the in-sync set.
     let mut held = VecDeque::<Request>::new();
@@ -216,15 +241,20 @@ async fn send_requests(
         let mut out = BytesMut::new();
         tokio::select! {
             Some(first) = asked.recv() => {
+                // The level never falls.
+                pipelined = pipelined || node.allows(Capability::PipelinedFetches);
                 // Partitions that shared the flush join the frame.
                 tokio::task::yield_now().await;
                 let mut next = Some(first);
                 while let Some(request) = next {
                     let is_held = request.wants && is_kept_out(disk, &request.from);
                     // F4: the position goes out in any case, because a commit may wait for it.
-                    put(&mut out, &request, request.wants && !is_held)?;
-                    if is_held {
+                    put(&mut out, &request, request.wants && !is_held, pipelined)?;
+                    if request.wants {
+                        // Sent after this one, an older fetch would replace it on the leader.
                         held.retain(|other| !other.from.is_same(&request.from));
+                    }
+                    if is_held {
                         held.push_back(request);
                     }
                     next = (out.len() < FRAME_BYTES).then(|| asked.try_recv().ok()).flatten();
@@ -234,7 +264,7 @@ async fn send_requests(
                 // One goes all the same: what the leader has deleted is deleted here, too.
                 let due = if disk.is_used_up() { 1 } else { held.len() };
                 for request in held.drain(..due) {
-                    put(&mut out, &request, true)?;
+                    put(&mut out, &request, true, pipelined)?;
                 }
             }
             else => return Ok(()),
@@ -245,11 +275,17 @@ async fn send_requests(
     }
 }
 
-fn put(out: &mut BytesMut, request: &Request, wants: bool) -> Result<(), WireError> {
+fn put(
+    out: &mut BytesMut,
+    request: &Request,
+    wants: bool,
+    pipelined: bool,
+) -> Result<(), WireError> {
     let message = FetchRequest {
         key: PartitionKey::of(&request.from),
         fetch: request.fetch,
         wants,
+        pipelined,
     };
     put_message(out, &message, &[])
 }
@@ -258,6 +294,7 @@ async fn hear(
     replicas: Arc<Replicas>,
     incoming: Incoming,
     session: mpsc::UnboundedSender<Ready>,
+    pipelines: Arc<Pipelines>,
     outgoing: mpsc::Sender<Bytes>,
 ) {
     let stop = replicas.node.tasks().stopping();
@@ -271,12 +308,20 @@ async fn hear(
         let Ok(Some((request, _))) = request else {
             return;
         };
-        if let Some(handle) = replicas.node.hosted(request.key) {
-            handle.fetch(request.fetch, request.wants, session.clone());
+        let FetchRequest {
+            key,
+            fetch,
+            wants,
+            pipelined,
+        } = request;
+        if let Some(handle) = replicas.node.hosted(key) {
+            match pipelined {
+                true => pipelines.on_request(&replicas.node, &handle, fetch, wants),
+                false => handle.fetch(fetch, wants, session.clone()),
+            }
             continue;
         }
         // Not here yet, or not any more: the follower asks again once it knows more.
-        let FetchRequest { key, fetch, wants } = request;
         let answer = FetchAnswer::NotLeader;
         let response = FetchResponse {
             key,
@@ -286,6 +331,8 @@ async fn hear(
             producers: 0,
             gap: None,
             horizon: None,
+            ahead: false,
+            continues: false,
         };
         if let (true, Ok(message)) = (wants, frame(&response, &[]))
             && outgoing.send(message).await.is_err()
@@ -298,6 +345,7 @@ async fn hear(
 async fn tell(
     replicas: Arc<Replicas>,
     mut ready: mpsc::UnboundedReceiver<Ready>,
+    pipelines: Arc<Pipelines>,
     outgoing: mpsc::Sender<Bytes>,
 ) {
     let stop = replicas.node.tasks().stopping();
@@ -317,14 +365,18 @@ async fn tell(
         }
         let mut out = BytesMut::new();
         while let Some(answer) = next.take() {
-            if replicas.put_answer(&mut out, answer).await.is_err() {
+            if replicas
+                .put_answer(&mut out, answer, &pipelines)
+                .await
+                .is_err()
+            {
                 return;
             }
             if in_sync && out.len() < FRAME_BYTES {
                 next = turns.next_in_sync(&mut ready, |ready| ready.in_sync);
             }
         }
-        if outgoing.send(out.freeze()).await.is_err() {
+        if !out.is_empty() && outgoing.send(out.freeze()).await.is_err() {
             return;
         }
         if !in_sync {
@@ -335,7 +387,12 @@ async fn tell(
 
 impl Replicas {
     /// Reads the batches of an answer, and adds both to `out`.
-    async fn put_answer(&self, out: &mut BytesMut, ready: Ready) -> Result<(), WireError> {
+    async fn put_answer(
+        &self,
+        out: &mut BytesMut,
+        ready: Ready,
+        pipelines: &Pipelines,
+    ) -> Result<(), WireError> {
         let Ready {
             from,
             fetch,
@@ -351,6 +408,18 @@ impl Replicas {
             true => (answer, batches),
             false => (FetchAnswer::NotLeader, ReplicaBatches::default()),
         };
+        let link = pipelines.on_response(&from, fetch, || Response {
+            answer,
+            records: records_of(&batches.batches),
+            in_sync,
+            is_last: batches.gap.is_some(),
+        });
+        let Some(link) = link else {
+            return Ok(());
+        };
+        if link.is_ahead {
+            metrics::counter!(pilgrimage_core::telemetry::PIPELINED_RESPONSES).increment(1);
+        }
         let response = FetchResponse {
             key: PartitionKey::of(&from),
             fetch,
@@ -359,6 +428,8 @@ impl Replicas {
             producers: batches.producers.len() as u32,
             gap: batches.gap,
             horizon: (fetch.fetch_offset < horizon.reach).then_some(horizon),
+            ahead: link.is_ahead,
+            continues: link.continues,
         };
         if in_sync && !batches.batches.is_empty() {
             self.live.note();
@@ -419,9 +490,19 @@ impl Replicas {
         let (outgoing, messages) = mpsc::channel(WAITING);
         let (session, ready) = mpsc::unbounded_channel();
         let tasks = self.node.tasks();
-        let requests = hear(self.clone(), incoming, session, outgoing.clone());
+        let pipelines = Arc::new(Pipelines::new(session.downgrade()));
+        let requests = hear(
+            self.clone(),
+            incoming,
+            session,
+            pipelines.clone(),
+            outgoing.clone(),
+        );
         tasks.spawn("replicate-requests", requests);
-        tasks.spawn("replicate-answers", tell(self.clone(), ready, outgoing));
+        tasks.spawn(
+            "replicate-answers",
+            tell(self.clone(), ready, pipelines, outgoing),
+        );
         body(messages)
     }
 }

@@ -53,6 +53,8 @@ seen!(
     copies_dropped,
     refused_below_min,
     late_answers,
+    appended_ahead,
+    refused_ahead,
 );
 
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! Three or four nodes with three copies, a controller, and everything that can go wrong between them, from one number.
 //!
-//! The real `Leader`, `Follower` and `control` run on simulated disks (a power cut takes what
+//! The real `Leader`, `Follower`, `Pipeline` and `control` run on simulated disks (a power cut takes what
 //! was not synced), a network that loses, repeats, delays and reorders, metadata that arrives late
 //! and skips states, nodes that pause, die and come back, false alarms, moved leaders and moved
 //! replicas. `History` knows what was committed and checks the protocol's
@@ -50,9 +50,24 @@ enum Mutant {
     RollbackWithRetryInFlight,
     /// I3: replicas stay eligible when others can commit without them.
     ElrNotCleared,
+    /// F7: what was sent ahead counts as stored.
+    SentCountsAsStored,
+    /// F7: a continuation is appended wherever the log ends.
+    ContinuationAtAnyOffset,
+    /// F7: a continuation is appended in a later epoch, too.
+    ContinuationOfAnyEpoch,
 }
 
-const MUTANTS: [Mutant; 11] = [
+impl Mutant {
+    fn breaks_pipelining(self) -> bool {
+        matches!(
+            self,
+            Self::SentCountsAsStored | Self::ContinuationAtAnyOffset | Self::ContinuationOfAnyEpoch
+        )
+    }
+}
+
+const MUTANTS: [Mutant; 14] = [
     Mutant::NoFsyncAck,
     Mutant::LeaderCountsUnsynced,
     Mutant::NoMaximalIsr,
@@ -64,6 +79,9 @@ const MUTANTS: [Mutant; 11] = [
     Mutant::UncorrelatedAnswer,
     Mutant::RollbackWithRetryInFlight,
     Mutant::ElrNotCleared,
+    Mutant::SentCountsAsStored,
+    Mutant::ContinuationAtAnyOffset,
+    Mutant::ContinuationOfAnyEpoch,
 ];
 
 /// Random numbers from a seed (SplitMix64).

@@ -1,11 +1,12 @@
 //! A node: its disk, and the role that it plays for each partition.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::Mutant;
 use super::controller::{State, index};
 use super::history::History;
-use crate::replication::{Effect, EpochCache, Follower, Leader, LogPosition, Timing};
+use crate::replication::pipeline::Pipeline;
+use crate::replication::{Effect, EpochCache, Fetch, Follower, Leader, LogPosition, Timing};
 use crate::types::*;
 
 pub(super) const TIMING: Timing = Timing {
@@ -60,6 +61,14 @@ pub(super) enum Role {
     Follower(Box<Follower>),
 }
 
+/// The leader's end of a follower's stream. It outlives leader epochs.
+#[derive(Debug, Default)]
+pub(super) struct Stream {
+    pub(super) pipeline: Pipeline,
+    /// A continuation that waits for records.
+    pub(super) parked: Option<Fetch>,
+}
+
 /// One partition's copy.
 #[derive(Debug)]
 pub(super) struct Copy {
@@ -69,6 +78,8 @@ pub(super) struct Copy {
     pub(super) syncing: bool,
     /// When the follower's last request left that is not answered.
     pub(super) asked_at: Option<u64>,
+    /// By the follower's node and process.
+    pub(super) streams: BTreeMap<(usize, u64), Stream>,
     /// Appends whose producers wait: where they end, and their values.
     pub(super) waiting: VecDeque<(usize, u64)>,
     /// The high watermark between two roles.
@@ -85,6 +96,7 @@ impl Copy {
             role: Role::None,
             syncing: false,
             asked_at: None,
+            streams: BTreeMap::new(),
             waiting: VecDeque::new(),
             remembered: 0,
             checkpoint: 0,
@@ -150,6 +162,7 @@ impl Node {
             copy.remembered = copy.remembered.min(copy.log.entries.len());
             copy.waiting.clear();
             copy.asked_at = None;
+            copy.streams.clear();
             copy.syncing = false;
         }
     }

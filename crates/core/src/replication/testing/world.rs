@@ -1,6 +1,7 @@
 //! Time, the network, and everything that goes wrong.
 
 mod nodes;
+mod pipelines;
 mod trouble;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,6 +11,7 @@ use super::history::{History, Seen};
 use super::node::{Entry, Log, Node, Role};
 use super::{Mutant, Rng};
 use crate::replication::control::create;
+use crate::replication::pipeline::Link;
 use crate::replication::{
     AlterAnswer, AlterPartition, Effect, Fetch, FetchAnswer, Leader, Standing, Step,
 };
@@ -40,6 +42,7 @@ enum Message {
         process: u64,
         answer: FetchAnswer,
         records: Vec<Entry>,
+        link: Link,
     },
     Alter {
         partition: usize,
@@ -92,6 +95,8 @@ enum Event {
 pub(super) struct World {
     rng: Rng,
     mutant: Option<Mutant>,
+    /// Whether the cluster level allows several responses to a fetch (F7).
+    is_pipelined: bool,
     now: u64,
     /// By time and order of making.
     events: BTreeMap<(u64, u64), Event>,
@@ -153,6 +158,7 @@ impl World {
         let mut world = Self {
             rng,
             mutant,
+            is_pipelined: mutant.map_or(!seed.is_multiple_of(3), Mutant::breaks_pipelining),
             now: 0,
             events: BTreeMap::new(),
             made: 0,

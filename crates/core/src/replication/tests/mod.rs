@@ -2,6 +2,7 @@
 
 mod following;
 mod leading;
+mod pipelining;
 mod records;
 
 use super::*;

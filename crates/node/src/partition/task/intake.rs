@@ -1,7 +1,6 @@
 //! What comes in: messages, and what the metadata says the task is to do.
 
 use super::*;
-use crate::partition::follow::Heard;
 use crate::partition::{Ready, Upstream};
 use pilgrimage_core::replication::restore::awaits_election;
 
@@ -81,24 +80,29 @@ impl Task {
                     Role::None | Role::Follow(_) => {}
                 }
             }
-            Message::Copied {
-                request,
-                answer,
-                batches,
-                horizon,
-                room,
+            Message::Continue {
+                continuation,
+                session,
             } => {
-                if !batches.batches.is_empty() {
+                let Some(own) = self.own() else { return };
+                match &mut self.role {
+                    Role::Lead(lead) => lead.continued(continuation, session, &own),
+                    Role::None | Role::Follow(_) => {
+                        let _ = session.send(Ready {
+                            from: own,
+                            fetch: continuation,
+                            answer: FetchAnswer::NotLeader,
+                            in_sync: true,
+                        });
+                    }
+                }
+            }
+            Message::Copied(heard) => {
+                if !heard.batches.batches.is_empty() {
                     self.shared.slow.received();
                 }
                 if let Role::Follow(follow) = &mut self.role {
-                    follow.heard(Heard {
-                        request,
-                        answer,
-                        batches,
-                        horizon,
-                        room,
-                    });
+                    follow.heard(heard);
                 }
             }
             Message::AlterAnswered { attempt, answer } => {

@@ -301,7 +301,11 @@ impl Task {
         let upkeep_is_due = COMMITS <= self.commits && !self.upkeep.is_empty();
         let mut committed = None;
         let next = match &mut self.role {
-            Role::Follow(_) if upkeep_is_due || self.resign_at.is_some() => None,
+            Role::Follow(follow) if self.resign_at.is_some() => {
+                follow.discard_responses();
+                None
+            }
+            Role::Follow(_) if upkeep_is_due => None,
             Role::Follow(follow) => {
                 let next = own.as_ref().map(|own| follow.next(own, &self.epochs));
                 committed = Some(follow.high_watermark());
@@ -462,6 +466,7 @@ impl Task {
                 }
                 if let Role::Follow(follow) = &mut self.role {
                     follow.settled();
+                    follow.leave_pipeline();
                     match (&cut, restarted) {
                         (Ok(()), true) => follow.core.restarted(log.log_start()),
                         (Ok(()), false) => follow.core.truncated(end),

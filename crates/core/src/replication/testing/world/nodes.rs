@@ -28,6 +28,7 @@ impl World {
                 waited && !effects.is_empty()
             });
             self.history.seen.retried += u64::from(retried == Some(true));
+            self.send_ahead(node, partition);
             let asked_at = self.nodes[node].copies[partition].asked_at;
             if asked_at.is_none_or(|at| at + 60 <= self.now) {
                 self.fetch(node, partition, true);
@@ -135,10 +136,11 @@ impl World {
                 leader.synced(end, effects);
             }
         });
+        self.send_ahead(node, partition);
     }
 
     /// Calls a leader, if the node leads, and does what it says.
-    fn lead<R>(
+    pub(super) fn lead<R>(
         &mut self,
         node: usize,
         partition: usize,
@@ -252,9 +254,10 @@ impl World {
                 process,
                 answer,
                 records,
+                link,
             } => {
                 if self.nodes[to].process == process {
-                    self.fetched(to, partition, &request, &answer, &records);
+                    self.fetched(to, partition, &request, &answer, &records, link);
                 }
             }
             Message::Alter { .. } | Message::Register { .. } => {}
@@ -301,12 +304,24 @@ impl World {
             (answer, records)
         });
         let (answer, records) = served.unwrap_or((FetchAnswer::NotLeader, Vec::new()));
+        if self.is_pipelined {
+            let streams = &mut self.nodes[to].copies[partition].streams;
+            let stream = streams.entry((from, process)).or_default();
+            if wants {
+                stream.pipeline.on_fetch(fetch, now);
+                self.respond(to, partition, (from, process), fetch, answer, records);
+            } else {
+                stream.pipeline.on_report(fetch.fetch_offset, now);
+            }
+            return self.send_ahead(to, partition);
+        }
         let message = Message::Fetched {
             partition,
             request: fetch,
             process,
             answer,
             records,
+            link: Link::default(),
         };
         self.send(to, from, message);
     }
@@ -318,6 +333,7 @@ impl World {
         request: &Fetch,
         answer: &FetchAnswer,
         records: &[Entry],
+        link: Link,
     ) {
         let id = self.nodes[node].id;
         let copy = &mut self.nodes[node].copies[partition];
@@ -325,8 +341,17 @@ impl World {
             return;
         };
         let log = &mut copy.log;
-        let step = follower.answered(request, answer, Offset::ZERO, |epoch| log.end_of(epoch));
-        copy.asked_at = None;
+        let step = match link.is_ahead {
+            true => {
+                follower.continued(&pipelines::as_seen(self.mutant, *request, follower), answer)
+            }
+            false => follower.answered(request, answer, Offset::ZERO, |epoch| log.end_of(epoch)),
+        };
+        let continues = link.continues && step == Step::Append;
+        copy.asked_at = continues.then_some(self.now);
+        let seen = &mut self.history.seen;
+        seen.appended_ahead += u64::from(link.is_ahead && step == Step::Append);
+        seen.refused_ahead += u64::from(link.is_ahead && step == Step::Wait);
         match step {
             Step::Append => {
                 for entry in records {
@@ -352,6 +377,6 @@ impl World {
                 return self.history.expect(false, "16", || refused.to_string());
             }
         }
-        self.fetch(node, partition, true);
+        self.fetch(node, partition, !continues);
     }
 }
