@@ -10,6 +10,16 @@ initialReplicas: 3
 # Further node settings under their names in the manual, such as `partitions: 12`. An unknown name is an error.
 settings: {}
 
+# How a pod learns its zone, topology.kubernetes.io/zone, which becomes its rack. `settings.rack` overrides podLabel.
+#   podLabel   Kubernetes 1.35 and later copy it to the pod. Without the label, the pod has no rack.
+#   nodeLabel  The pod reads it from its machine. For older versions; it creates a ClusterRole that can get Nodes.
+#   none       Pods have no rack.
+rackFrom: podLabel
+
+# The id of the pods' user, group and fsGroup: a number, or `assigned` if the platform sets the user and fsGroup.
+# `auto` is 10001, except on OpenShift: there it is `assigned`, unless the release already has an id.
+userId: auto
+
 # How long a node may take to shut down. 0: 50, or 290 with an object store. The pod gets ten seconds more.
 shutdownTimeoutSeconds: 0
 
@@ -59,6 +69,15 @@ extraCa:
   existingSecret: ""
   key: ca.crt
 
+# Further variables, volumes and mounts of the nodes, as in a pod. With these and
+# `settings.oidc_client_secret_file: /etc/oidc/secret`, nodes read the key `secret` of the Secret `oidc`:
+#   extraVolumes: [{ name: oidc, secret: { secretName: oidc } }]
+#   extraVolumeMounts: [{ name: oidc, mountPath: /etc/oidc, readOnly: true }]
+# `settings.tls_client_ca` names a mounted file in the same way.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
 kafka:
   # The listener for Kafka clients, with the TLS and the users of the HTTP port.
   enabled: false
@@ -106,3 +125,5 @@ nodeSelector: {}
 tolerations: []
 # Empty: pods prefer different machines.
 affinity: {}
+# Empty: pods prefer to spread evenly over zones.
+topologySpreadConstraints: []

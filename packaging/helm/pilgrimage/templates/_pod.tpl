@@ -100,7 +100,8 @@
 {{- $hasCa := or $ca.existingConfigMap $ca.existingSecret }}
 {{- if and $ca.existingConfigMap $ca.existingSecret }}
 {{- fail "extraCa takes existingConfigMap or existingSecret, not both" }}
-{{- end -}}
+{{- end }}
+{{- $rackFrom := include "pilgrimage.rackFrom" . -}}
 metadata:
   labels: {{- include "pilgrimage.selector" . | nindent 4 }}
   {{- with .Values.podAnnotations }}
@@ -125,6 +126,36 @@ spec:
             labelSelector:
               matchLabels: {{- include "pilgrimage.selector" . | nindent 16 }}
     {{- end }}
+  topologySpreadConstraints:
+    {{- with .Values.topologySpreadConstraints }}
+    {{- toYaml . | nindent 4 }}
+    {{- else }}
+    - maxSkew: 1
+      topologyKey: topology.kubernetes.io/zone
+      # A volume ties its pod to a zone, and some clusters have none.
+      whenUnsatisfiable: ScheduleAnyway
+      labelSelector:
+        matchLabels: {{- include "pilgrimage.selector" . | nindent 10 }}
+    {{- end }}
+  {{- if eq $rackFrom "nodeLabel" }}
+  initContainers:
+    - name: zone
+      {{- include "pilgrimage.container" . | nindent 6 }}
+      command:
+        - bash
+        - -c
+        - |
+          {{- include "pilgrimage.script" (list . "zone") | nindent 10 }}
+      env:
+        - name: NODE_NAME
+          valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
+        - { name: SERVICE_ACCOUNT, value: /var/run/secrets/kubernetes.io/serviceaccount }
+        - { name: ZONE_FILE, value: /run/pilgrimage/zone }
+      resources: {{- toYaml .Values.resources | nindent 8 }}
+      volumeMounts:
+        - { name: run, mountPath: /run/pilgrimage }
+        - { name: tmp, mountPath: /tmp }
+  {{- end }}
   containers:
     - name: pilgrimage
       {{- include "pilgrimage.container" . | nindent 6 }}
@@ -143,12 +174,22 @@ spec:
             export PILGRIMAGE_KAFKA_LISTEN="[::]:{{ . }}{{ with $externalPort }},external=[::]:{{ . }}{{ end }}"
             {{- end }}
           esac
+          {{- if eq $rackFrom "nodeLabel" }}
+          read -r POD_ZONE < /run/pilgrimage/zone
+          {{- end }}
+          {{- if ne $rackFrom "none" }}
+          if [ -n "$POD_ZONE" ]; then export PILGRIMAGE_RACK="$POD_ZONE"; fi
+          {{- end }}
           exec pilgrimage start
       env:
         - name: POD_NAME
           valueFrom: { fieldRef: { fieldPath: metadata.name } }
         - name: POD_IP
           valueFrom: { fieldRef: { fieldPath: status.podIP } }
+        {{- if eq $rackFrom "podLabel" }}
+        - name: POD_ZONE
+          valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+        {{- end }}
         {{- if $hasCa }}
         # Either variable replaces the image's CAs, so the second adds them again.
         - { name: SSL_CERT_FILE, value: /etc/pilgrimage/ca/ca.crt }
@@ -167,6 +208,9 @@ spec:
         {{- end }}
         {{- range $key, $value := $settings }}
         - { name: PILGRIMAGE_{{ upper $key }}, value: {{ quote $value }} }
+        {{- end }}
+        {{- with .Values.extraEnv }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
       ports:
         - { name: http, containerPort: {{ .Values.ports.http }} }
@@ -203,6 +247,9 @@ spec:
         {{- range $kind, $_ := $secrets }}
         - { name: {{ $kind }}, mountPath: /etc/pilgrimage/{{ $kind }}, readOnly: true }
         {{- end }}
+        {{- with .Values.extraVolumeMounts }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
   volumes:
     # In memory, so that the copy of the cluster key is not left on the host's disk.
     - { name: run, emptyDir: { medium: Memory, sizeLimit: 1Mi } }
@@ -222,15 +269,48 @@ spec:
     - name: {{ $kind }}
       secret: { secretName: {{ $existing | default (printf "%s-%s" $name $kind) | quote }}, defaultMode: 0440 }
     {{- end }}
+    {{- with .Values.extraVolumes }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+{{- end }}
+
+{{/* A script of files/, with the functions that it sources. Arguments: the root context, and its name. */}}
+{{- define "pilgrimage.script" -}}
+{{- $files := (index . 0).Files }}
+{{- $files.Get (print "files/" (index . 1)) | replace "source ./api" ($files.Get "files/api") | trim }}
+{{- end }}
+
+{{/* Where a pod gets its rack from. Values that were reused from an older chart have no default for it. */}}
+{{- define "pilgrimage.rackFrom" -}}
+{{- $from := .Values.rackFrom | default "podLabel" }}
+{{- if not (hasKey (.Values.settings | default dict) "rack") }}{{ $from }}
+{{- else if eq $from "nodeLabel" }}{{ fail "settings.rack gives all pods one rack, so rackFrom cannot be nodeLabel" }}
+{{- else }}none
+{{- end }}
+{{- end }}
+
+{{/* The id of the pods' user and group, or nothing if the platform assigns them. */}}
+{{- define "pilgrimage.userId" -}}
+{{- $id := .Values.userId | default "auto" }}
+{{- if not (kindIs "string" $id) }}{{ int64 $id }}
+{{- else if eq $id "assigned" }}
+{{- else if not (.Capabilities.APIVersions.Has "security.openshift.io/v1") }}10001
+{{- else }}
+{{- /* An existing release keeps its id, which owns the files on its volumes. */}}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "pilgrimage.name" .) }}
+{{- with dig "spec" "template" "spec" "securityContext" "runAsUser" 0 $live }}{{ int64 . }}{{ end }}
+{{- end }}
 {{- end }}
 
 {{/* The pod fields that the nodes and the roller share. */}}
 {{- define "pilgrimage.podSpec" -}}
 securityContext:
   runAsNonRoot: true
-  runAsUser: 10001
-  runAsGroup: 10001
-  fsGroup: 10001
+  {{- with include "pilgrimage.userId" . }}
+  runAsUser: {{ . }}
+  runAsGroup: {{ . }}
+  fsGroup: {{ . }}
+  {{- end }}
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: { type: RuntimeDefault }
 {{- with .Values.imagePullSecrets }}

@@ -66,7 +66,7 @@ spec:
             - bash
             - -c
             - |
-              {{- .Files.Get "files/roll" | trim | nindent 14 }}
+              {{- include "pilgrimage.script" (list . "roll") | nindent 14 }}
           env:
             - { name: STATEFULSET, value: {{ quote $name }} }
             - { name: CHECKSUM, value: {{ include "pilgrimage.pod" . | sha256sum | quote }} }

@@ -1,5 +1,6 @@
 {{- $name := include "pilgrimage.name" . }}
 {{- $pod := include "pilgrimage.pod" . }}
+{{- include "pilgrimage.checkExtras" (list . $pod) }}
 {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
 apiVersion: apps/v1
 kind: StatefulSet

@@ -116,7 +116,7 @@ impl ControlPlane {
              --secure-port {port} --tls-cert-file tls/server.pem --tls-private-key-file tls/server-key.pem \
              --endpoint-reconciler-type none --token-auth-file tokens --authorization-mode RBAC \
              --service-account-issuer {server} --service-account-key-file signer.pub \
-             --service-account-signing-key-file signer.key"
+             --service-account-signing-key-file signer.key --feature-gates PodTopologyLabelsAdmission=true"
         ));
         wait_until("the API server is ready", || async {
             let response = plane.request(Method::GET, "/readyz").send().await;
@@ -163,6 +163,11 @@ impl ControlPlane {
     /// Runs `kubectl` or `helm` to its end.
     pub fn run(&self, line: &str) -> Ran {
         Ran::new(&[line], self.command(line).output().unwrap())
+    }
+
+    pub fn create(&self, object: &Value) {
+        fs::write(self.dir.path().join("object.json"), object.to_string()).unwrap();
+        self.run("kubectl create -f object.json").ok();
     }
 
     fn request(&self, method: Method, path: &str) -> RequestBuilder {

@@ -17,6 +17,7 @@ use serde_json::Value;
 
 use super::control_plane::{ControlPlane, NAMESPACE, Process};
 use crate::support::BINARY;
+use crate::support::shell::Ran;
 
 /// Ordinals that have an address.
 pub const MAX_PODS: u8 = 8;
@@ -135,27 +136,45 @@ async fn start(plane: &ControlPlane, pod: &Value, ordinal: u8) -> Container {
         });
         words.collect::<Vec<_>>().join(" ")
     };
-    let mut words = items(&container["command"]).iter().map(localise);
-    let mut command = Command::new(words.next().unwrap());
-    let bin = Path::new(BINARY).parent().unwrap().display();
-    command
-        .args(words)
-        .env_clear()
-        .env("PATH", format!("{bin}:/usr/bin:/bin"))
-        .env("KUBERNETES_SERVICE_HOST", "127.0.0.1")
-        .env("KUBERNETES_SERVICE_PORT", plane.port.to_string());
-    for variable in items(&container["env"]) {
-        let value = match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
-            Some("status.podIP") => pod_address(ordinal, 0).ip().to_string(),
-            Some(path) => text(path.split('.').fold(pod, |value, key| &value[key])).to_owned(),
-            None => localise(&variable["value"]),
-        };
-        command.env(text(&variable["name"]), value);
+    let command_of = |container: &Value| {
+        let mut words = items(&container["command"]).iter().map(&localise);
+        let mut command = Command::new(words.next().unwrap());
+        let bin = Path::new(BINARY).parent().unwrap().display();
+        command
+            .args(words)
+            .env_clear()
+            .env("PATH", format!("{bin}:/usr/bin:/bin"))
+            .env("TMPDIR", root.join("tmp"))
+            .env("KUBERNETES_SERVICE_HOST", "127.0.0.1")
+            .env("KUBERNETES_SERVICE_PORT", plane.port.to_string());
+        for variable in items(&container["env"]) {
+            let value = match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
+                Some("status.podIP") => pod_address(ordinal, 0).ip().to_string(),
+                Some(path) => field(pod, path).to_owned(),
+                None => localise(&variable["value"]),
+            };
+            command.env(text(&variable["name"]), value);
+        }
+        command
+    };
+    for init in items(&pod["spec"]["initContainers"]) {
+        Ran::new(&[text(&init["name"])], command_of(init).output().unwrap()).ok();
     }
     Container {
         pod_uid: uid.to_owned(),
-        process: Process::spawn(&mut command, root.join("log")),
+        process: Process::spawn(&mut command_of(container), root.join("log")),
         is_stopping: false,
+    }
+}
+
+/// The value of a `fieldPath`. A label that the pod lacks is empty.
+fn field<'a>(pod: &'a Value, path: &str) -> &'a str {
+    match path.split_once("['") {
+        Some((_, label)) => {
+            let label = &pod["metadata"]["labels"][label.trim_end_matches("']")];
+            label.as_str().unwrap_or_default()
+        }
+        None => text(path.split('.').fold(pod, |value, key| &value[key])),
     }
 }
 

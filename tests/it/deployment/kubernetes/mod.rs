@@ -2,6 +2,7 @@
 
 mod control_plane;
 mod kubelet;
+mod platforms;
 mod release;
 mod roller;
 mod values;

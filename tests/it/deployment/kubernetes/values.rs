@@ -69,6 +69,25 @@ async fn the_chart_names_a_misspelt_value_at_any_level() {
         ("tolerations[0].efect=NoSchedule", "efect"),
         ("imagePullSecrets[0].nmae=a", "nmae"),
         ("affinity.podAffinity.required=a", "required"),
+        ("rackFrom=zone", "rackFrom"),
+        ("rackFrom=nodeLabel,settings.rack=a", "settings.rack"),
+        ("userId=0", "userId"),
+        ("topologySpreadConstraints[0].maxSkwe=1", "maxSkwe"),
+        ("extraEnv[0].name=A,extraEnv[0].vaule=a", "vaule"),
+        ("extraEnv[0].name=PILGRIMAGE_JOIN", "the chart manages it"),
+        ("extraEnv[0].name=PILGRIMAGE_RACK", "the chart manages it"),
+        (
+            "extraVolumes[0].name=data,extraVolumes[0].secret.secretName=a",
+            "another volume has it",
+        ),
+        (
+            "extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/a",
+            "extraVolumes lacks",
+        ),
+        (
+            "extraVolumeMounts[0].name=tmp,extraVolumeMounts[0].mountPath=/data/",
+            "mounted there",
+        ),
         ("kafka.enabeld=true", "enabeld"),
         ("kafka.enabled=true,kafka.port=8080", "must differ"),
         ("kafka.enabled=true,kafka.advertise=a:9092", "$(POD_NAME)"),
@@ -137,7 +156,8 @@ async fn the_roller_runs_unless_the_values_rule_it_out() {
     for (values, strategy, has_roller) in [
         // `helm upgrade --reuse-values` from chart 0.1.0 has none of these.
         (
-            "roller=null,extraCa=null,networkPolicy=null,kafka=null",
+            "roller=null,extraCa=null,networkPolicy=null,kafka=null,rackFrom=null,userId=null,extraEnv=null,\
+             extraVolumes=null,extraVolumeMounts=null,topologySpreadConstraints=null",
             "OnDelete",
             true,
         ),
