@@ -2,6 +2,7 @@
 //!
 //! The supervisor cannot use the HTTP API, for which it has neither credentials nor a CA.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io::{BufRead, BufReader, Read};
 
@@ -90,9 +91,12 @@ fn missing_in(cluster: &ClusterStatus, ids: &[String]) -> Option<String> {
     let stays = |node: &&NodeDescription| {
         node.entry.status != NodeStatus::Draining && !node.entry.http.is_empty()
     };
+    let racks: BTreeSet<_> = cluster.nodes.iter().flat_map(|it| &it.entry.rack).collect();
     let wanted = match cluster.nodes.iter().filter(stays).count() {
         0..=2 => 1,
         3 | 4 => 3,
+        // Five voters might put a majority into one rack, and then the controller keeps three.
+        _ if 3 <= racks.len() => 3,
         _ => 5,
     };
     let voters = cluster.nodes.iter().filter(|node| node.voter).count();
