@@ -25,6 +25,22 @@ pub enum Action {
     ReceiveFetch(Node),
     /// The follower gets the answer.
     ReceiveAnswer(Node),
+    /// The leader sends an entry without a fetch.
+    Continue {
+        /// Who sends.
+        leader: Node,
+        /// To whom.
+        follower: Node,
+        /// The entry's offset.
+        offset: u8,
+    },
+    /// A follower appends such an entry.
+    ReceiveContinuation {
+        /// Who receives.
+        follower: Node,
+        /// Which of those in flight; 0 is the newest.
+        index: u8,
+    },
     /// The leader proposes an ISR without a member.
     Shrink {
         /// Who proposes.
@@ -103,6 +119,7 @@ impl Protocol {
         }
         for node in Node::ALL {
             self.possible_fetches(state, node, out);
+            self.possible_continuations(state, node, out);
             self.possible_proposals(state, node, out);
             self.possible_failures(state, node, out);
             self.possible_reads(state, node, out);

@@ -101,6 +101,7 @@ const fn bounds(most: [u8; 5], isr: Nodes, min_isr: u8) -> Bounds {
         proposals,
         reads,
         stale_fetches: 0,
+        continuations: 0,
         reassignments: 0,
         unclean_elections: 0,
         hold_outs: 0,
@@ -136,6 +137,14 @@ const fn slow(most: [u8; 5], min_isr: u8) -> Bounds {
     }
 }
 
+/// So many entries that are sent ahead of fetches, with `values` and `fences`.
+const fn pipelined(continuations: u8, values: u8, fences: u8) -> Bounds {
+    Bounds {
+        continuations,
+        ..bounds([values, 0, fences, 0, 0], EVERY, 2)
+    }
+}
+
 const fn holds(
     variant: Variant,
     bounds: Bounds,
@@ -160,6 +169,18 @@ const ONE: Nodes = Nodes::ONE;
 /// The protocol as specified, soon explored. The bounds of every mutant lie within these or within those
 /// of [`VARIANTS`]: what breaks there breaks for the rule that is missing.
 pub const SPECIFICATION: &[Run] = &[
+    holds(
+        Variant::Specified,
+        pipelined(2, 2, 1),
+        516_217,
+        &[FAILS_OVER],
+    ),
+    holds(
+        Variant::Specified,
+        pipelined(1, 3, 1),
+        1_255_027,
+        &[FAILS_OVER],
+    ),
     holds(
         Variant::Specified,
         slow([1, 0, 1, 1, 0], 2),
@@ -342,6 +363,24 @@ pub const LARGE: &[Run] = &[
 /// What breaks when a rule is left out.
 pub const MUTANTS: &[Run] = &[
     breaks(
+        Variant::SentCountsAsStored,
+        pipelined(2, 2, 0),
+        CANDIDATES_COMPLETE,
+        6,
+    ),
+    breaks(
+        Variant::ContinuationAtAnyOffset,
+        pipelined(2, 2, 0),
+        LOG_MATCHING,
+        5,
+    ),
+    breaks(
+        Variant::ContinuationOfAnyEpoch,
+        pipelined(1, 3, 1),
+        CANDIDATES_COMPLETE,
+        14,
+    ),
+    breaks(
         Variant::PageCacheAckWithoutN3,
         bounds([1, 1, 2, 0, 0], EVERY, 2),
         CANDIDATES_COMPLETE,
@@ -488,6 +527,11 @@ const fn with_orders(mut walks: Walks, reassignments: u8, unclean_elections: u8)
     walks
 }
 
+const fn with_continuations(mut walks: Walks) -> Walks {
+    walks.protocol.bounds.continuations = 6;
+    walks
+}
+
 /// Where to walk. Data that is only in page caches does not survive the crash of every replica: that
 /// is what `durability=replicated` says, and shows that walks find what is there.
 pub const WALKS: &[Walks] = &[
@@ -500,6 +544,8 @@ pub const WALKS: &[Walks] = &[
     with_orders(far(Variant::Specified, 3, 1), 4, 0),
     with_orders(far(Variant::Specified, 3, 2), 2, 2),
     with_orders(far(Variant::Specified, 3, 1), 2, 2),
+    with_continuations(far(Variant::Specified, 3, 2)),
+    with_continuations(with_orders(far(Variant::Specified, 3, 2), 2, 2)),
     Walks {
         walks: 300_000,
         breaks: Some(SOMEWHERE),

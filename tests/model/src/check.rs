@@ -23,6 +23,8 @@ pub struct Bounds {
     pub reads: u8,
     /// Fetches that stay on their way; of [`Delivery::Whole`] only.
     pub stale_fetches: u8,
+    /// Entries that are sent without a fetch.
+    pub continuations: u8,
     /// Reassignments that begin.
     pub reassignments: u8,
     /// Elections at an operator's word.
@@ -51,6 +53,7 @@ impl Bounds {
             && self.proposals <= other.proposals
             && self.reads <= other.reads
             && self.stale_fetches <= other.stale_fetches
+            && self.continuations <= other.continuations
             && self.reassignments <= other.reassignments
             && self.unclean_elections <= other.unclean_elections
             && self.hold_outs <= other.hold_outs
@@ -101,6 +104,14 @@ impl Protocol {
                 }
             }
             Action::ReceiveAnswer(node) => self.receive_answer(to, node),
+            Action::Continue {
+                leader,
+                follower,
+                offset,
+            } => self.send_continuation(to, leader, follower, offset)?,
+            Action::ReceiveContinuation { follower, index } => {
+                self.receive_continuation(to, follower, index)?
+            }
             Action::Shrink { leader, member } => {
                 let isr = to.replicas[leader].view.isr.without(member);
                 self.propose(to, leader, isr)?;

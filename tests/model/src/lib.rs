@@ -16,6 +16,7 @@ mod controller;
 mod log;
 mod node;
 mod operator;
+mod pipeline;
 mod properties;
 mod replica;
 mod state;

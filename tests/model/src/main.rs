@@ -12,7 +12,7 @@ Explores every state of a variant (Specified is the protocol as it stands), or w
 prints the first violation with the steps that lead to it.
 
   values=1 crashes=1 fences=1 proposals=1 reads=0 stale_fetches=0   how much may happen
-  reassignments=0 unclean_elections=0 hold_outs=0                   likewise
+  reassignments=0 unclean_elections=0 hold_outs=0 continuations=0   likewise
   replicas=3     1 to 3 nodes with a copy at the beginning, all in sync unless isr= follows
   isr=3          2 or 3 members at the beginning
   min_isr=2      min.insync
@@ -44,6 +44,7 @@ fn order(mut arguments: impl Iterator<Item = String>) -> Result<Order, String> {
         proposals: 1,
         reads: 0,
         stale_fetches: 0,
+        continuations: 0,
         reassignments: 0,
         unclean_elections: 0,
         hold_outs: 0,
@@ -71,6 +72,7 @@ fn order(mut arguments: impl Iterator<Item = String>) -> Result<Order, String> {
             ("proposals", _) => bounds.proposals = small?,
             ("reads", _) => bounds.reads = small?,
             ("stale_fetches", _) => bounds.stale_fetches = small?,
+            ("continuations", _) => bounds.continuations = small?,
             ("reassignments", _) => bounds.reassignments = small?,
             ("hold_outs", _) => bounds.hold_outs = small?,
             ("unclean_elections", _) => bounds.unclean_elections = small?,

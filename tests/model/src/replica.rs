@@ -34,7 +34,7 @@ impl Protocol {
     }
 
     /// H1 and H2; whenever something has changed that they depend on (H3).
-    fn advance(&self, state: &mut State, node: Node) {
+    pub(crate) fn advance(&self, state: &mut State, node: Node) {
         let leader = &state.replicas[node];
         let enough = self.bounds.min_isr <= leader.view.isr.len();
         if !leader.leads(node) || !(enough || self.variant == Variant::NoMinIsr) {
@@ -76,7 +76,7 @@ impl Protocol {
         }
     }
 
-    fn raise_high_watermark(&self, replica: &mut Replica, to: u8) {
+    pub(crate) fn raise_high_watermark(&self, replica: &mut Replica, to: u8) {
         replica.high_watermark = to;
         if 0 < self.bounds.unclean_elections {
             replica.known_committed = replica.known_committed.max(to);
@@ -308,6 +308,7 @@ impl Protocol {
         replica.forget_proposal();
         replica.leader_start = 0;
         state.answers[node] = None;
+        state.continuations[node] = Default::default();
         state.verdicts[node] = None;
         state.spent.crashes += 1;
     }

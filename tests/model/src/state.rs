@@ -1,6 +1,6 @@
 //! Everything that can differ between two moments.
 
-use crate::log::Log;
+use crate::log::{Entry, Log};
 use crate::node::{Node, Nodes, PerNode};
 
 /// A partition record, as far as a replica has learnt it.
@@ -104,6 +104,21 @@ pub(crate) enum Content {
     Diverging { epoch: u8, end: u8 },
 }
 
+/// One entry that a leader has sent without a fetch (F7).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) struct Continuation {
+    pub(crate) leader_epoch: u8,
+    pub(crate) offset: u8,
+    pub(crate) entry: Entry,
+    pub(crate) high_watermark: u8,
+    /// The follower's process and replica, as the fetch that is continued named them.
+    pub(crate) incarnation: u8,
+    pub(crate) generation: u8,
+}
+
+/// How many continuations are in flight to one follower at most.
+pub(crate) const IN_FLIGHT: usize = 2;
+
 /// AlterPartition (I2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct Proposal {
@@ -193,6 +208,7 @@ pub(crate) struct Spent {
     pub(crate) proposals: u8,
     pub(crate) reads: u8,
     pub(crate) stale_fetches: u8,
+    pub(crate) continuations: u8,
     pub(crate) reassignments: u8,
     pub(crate) unclean_elections: u8,
     pub(crate) hold_outs: u8,
@@ -208,6 +224,8 @@ pub struct State {
     pub(crate) requests: PerNode<Option<FetchRequest>>,
     /// By follower.
     pub(crate) answers: PerNode<Option<FetchAnswer>>,
+    /// By follower, the newest first. Each may arrive at any time, more than once, or never.
+    pub(crate) continuations: PerNode<[Option<Continuation>; IN_FLIGHT]>,
     /// By leader.
     pub(crate) proposals: PerNode<Option<Proposal>>,
     /// By leader.
@@ -305,6 +323,7 @@ impl State {
             replicas: PerNode([replica; 3]),
             requests: PerNode::default(),
             answers: PerNode::default(),
+            continuations: PerNode::default(),
             proposals: PerNode::default(),
             verdicts: PerNode::default(),
             read: None,

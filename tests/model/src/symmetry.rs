@@ -71,6 +71,7 @@ impl Renaming {
         to.replicas = self.each(&to.replicas);
         to.requests = self.each(&to.requests);
         to.answers = self.each(&to.answers);
+        to.continuations = self.each(&to.continuations);
         to.proposals = self.each(&to.proposals);
         to.verdicts = self.each(&to.verdicts);
         to

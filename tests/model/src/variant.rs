@@ -34,6 +34,12 @@ pub enum Variant {
     RefusalNotMatched,
     /// F1 broken: the leader answers fetches of another epoch.
     NoFetchEpoch,
+    /// F7 broken: the leader counts what it has sent as stored.
+    SentCountsAsStored,
+    /// F7 broken: a follower appends a continuation wherever its log ends.
+    ContinuationAtAnyOffset,
+    /// F7 broken: a follower appends a continuation of an earlier leader epoch.
+    ContinuationOfAnyEpoch,
     /// N2 broken: a crashed node goes on in the epoch in which it fell.
     SameEpochRestart,
     /// N2 broken, and A5 instead: followers are given nothing that the leader has not synced.
@@ -66,7 +72,7 @@ pub enum Variant {
 
 impl Variant {
     /// All of them.
-    pub const ALL: [Self; 29] = [
+    pub const ALL: [Self; 32] = [
         Self::Specified,
         Self::IneligibleRaisesEpoch,
         Self::PageCacheAck,
@@ -82,6 +88,9 @@ impl Variant {
         Self::IneligibleWithRetryInFlight,
         Self::RefusalNotMatched,
         Self::NoFetchEpoch,
+        Self::SentCountsAsStored,
+        Self::ContinuationAtAnyOffset,
+        Self::ContinuationOfAnyEpoch,
         Self::SameEpochRestart,
         Self::SameEpochRestartServesDurable,
         Self::TruncateToHighWatermark,
