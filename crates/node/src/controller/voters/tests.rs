@@ -1,3 +1,5 @@
+//! The choice of voters: examples, every small cluster in three racks, and seeded histories.
+
 use NodeStatus::{Active, Draining, Fenced};
 use uuid::Uuid;
 
