@@ -322,6 +322,8 @@ impl Bench<'_> {
             match found.at(offset).map(|it| it.kind) {
                 _ if self.share.live.replaced_ahead.contains(&offset) => {
                     self.agenda.exits.replaced += 1;
+                    // Otherwise the fold would take it for accepted by its last consumer.
+                    choice.step_one(Step::Released, offset);
                     choice.step_one(Step::Accepted, offset);
                 }
                 None => choice.step_one(Step::Expired, offset),

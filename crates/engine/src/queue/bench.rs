@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::agenda::{Agenda, Look, LookKind};
 use super::read::AT_ONCE;
 use super::share::{Dying, End, Entry, Live, Share, Stage};
-use super::{Cause, Key, Settings, Slot, Step};
+use super::{Cause, Key, Outcome, Settings, Slot, Step};
 
 /// A partition, with all that has to change when a message of it does.
 pub(super) struct Bench<'a> {
@@ -23,8 +23,17 @@ impl Bench<'_> {
         let restored = self.restore(offsets.clone());
         match *step {
             Step::Cancelled => self.share.cancelled.offsets.insert(offsets),
-            Step::Accepted => _ = self.finish(offsets, End::Accepted),
-            Step::Expired => self.share.expired += self.finish(offsets, |_| End::Expired),
+            Step::Accepted => {
+                if self.latest_per_key {
+                    self.share.note_replaced(offsets.clone(), &restored);
+                }
+                self.finish(offsets, End::Accepted);
+            }
+            Step::Expired => {
+                self.share
+                    .note_unfinished(Outcome::Expired, offsets.clone());
+                self.share.expired += self.finish(offsets, |_| End::Expired);
+            }
             Step::Parked => self.park(offsets),
             Step::Kept(at, key) => {
                 self.take_in(offsets.clone());
@@ -87,12 +96,17 @@ impl Bench<'_> {
     fn release(&mut self, offsets: Range<u64>, stage: Stage) {
         for offset in offsets {
             if self.share.replaced.contains(&offset) {
-                self.agenda.exits.replaced += 1;
-                self.end(offset, End::Dead);
+                self.end_replaced(offset);
             } else {
                 self.change(offset, |entry| entry.stage = stage);
             }
         }
+    }
+
+    pub(super) fn end_replaced(&mut self, offset: u64) {
+        self.agenda.exits.replaced += 1;
+        self.share.note(Outcome::Replaced, offset);
+        self.end(offset, End::Dead);
     }
 
     /// Finishes messages wherever they are, and returns their number. The range may be huge.
@@ -255,19 +269,7 @@ impl Bench<'_> {
 
     /// When the message may be delivered again, or is dead, by the monotonic clock.
     pub(super) fn due(&self, entry: &Entry) -> u64 {
-        let from = match entry.stage {
-            // Its lock expired under an earlier coordinator, and it may have been visible there.
-            Stage::Leased { until, .. } if Some(until) <= self.agenda.resumed_at => return until,
-            Stage::Leased { until, .. } => until,
-            Stage::Held => u64::MAX,
-            Stage::Released { since } => since,
-            Stage::Paused { until, .. } => return until,
-            Stage::Kept { .. } => 0,
-        };
-        if entry.attempt == 0 || self.settings.max_deliveries <= entry.attempt {
-            return from;
-        }
-        from.saturating_add(self.settings.backoff(entry.attempt))
+        due(entry, self.settings, self.agenda)
     }
 
     /// The message's time has come.
@@ -380,6 +382,23 @@ impl Bench<'_> {
         }
         self.settle();
     }
+}
+
+/// See [`Bench::due`].
+pub(super) fn due(entry: &Entry, settings: &Settings, agenda: &Agenda) -> u64 {
+    let from = match entry.stage {
+        // Its lock expired under an earlier coordinator, and it may have been visible there.
+        Stage::Leased { until, .. } if Some(until) <= agenda.resumed_at => return until,
+        Stage::Leased { until, .. } => until,
+        Stage::Held => u64::MAX,
+        Stage::Released { since } => since,
+        Stage::Paused { until, .. } => return until,
+        Stage::Kept { .. } => 0,
+    };
+    if entry.attempt == 0 || settings.max_deliveries <= entry.attempt {
+        return from;
+    }
+    from.saturating_add(settings.backoff(entry.attempt))
 }
 
 fn leased(lock_ms: u32, since: u64, now: u64) -> Stage {

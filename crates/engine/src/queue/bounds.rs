@@ -23,3 +23,8 @@ pub(super) fn messages() -> usize {
 pub(super) fn ends() -> usize {
     threshold("queue_ends", 16, limits::QUEUE_ENDS)
 }
+
+/// The most ranges of one outcome that they remember together.
+pub(super) fn outcomes() -> usize {
+    ends().div_ceil(10)
+}

@@ -16,7 +16,7 @@ use super::bench::Bench;
 use super::parked::{Waiting, overdraft};
 use super::read::AT_ONCE;
 use super::reserve::{PARTITIONS, turns};
-use super::share::{End, Share, Stage};
+use super::share::{Share, Stage};
 use super::{
     Candidate, CandidateKind, Found, Key, Position, Queue, Reservation, Slot, Step, Token,
 };
@@ -364,10 +364,7 @@ impl Bench<'_> {
                 // Sets its timer again, in case its lock has expired already.
                 self.change(older, |_| {});
             }
-            _ => {
-                self.agenda.exits.replaced += 1;
-                self.end(older, End::Dead);
-            }
+            _ => self.end_replaced(older),
         }
     }
 }

@@ -10,6 +10,7 @@ use super::acquire::Choice;
 use super::bytes::runs;
 use super::cancelled::Cancelled;
 use super::filtered::Filtered;
+use super::outcomes::{Outcome, Outcomes};
 use super::parked::{Notes, Parked, States};
 use super::{Cause, Key, Ranges, Step};
 
@@ -64,6 +65,9 @@ pub(super) struct Share {
     /// From cluster level 6.
     #[serde(rename = "n", default, skip_serializing_if = "Notes::is_empty")]
     pub(super) notes: Notes,
+    /// From cluster level 6.
+    #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
+    pub(super) outcomes: Option<Outcomes>,
     #[serde(skip)]
     pub(super) live: Live,
 }
@@ -229,6 +233,7 @@ impl Share {
             parked: Parked::default(),
             states: States::default(),
             notes: Notes::default(),
+            outcomes: None,
             live: Live::default(),
         }
     }
@@ -254,6 +259,7 @@ impl Share {
             },
             states,
             notes: self.notes.clone(),
+            outcomes: self.outcomes.clone(),
             live: Live::default(),
         }
     }
@@ -292,6 +298,9 @@ impl Share {
         self.parked.remove(end..u64::MAX);
         self.states.remove(end..u64::MAX);
         self.notes.cut(end);
+        if let Some(outcomes) = &mut self.outcomes {
+            outcomes.cut(end);
+        }
         self.live.end = None;
     }
 
@@ -349,6 +358,7 @@ impl Share {
 
     pub(super) fn bury(&mut self, offset: u64, attempt: u32) {
         self.dead += 1;
+        self.note(Outcome::Dead, offset);
         self.remember(offset, End::Dead(attempt));
     }
 

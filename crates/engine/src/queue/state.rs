@@ -11,6 +11,7 @@ use super::bench::Bench;
 use super::bounds::{self, threshold};
 use super::change::Moves;
 use super::detached::Detached;
+use super::outcomes::Outcomes;
 use super::parked::Notes;
 use super::share::Share;
 use super::{Cause, Change, Exits, Position, Prepared, Refusal, Settings, Slot, Step};
@@ -48,6 +49,9 @@ pub struct Queue {
     /// From cluster level 6.
     #[serde(default, skip_serializing_if = "Detached::is_empty")]
     pub(super) detached: Detached,
+    /// Whether its partitions remember outcomes. From cluster level 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) keeps_outcomes: bool,
     #[serde(skip)]
     pub(super) agenda: Agenda,
 }
@@ -86,6 +90,7 @@ impl Queue {
             is_filtered: false,
             spares_overdue: false,
             detached: Detached::default(),
+            keeps_outcomes: false,
             agenda: Agenda::default(),
         };
         queue.follow(topics, starts, 0);
@@ -275,6 +280,7 @@ impl Queue {
                         self.agenda.exits.purged += share.unfinished(0..position.offset.0);
                         let mut anew = Share::new(generation, position.offset.0);
                         anew.live.end = share.live.end;
+                        anew.outcomes = share.outcomes_after_reset(position.offset.0);
                         (anew.dead, anew.expired) = (share.dead, share.expired);
                         anew.dying = std::mem::take(&mut share.dying);
                         // Those from there on live again.
@@ -305,6 +311,7 @@ impl Queue {
     pub(super) fn move_all(&mut self, moves: &Moves, now: u64) {
         let ends = self.ends_per_partition();
         let cancellations = self.per_partition(bounds::ends());
+        let outcome_ranges = self.per_partition(bounds::outcomes()).max(1);
         for (slot, steps) in moves {
             let Some(mut bench) = self.bench(*slot) else {
                 continue;
@@ -321,6 +328,9 @@ impl Queue {
                 false => u64::MAX,
             };
             bench.share.cancelled.limit(cancellations, needed);
+            if let Some(outcomes) = &mut bench.share.outcomes {
+                outcomes.limit(outcome_ranges);
+            }
             if bench.share.parked.is_empty() {
                 bench.share.notes = Notes::default();
             }
@@ -373,10 +383,10 @@ impl Queue {
                 .share(slot)
                 .is_some_and(|share| share.replaced.contains(&offset))
             {
-                true => Step::Accepted,
+                // A release ends a replaced message, and tells the fold that no consumer has accepted it.
+                true => Step::Released,
                 false => Step::Died(Cause::MaxDeliveries),
             };
-            self.agenda.exits.replaced += u64::from(step == Step::Accepted);
             draft.extend([(slot, step, offset)]);
         }
         self.take(&mut draft, now)
@@ -510,7 +520,9 @@ impl Queue {
         let mut detached = self.detached.take(id);
         for (partition, start) in (first as u32..).zip(starts) {
             let cancelled = detached.remove(&partition).unwrap_or_default();
-            let mut share = Share::new(self.generation, start.0.max(cancelled.known_from));
+            let start = start.0.max(cancelled.known_from);
+            let mut share = Share::new(self.generation, start);
+            share.outcomes = self.keeps_outcomes.then(|| Outcomes::starting_at(start));
             share.restore(cancelled, self.latest_per_key);
             topic.shares.push(share);
         }

@@ -1,0 +1,139 @@
+//! What a queue tells of single messages.
+
+use super::*;
+use Fate::{Accepted, Cancelled, Dying, Ended, Forgotten, InFlight, Retrying, Undelivered};
+use Outcome::{Dead, Expired, Replaced, Skipped};
+
+fn remembering(mut bed: Bed, latest_per_key: bool) -> Bed {
+    bed.queue = bed
+        .queue
+        .with_latest_per_key(latest_per_key)
+        .with_outcomes();
+    bed.shadow = bed.queue.clone();
+    bed
+}
+
+fn at(offset: u64) -> Position {
+    Position {
+        topic: TOPIC,
+        partition: P0,
+        offset: Offset(offset),
+    }
+}
+
+fn fates(bed: &Bed) -> Vec<Fate> {
+    let all = Vec::from_iter((0..bed.logs[0].end).map(|it| (P0, Offset(it))));
+    bed.queue.fates(TOPIC, &all, bed.now, bed.wall).unwrap()
+}
+
+fn reset(bed: &mut Bed, offset: u64) {
+    let changes = bed.queue.reset(vec![at(offset)], bed.now).unwrap();
+    bed.write(changes);
+}
+
+fn bury(bed: &mut Bed) {
+    let dying = bed.queue.dying(100, &BTreeSet::new());
+    let tokens = Vec::from_iter(dying.iter().map(|it| it.token));
+    let changes = bed.queue.buried(&tokens, bed.now);
+    bed.write(changes);
+}
+
+#[test]
+fn each_end_of_a_message_outlasts_a_failover_and_a_reset_that_leaves_it_behind() {
+    let mut bed = remembering(Bed::with(settings(), 7), false);
+    let tokens = Vec::from_iter(bed.take(5).iter().map(|it| it.token));
+    bed.say(tokens[0], Action::Accept).unwrap();
+    bed.say(tokens[1], reject("no")).unwrap();
+    bed.say(tokens[2], release(None)).unwrap();
+    let changes = bed.queue.expire(&tokens[3..4], bed.now, bed.wall);
+    bed.write(changes);
+    let (_, changes) = bed.queue.cancel_permanently(at(5), bed.now).unwrap();
+    bed.write(changes);
+    let retry = Retrying(1, Timestamp(NOON.0 + 1_000));
+    let (expired, skipped, new) = (Ended(Expired), Ended(Skipped), Undelivered(None));
+    assert_eq!(
+        fates(&bed),
+        [
+            Accepted,
+            Dying(1),
+            retry,
+            expired,
+            InFlight(1),
+            Cancelled,
+            new
+        ]
+    );
+    reset(&mut bed, 7);
+    bury(&mut bed);
+    bed.fail_over();
+    assert_eq!(
+        fates(&bed),
+        [
+            Accepted,
+            Ended(Dead),
+            skipped,
+            expired,
+            skipped,
+            Cancelled,
+            skipped
+        ]
+    );
+    reset(&mut bed, 1);
+    assert_eq!(fates(&bed), [Accepted, new, new, new, new, Cancelled, new]);
+}
+
+#[test]
+fn a_message_that_is_replaced_in_flight_counts_as_accepted_only_if_its_consumer_accepts_it() {
+    let mut bed = remembering(Bed::with(settings(), 0), true);
+    let later = Timestamp(NOON.0 + 3_600_000);
+    let write = |bed: &mut Bed, keys: &[u64], due| {
+        for key in keys {
+            bed.logs[0].append(Some(*key), due);
+        }
+        bed.queue.grown(TOPIC, P0, Offset(bed.logs[0].end));
+    };
+    write(&mut bed, &[1, 1, 2, 3], None);
+    let leases = bed.take(9);
+    write(&mut bed, &[1, 2, 3], Some(later));
+    assert_eq!(bed.taken(9), []);
+    bed.say(leases[0].token, Action::Accept).unwrap();
+    bed.say(leases[1].token, release(None)).unwrap();
+    bed.run_for(100_000);
+    write(&mut bed, &[1], Some(later));
+    assert_eq!(bed.taken(9), []);
+    let (replaced, delayed) = (Ended(Replaced), Undelivered(Some(later)));
+    let expected = [
+        replaced, Accepted, replaced, replaced, replaced, delayed, delayed, delayed,
+    ];
+    assert_eq!(fates(&bed), expected);
+}
+
+#[test]
+fn a_message_whose_end_is_not_remembered_never_counts_as_accepted() {
+    let mut bed = Bed::with(settings(), 2 * bounds::outcomes() as u64 + 5);
+    let first = bed.take(1)[0].token;
+    bed.say(first, Action::Accept).unwrap();
+    assert!(bed.queue.keep_outcomes() && !bed.queue.keep_outcomes());
+    bed.shadow = bed.queue.stored();
+    assert_eq!(fates(&bed)[..2], [Forgotten, Undelivered(None)]);
+    // Every other message dies, which makes two ranges too many.
+    let step = |offset: u64| match offset % 2 {
+        0 => vec![Step::Leased(1), Step::Accepted],
+        _ => vec![
+            Step::Leased(1),
+            Step::Died(Cause::MaxDeliveries),
+            Step::Buried,
+        ],
+    };
+    for offset in 1..bed.logs[0].end {
+        let mut offsets = Ranges::default();
+        offsets.insert(offset..offset + 1);
+        let steps = step(offset).into_iter().map(|it| (it, offsets.clone()));
+        bed.queue
+            .apply(&Change::Moved(vec![(Slot(0, 0), steps.collect())]), 0);
+    }
+    assert_eq!(
+        fates(&bed)[1..6],
+        [Forgotten, Forgotten, Forgotten, Accepted, Ended(Dead)]
+    );
+}
