@@ -44,6 +44,14 @@ impl Client {
         queue: &GroupName,
         request: &AcknowledgeRequest,
     ) -> Result<Acknowledged, ClientError> {
+        self.send_acknowledgements(queue, request).await
+    }
+
+    pub(super) async fn send_acknowledgements(
+        &self,
+        queue: &GroupName,
+        request: &(impl serde::Serialize + Sync),
+    ) -> Result<Acknowledged, ClientError> {
         self.request(Method::POST, &path(queue, "/acknowledge"))
             .with(|call| call.json(request))
             .repeatable(true)
@@ -89,8 +97,7 @@ impl Client {
         self.request(Method::GET, &path(queue, "")).json().await
     }
 
-    /// Releases messages with reasons, which their dead letters show. A worker's handler may call it before it returns
-    /// `Verdict::Release`.
+    /// Releases messages with reasons, which their dead letters show.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -100,11 +107,7 @@ impl Client {
         messages: &[ReleaseWithReason],
     ) -> Result<Acknowledged, ClientError> {
         let request = serde_json::json!({"release": messages});
-        self.request(Method::POST, &path(queue, "/acknowledge"))
-            .with(|call| call.json(&request))
-            .repeatable(true)
-            .json()
-            .await
+        self.send_acknowledgements(queue, &request).await
     }
 
     /// All queues, by name.

@@ -1,14 +1,24 @@
 //! A consumer of a queue: takes messages, has them worked on, and says what became of each.
 
+use std::convert::Infallible;
+use std::fmt::Display;
 use std::time::Duration;
 
+use futures_util::{FutureExt, TryFutureExt};
+use serde::Serialize;
+
 use super::{Client, ClientError};
-use pilgrimage_api::v1::{AcknowledgeRequest, AcquireRequest, Message, Reject, Release, Renew};
+use pilgrimage_api::v1::{
+    AcknowledgeRequest, AcquireRequest, Message, Reject, ReleaseWithReason, Renew,
+};
 use pilgrimage_core::tasks::{Verdict, retry_while_locked, under_lock};
 use pilgrimage_core::types::{GroupName, limits};
 
 /// Longest pause before the next delivery.
 const DELAY_MAX: Duration = Duration::from_millis(limits::QUEUE_DELAY_MS_MAX);
+
+/// The verdict of a handler, or the text of its error.
+type Handled = Result<Verdict, String>;
 
 /// Takes messages of a queue. What it has when it dies comes again, to whoever asks.
 #[derive(Debug)]
@@ -53,6 +63,27 @@ impl Worker {
     where
         W: Future<Output = Verdict>,
     {
+        let work = |message| work(message).map(Ok::<_, Infallible>);
+        self.try_each(at_once, wait, work).await
+    }
+
+    /// As [`each`](Self::each), with work that can fail. An error releases the message for a retry after the queue's
+    /// backoff. If that was its last delivery, the error is the reason of its dead letter.
+    ///
+    /// # Errors
+    /// As [`each`](Self::each). The errors of `work` are not returned.
+    pub async fn try_each<W, E>(
+        &mut self,
+        at_once: usize,
+        wait: Duration,
+        work: impl Fn(Message) -> W,
+    ) -> Result<usize, ClientError>
+    where
+        W: Future<Output = Result<Verdict, E>>,
+        E: Display,
+    {
+        // The alternate form includes the causes of an `anyhow` error.
+        let work = |message| work(message).map_err(|error| format!("{error:#}"));
         let Some((messages, lock)) = self.take(at_once, wait).await? else {
             return Ok(0);
         };
@@ -80,8 +111,8 @@ impl Worker {
             return Ok(0);
         };
         let tokens = messages.iter().map(|message| message.token.clone());
-        let all = vec![(tokens.collect::<Vec<_>>(), work(messages))];
-        let acknowledge = |told: Vec<(Vec<String>, Option<Verdict>)>| {
+        let all = vec![(tokens.collect::<Vec<_>>(), work(messages).map(Ok))];
+        let acknowledge = |told: Vec<(Vec<String>, Option<Handled>)>| {
             let each = told.into_iter().flat_map(|(tokens, verdict)| {
                 let tokens = tokens.into_iter();
                 tokens.map(move |token| (token, verdict.clone()))
@@ -107,36 +138,56 @@ impl Worker {
 
     async fn acknowledge(
         &self,
-        told: Vec<(String, Option<Verdict>)>,
+        told: Vec<(String, Option<Handled>)>,
         lock: Duration,
     ) -> Result<usize, ClientError> {
         let span = |span: Duration| format!("{}ms", span.as_millis());
-        let (mut request, mut ended) = (AcknowledgeRequest::default(), Vec::new());
-        for (token, verdict) in told {
-            if verdict.is_some() {
+        // What is out of bounds would be refused, and all the others with it.
+        let shortened = |mut reason: String| {
+            reason.truncate(reason.floor_char_boundary(limits::QUEUE_REASON_BYTES));
+            reason
+        };
+        let (mut request, mut ended) = (Acknowledgements::default(), Vec::new());
+        for (token, handled) in told {
+            if handled.is_some() {
                 ended.push(token.clone());
             }
-            match verdict {
-                None => request.renew.push(Renew {
+            match handled {
+                None => request.others.renew.push(Renew {
                     token,
                     lock: span(lock),
                 }),
-                Some(Verdict::Accept) => request.accept.push(token),
-                // What is out of bounds would be refused, and all the others with it.
-                Some(Verdict::Release(pause)) => request.release.push(Release {
-                    token,
-                    delay: pause.map(|pause| span(pause.min(DELAY_MAX))),
-                }),
-                Some(Verdict::Reject(mut reason)) => {
-                    reason.truncate(reason.floor_char_boundary(limits::QUEUE_REASON_BYTES));
-                    request.reject.push(Reject { token, reason });
+                Some(Ok(Verdict::Accept)) => request.others.accept.push(token),
+                Some(Ok(Verdict::Release(pause))) => {
+                    let mut release = ReleaseWithReason::from(token);
+                    release.delay = pause.map(|pause| span(pause.min(DELAY_MAX)));
+                    request.release.push(release);
+                }
+                Some(Ok(Verdict::Reject(reason))) => {
+                    let reason = shortened(reason);
+                    request.others.reject.push(Reject { token, reason });
+                }
+                Some(Err(error)) => {
+                    let mut release = ReleaseWithReason::from(token);
+                    release.reason = Some(shortened(error));
+                    request.release.push(release);
                 }
             }
         }
         let client = self.client.within(lock / 3);
-        let acknowledge = || client.acknowledge(&self.queue, &request);
+        let acknowledge = || client.send_acknowledgements(&self.queue, &request);
         let told = retry_while_locked(lock, ClientError::retryable, acknowledge).await?;
         ended.retain(|token| !told.lost.contains(token));
         Ok(ended.len())
     }
+}
+
+/// An `AcknowledgeRequest` whose releases can have reasons.
+#[derive(Default, Serialize)]
+struct Acknowledgements {
+    /// It has no releases.
+    #[serde(flatten)]
+    others: AcknowledgeRequest,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    release: Vec<ReleaseWithReason>,
 }

@@ -1,6 +1,10 @@
 //! The embedded consumer of a queue.
 
+use std::convert::Infallible;
+use std::fmt::Display;
 use std::time::Duration;
+
+use futures_util::{FutureExt, TryFutureExt};
 
 use crate::{Acquire, Broker, From, GroupError, Message};
 use pilgrimage_core::tasks::{Verdict, retry_while_locked, under_lock};
@@ -56,6 +60,27 @@ impl Worker {
     where
         W: Future<Output = Verdict>,
     {
+        let work = |message| work(message).map(Ok::<_, Infallible>);
+        self.try_each(at_once, wait, work).await
+    }
+
+    /// As [`each`](Self::each), with work that can fail. An error releases the message for a retry after the queue's
+    /// backoff. If that was its last delivery, the error is the reason of its dead letter.
+    ///
+    /// # Errors
+    /// As [`each`](Self::each). The errors of `work` are not returned.
+    pub async fn try_each<W, E>(
+        &mut self,
+        at_once: usize,
+        wait: Duration,
+        work: impl Fn(Message) -> W,
+    ) -> Result<usize, GroupError>
+    where
+        W: Future<Output = Result<Verdict, E>>,
+        E: Display,
+    {
+        // The alternate form includes the causes of an `anyhow` error.
+        let work = |message| work(message).map_err(|error| format!("{error:#}"));
         (self.request.max, self.request.wait) = (at_once.max(1), wait);
         let messages = self.broker.acquire(&self.queue, &self.request).await?;
         let Some(lock) = messages.iter().map(|message| message.lock).min() else {
@@ -69,20 +94,35 @@ impl Worker {
 
     async fn acknowledge(
         &self,
-        told: Vec<(Token, Option<Verdict>)>,
+        told: Vec<(Token, Option<Result<Verdict, String>>)>,
         lock: Duration,
     ) -> Result<usize, GroupError> {
         let ended: Vec<bool> = told.iter().map(|(_, verdict)| verdict.is_some()).collect();
+        let settings = match told.iter().any(|(_, it)| matches!(it, Some(Err(_)))) {
+            // If this fails, the message dies without its reason, but the others are still acknowledged.
+            true => self
+                .broker
+                .features
+                .queues
+                .queue_settings(&self.queue)
+                .await
+                .ok(),
+            false => None,
+        };
         let actions = told.into_iter().map(|(token, verdict)| {
             let action = match verdict {
                 None => Action::Renew {
                     lock_ms: u32::try_from(lock.as_millis()).unwrap_or(u32::MAX),
                 },
-                Some(Verdict::Accept) => Action::Accept,
-                Some(Verdict::Release(pause)) => Action::Release {
+                Some(Ok(Verdict::Accept)) => Action::Accept,
+                Some(Ok(Verdict::Release(pause))) => Action::Release {
                     delay_ms: pause.map(|pause| pause.as_millis() as u64),
                 },
-                Some(Verdict::Reject(reason)) => Action::Reject { reason },
+                Some(Ok(Verdict::Reject(reason))) => Action::Reject { reason },
+                Some(Err(error)) => match &settings {
+                    Some(settings) => settings.release(token, None, &error),
+                    None => Action::Release { delay_ms: None },
+                },
             };
             (token, action)
         });

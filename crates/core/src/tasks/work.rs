@@ -59,15 +59,15 @@ pub enum Verdict {
 ///
 /// # Errors
 /// The last one of `acknowledge`, once all work has ended.
-pub async fn under_lock<T, M, W, A, E>(
+pub async fn under_lock<T, M, W, V, A, E>(
     messages: Vec<(T, M)>,
     lock: Duration,
     work: impl Fn(M) -> W,
-    acknowledge: impl Fn(Vec<(T, Option<Verdict>)>) -> A,
+    acknowledge: impl Fn(Vec<(T, Option<V>)>) -> A,
 ) -> Result<usize, E>
 where
     T: Clone + Ord,
-    W: Future<Output = Verdict>,
+    W: Future<Output = V>,
     A: Future<Output = Result<usize, E>>,
 {
     let mut open: BTreeSet<T> = messages.iter().map(|(token, _)| token.clone()).collect();
