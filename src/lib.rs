@@ -68,8 +68,8 @@ pub mod client {
         Acks, BackupDownload, Batches, Client, ClientError, ClientOptions, ClientSecurity,
         Consumer, ConsumerError, Creation, Credentials, Follow, Idempotency, InvalidPosition,
         LatestValue, ListTopics, Messages, NO_MESSAGES, Next, PolledBatches, ProduceOptions,
-        Producer, Publish, RawRecord, Read, ReadBatches, RegistryClientError, Start, Verdict,
-        Worker,
+        Producer, Publish, RawRecord, Read, ReadBatches, RegistryClientError, Start, TraceOptions,
+        Verdict, Worker,
     };
 }
 

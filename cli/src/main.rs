@@ -20,7 +20,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use commands::{
     acls, api_keys, autoscaler, backup, bench, brokers, cluster, completions, consume, context,
     get, groups, keys, log, login, node, produce, queues, schedules, schemas, start, subscriptions,
-    tls, topics, transactions, users, variables,
+    tls, topics, trace, transactions, users, variables,
 };
 use connection::target::Target;
 use failure::{EXIT_CODES, Exit, Failure};
@@ -65,6 +65,7 @@ enum Command {
     Topic(topics::TopicArgs),
     Produce(Box<produce::ProduceArgs>),
     Get(get::GetArgs),
+    Trace(trace::TraceArgs),
     Group(groups::GroupArgs),
     Queue(Box<queues::QueueArgs>),
     Subscription(Box<subscriptions::SubscriptionArgs>),
@@ -115,6 +116,7 @@ impl Cli {
             Command::Topic(args) => topics::run(args, &target, output).await,
             Command::Produce(args) => produce::run(*args, &target, output).await,
             Command::Get(args) => get::run(args, &target, output).await,
+            Command::Trace(args) => trace::run(args, &target, output).await,
             Command::Group(args) => groups::run(args, &target, output).await,
             Command::Queue(args) => queues::run(*args, &target, output).await,
             Command::Subscription(args) => subscriptions::run(*args, &target, output).await,
@@ -221,6 +223,7 @@ mod tests {
             "consume --group g --queue -n 5",
             "consume --group g --instance worker-1",
             "get prices -7 --partition 0 --decode",
+            "trace orders --key order-4711 -n 5 --partition 0 --before 9",
             "group list",
             "group describe g",
             "group reset g --to earliest --topic t --partition 0 --dry-run",
@@ -328,6 +331,7 @@ mod tests {
             "consume --topic a/b",
             "consume --topic t --queue",
             "group reset g",
+            "trace orders --key k --before 9",
             "queue set",
             "subscription create s http://x:1",
             "subscription set s --no-filter --filter-key k",

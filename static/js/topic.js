@@ -18,8 +18,9 @@ import { compacts, settingsForm, settingsList } from "./settings.js";
 import { consumersTab } from "./topic_consumers.js";
 import { schemaTab } from "./topic_schema.js";
 import { createDialog, deleteDialog, topicHref } from "./topics.js";
+import { traceTab } from "./trace.js";
 
-const TABS = [["messages", "Messages"], ["partitions", "Partitions"], ["consumers", "Consumers"], ["schema", "Schema"], ["compaction", "Compaction"], ["settings", "Settings"]];
+const TABS = [["messages", "Messages"], ["trace", "Trace"], ["partitions", "Partitions"], ["consumers", "Consumers"], ["schema", "Schema"], ["compaction", "Compaction"], ["settings", "Settings"]];
 
 const isOnline = (partition) => partition.state === "online";
 const sum = (list, of) => list.reduce((total, one) => total + of(one), 0);
@@ -158,6 +159,7 @@ export async function topic(root, signal, name, tab, position = []) {
   let updateTab = () => {};
   if (position.length !== 0) recordPage(panel, signal, name, position);
   else if (tab === "messages") messages(panel, signal, found, () => partitions);
+  else if (tab === "trace") traceTab(panel, signal, name);
   else if (tab === "consumers") consumersTab(panel, signal, name);
   else if (tab === "partitions") updateTab = partitionsTab(panel, found, () => nodes, encryption, refresh);
   else if (tab === "schema") schemaTab(panel, signal, name);

@@ -13,6 +13,7 @@ use serde_json::value::RawValue;
 
 use crate::connection::target::Target;
 use crate::failure::{Exit, Failure};
+use crate::input::key::key_bytes;
 use crate::output::printer::shown;
 use crate::output::{self, Output};
 
@@ -76,12 +77,7 @@ impl Shown {
 
 /// Runs `get`.
 pub(crate) async fn run(args: GetArgs, target: &Target, output: Output) -> Result<(), Failure> {
-    let given = args.key.as_encoded_bytes();
-    let key = match args.base64 {
-        true => STANDARD.decode(given.trim_ascii()),
-        false => Ok(given.to_vec()),
-    };
-    let key = key.map_err(|error| Failure::usage(format!("KEY is not base64: {error}")))?;
+    let key = key_bytes(&args.key, args.base64)?;
     let client = match args.decode {
         true => target.client()?.with_decoding(),
         false => target.client()?,

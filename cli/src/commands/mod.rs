@@ -32,6 +32,7 @@ pub(crate) mod subscriptions;
 pub(crate) mod tls;
 pub(crate) mod topic_growth;
 pub(crate) mod topics;
+pub(crate) mod trace;
 pub(crate) mod transactions;
 pub(crate) mod users;
 pub(crate) mod variables;

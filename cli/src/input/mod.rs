@@ -2,6 +2,7 @@
 
 pub(crate) mod encoding;
 pub(crate) mod json_filter;
+pub(crate) mod key;
 pub(crate) mod prompt;
 
 use std::io::{BufRead, IsTerminal, Write};

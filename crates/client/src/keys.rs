@@ -18,6 +18,18 @@ pub struct LatestValue {
     pub record: RawRecord,
 }
 
+/// Percent-encodes a key, which may be any bytes.
+pub(super) fn query_value(key: &[u8]) -> String {
+    let mut text = String::new();
+    for &byte in key {
+        match byte.is_ascii_alphanumeric() || b"._-/:".contains(&byte) {
+            true => text.push(byte.into()),
+            false => text.push_str(&format!("%{byte:02X}")),
+        }
+    }
+    text
+}
+
 impl Client {
     /// The latest committed value of a key in a compacted topic, byte for byte unless the client is
     /// [decoding](Self::with_decoding). None if the key has no record or was deleted. `partition` is needed only
@@ -32,13 +44,7 @@ impl Client {
         partition: Option<Partition>,
     ) -> Result<Option<LatestValue>, ClientError> {
         // In the query, because URL parsers remove the path segments `.` and `..`.
-        let mut path = format!("/v1/topics/{topic}/keys?key=");
-        for &byte in key.as_ref() {
-            match byte.is_ascii_alphanumeric() || b"._-/:".contains(&byte) {
-                true => path.push(byte.into()),
-                false => path.push_str(&format!("%{byte:02X}")),
-            }
-        }
+        let mut path = format!("/v1/topics/{topic}/keys?key={}", query_value(key.as_ref()));
         if let Some(partition) = partition {
             path.push_str(&format!("&partition={partition}"));
         }

@@ -66,6 +66,7 @@ mod stream;
 mod subscriptions;
 mod topic_schemas;
 mod topics;
+mod trace;
 mod worker;
 
 use std::sync::Arc;
@@ -96,6 +97,7 @@ pub use schemas::RegistryClientError;
 pub use security::ClientSecurity;
 pub use stream::{Batches, Follow, ReadBatches};
 pub use topics::{Creation, ListTopics};
+pub use trace::TraceOptions;
 pub use worker::Worker;
 
 use pilgrimage_api::v1;

@@ -15,7 +15,7 @@ use super::admin::{
 };
 use super::auth::credentials::COOKIE;
 use super::auth::{accounts, session};
-use super::consume::{group_sse, groups, messages, offsets, queues, transactions};
+use super::consume::{group_sse, groups, messages, offsets, queues, trace, transactions};
 use super::fetch::{self, key, raw};
 use super::produce::{self, idempotency, publish};
 use super::router::{Access, ApiRouter, On, Router};
@@ -101,6 +101,7 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
         .on(on(Read, On::Topic), routes!(raw::get_record))
         .on(on(Read, On::Topic), routes!(key::get_key))
         .on(on(Read, On::Topic), routes!(key::get_key_by_query))
+        .on_list(on(Read, On::Topic), routes!(trace::trace_key))
         .on_list(on(Describe, On::Any), routes!(groups::list_groups))
         .on_list(
             on(Describe, On::Any),
@@ -130,15 +131,15 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
         .on(on(Delete, On::Group), routes!(queues::delete_queue))
         .on_list(on(Read, On::Group), routes!(queues::acquire))
         .on(on(Read, On::Group), routes!(queues::acknowledge))
-        .on(on(Read, On::Group), routes!(queues::dead_letters))
+        .on(on(Describe, On::Group), routes!(queues::dead_letters))
         .on(on(Alter, On::Group), routes!(queues::redrive))
         .on(on(Alter, On::Group), routes!(queues::reset_queue))
-        .on(on(Read, On::Group), routes!(messages::list_delayed))
+        .on(on(Describe, On::Group), routes!(messages::list_delayed))
         .on(on(Alter, On::Group), routes!(messages::cancel_message))
         .on(on(Alter, On::Group), routes!(messages::redrive_letters))
         .on(on(Alter, On::Group), routes!(messages::discard_letters))
         .on(
-            on(Read, On::Any),
+            on(Describe, On::Any),
             messages::for_subscriptions("list_push_delayed", routes!(messages::list_delayed)),
         )
         .on(
@@ -193,7 +194,7 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
             routes!(subscriptions::test_subscription),
         )
         .on(
-            on(Read, On::Any),
+            on(Describe, On::Any),
             routes!(subscriptions::subscription_dead_letters),
         )
         .on(

@@ -12,6 +12,7 @@ use crate::groups::requests::{Commit, DescribeGroup, Forget, Leave, PollGroup, R
 use crate::objects::{Growth, Reserve};
 use crate::queues::backlog::{CountScheduled, DescribeRetained};
 use crate::read::keys::FindKey;
+use crate::read::keys::all::FindRecords;
 use crate::read::keys::hidden::FindHidden;
 use crate::read::peer::{Bounds, Fetch, Resolve};
 use crate::read::remote_watch;
@@ -111,6 +112,7 @@ pub async fn serve(messaging: &Messaging, path: &str, bytes: Bytes) -> Served {
         Fetch::PATH => on(bytes, |ask, _| reader.serve_fetch(ask)).await,
         Resolve::PATH => on(bytes, |ask, _| reader.serve_resolve(ask)).await,
         FindKey::PATH => on(bytes, |ask, key| reader.serve_find_key(ask, key)).await,
+        FindRecords::PATH => on(bytes, |ask, key| reader.serve_find_records(ask, key)).await,
         FindHidden::PATH => on(bytes, |ask, keys| reader.serve_find_hidden(ask, keys)).await,
         Bounds::PATH => plain(bytes, |ask| reader.serve_bounds(ask)).await,
         CountScheduled::PATH => {
@@ -212,6 +214,7 @@ carried!(
     queues::routing::SkipFiltered,
     consumers::messages::Cancel,
     consumers::messages::FindDelayed,
+    consumers::trace::FindProgress,
     chosen::CutLetters,
     handled::FindRemoved,
     chosen::RemoveLetters,

@@ -20,6 +20,7 @@ mod resending;
 mod selection;
 mod status;
 mod store;
+mod trace;
 mod warnings;
 mod webhook;
 

@@ -527,7 +527,7 @@ impl Subscriptions {
         key: Option<&[u8]>,
         limit: usize,
     ) -> Result<(Option<TopicName>, Vec<(Partition, StoredRecord)>)> {
-        let definition = self.definition(user, Operation::Read, name).await?;
+        let definition = self.definition(user, Operation::Describe, name).await?;
         if let Some(user) = user {
             user.check_reads(&definition.settings.topics)?;
         }
@@ -586,7 +586,10 @@ impl Subscriptions {
         if let Some(user) = user {
             user.check_reads(&definition.settings.topics)?;
         }
-        let messages = self.consumers.queue_messages(definition.queue);
+        let mut messages = self.consumers.queue_messages(definition.queue.clone());
+        if !is_change {
+            messages = messages.filtered(self.filter_of(&definition)?);
+        }
         Ok((messages, definition.settings.topics))
     }
 

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use crate::webhook::secrets::Secrets;
 use crate::webhook::settings::compile_filter;
 use crate::{Definition, SubscriptionError};
-use pilgrimage_core::record::RedrivenCopy;
-use pilgrimage_core::types::{GroupName, Timestamp, TopicId};
+use pilgrimage_core::record::{RedrivenCopy, StoredRecord};
+use pilgrimage_core::types::{GroupName, Partition, Timestamp, TopicId};
 use pilgrimage_messaging::Message;
+use pilgrimage_messaging::consumers::Admits;
 use pilgrimage_messaging::queues::routing::FilterHistory;
 use pilgrimage_metadata::View;
 use pilgrimage_node::node::rpc::PartitionKey;
@@ -43,24 +44,53 @@ impl Selection {
         self.filter.reads_values() || self.earlier.filters().any(|it| it.reads_values())
     }
 
-    /// Whether the message is to be sent: it matches the filter under which it was written, or is a redriven dead
-    /// letter, which has matched before. This removes the mark of the redrive, which the endpoint does not get.
+    /// Whether the message is to be sent. This removes the mark of a redrive, which the endpoint does not get.
     pub(crate) fn admit(&self, message: &mut Message, topic: TopicId, view: &View) -> bool {
-        let stored = &mut message.record;
-        let copy = RedrivenCopy::of_record(topic, &stored.record);
-        if copy.is_some_and(|it| it.is_for(&self.queue)) {
+        let (partition, stored) = (message.partition, &mut message.record);
+        let is_admitted = self.admits(PartitionKey { topic, partition }, stored, view);
+        if self.is_own_copy(topic, stored) {
             let headers = &mut stored.record.headers;
             headers.retain(|(name, _)| !RedrivenCopy::is_header(name));
-            // An older copy was meant for a deleted subscription of this name.
-            if self.created_at <= stored.timestamp {
-                return true;
-            }
         }
-        let partition = message.partition;
-        let key = PartitionKey { topic, partition };
+        is_admitted
+    }
+
+    fn is_own_copy(&self, topic: TopicId, stored: &StoredRecord) -> bool {
+        let copy = RedrivenCopy::of_record(topic, &stored.record);
+        copy.is_some_and(|it| it.is_for(&self.queue))
+    }
+
+    /// Whether the record matches the filter under which it was written, or is a redriven dead letter, which has matched
+    /// before.
+    fn admits(&self, key: PartitionKey, stored: &StoredRecord, view: &View) -> bool {
+        // An older copy was meant for a deleted subscription of this name.
+        if self.created_at <= stored.timestamp && self.is_own_copy(key.topic, stored) {
+            return true;
+        }
         let mut earlier = self.earlier.in_partition(key, view);
         let found = earlier.find(|(end, _)| stored.offset.0 < *end);
         let filter = found.map_or(&self.filter, |(_, filter)| filter);
         filter.lets_through(&stored.record, &Decoded::default())
+    }
+
+    /// The selection for lists and traces, which do not send the records.
+    pub(crate) fn in_view(self, view: Arc<View>) -> impl Admits {
+        InView(self, view)
+    }
+}
+
+struct InView(Selection, Arc<View>);
+
+impl Admits for InView {
+    fn admits(&self, topic: TopicId, partition: Partition, record: &StoredRecord) -> bool {
+        self.0
+            .admits(PartitionKey { topic, partition }, record, &self.1)
+    }
+}
+
+/// A filter may hold secrets.
+impl std::fmt::Debug for InView {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "the filter of {}", self.0.queue)
     }
 }

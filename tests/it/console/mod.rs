@@ -16,6 +16,7 @@ mod schemas;
 mod sign_on;
 mod subscriptions;
 mod team;
+mod trace;
 
 use serde_json::{Value, json};
 

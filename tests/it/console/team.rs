@@ -13,11 +13,12 @@ use crate::support::webdriver::Browser;
 const VERA_PASSWORD: &str = "vera's password";
 
 /// Every page of a [`Site`], and what it shows once it has loaded.
-pub(crate) const PAGES: [(&str, &str); 26] = [
+pub(crate) const PAGES: [(&str, &str); 27] = [
     ("", ".titled td a"),
     ("topics", ".table a"),
     ("topics/orders/messages", ".record, .denied"),
     ("topics/orders/messages/0/0", ".record-open, .denied"),
+    ("topics/orders/trace?key=k0", ".timeline td, .denied"),
     ("topics/orders/partitions", ".table td"),
     ("topics/orders/consumers", ".table a"),
     ("topics/orders/schema", ".topic-schema"),

@@ -52,6 +52,8 @@ async fn the_console_finds_a_letter_and_a_reminder_among_thousands() {
     fill(&api).await;
     let browser = Browser::start().await;
     browser.open(&format!("{}/#/queues/jobs", node.url())).await;
+    let sample = "Failure reasons among the newest 100 letters";
+    browser.find("h2", Some(sample)).await;
     let search = async |key: &str| {
         browser.find(".by-key input", None).await;
         let clear = "document.querySelector('.by-key input').value = ''";

@@ -12,3 +12,4 @@ mod restarts;
 mod runs;
 mod settings;
 pub mod timers;
+mod trace;

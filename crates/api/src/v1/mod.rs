@@ -34,6 +34,7 @@ pub mod size;
 mod subscriptions;
 mod time;
 mod topics;
+mod trace;
 mod transactions;
 
 pub use auth::*;
@@ -63,6 +64,7 @@ pub use schemas::*;
 pub use subscriptions::*;
 pub use time::*;
 pub use topics::*;
+pub use trace::*;
 pub use transactions::*;
 
 /// Media type of batches in the log's own layout, one after another.

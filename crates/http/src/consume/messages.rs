@@ -119,7 +119,7 @@ impl Consumer {
             }
             Self::Subscription(name) => {
                 let operation = match purpose {
-                    Purpose::List => Operation::Read,
+                    Purpose::List => Operation::Describe,
                     Purpose::Cancel | Purpose::ChangeLetters => Operation::Alter,
                 };
                 let subscriptions = &app.subscriptions;

@@ -9,4 +9,5 @@ pub(super) mod offsets;
 mod params;
 pub(super) mod queues;
 pub(super) mod reminders;
+pub(super) mod trace;
 pub(super) mod transactions;

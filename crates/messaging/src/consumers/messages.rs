@@ -95,12 +95,19 @@ question!(
     }
 );
 
+/// Says whether a consumer's filter admits a record of a partition.
+pub trait Admits: std::fmt::Debug + Send + Sync {
+    /// Whether the consumer will get the record.
+    fn admits(&self, topic: TopicId, partition: Partition, record: &StoredRecord) -> bool;
+}
+
 /// The single messages and dead letters of one queue.
 #[derive(Debug, Clone)]
 pub struct QueueMessages {
     _open: KeepOpen,
     consumers: Arc<Consumers>,
     queue: GroupName,
+    filter: Option<Arc<dyn Admits>>,
 }
 
 impl Consumers {
@@ -110,6 +117,7 @@ impl Consumers {
             consumers: self.clone(),
             _open: None,
             queue,
+            filter: None,
         }
     }
 }
@@ -118,6 +126,13 @@ impl QueueMessages {
     #[doc(hidden)]
     pub fn keep_open(&mut self, broker: KeepOpen) {
         self._open = broker;
+    }
+
+    /// Lists only the delayed messages that `filter` admits.
+    #[doc(hidden)]
+    pub fn filtered(mut self, filter: Arc<dyn Admits>) -> Self {
+        self.filter = Some(filter);
+        self
     }
 
     /// The partitions that the queue consumes, with the ids of their topics.
@@ -324,6 +339,10 @@ impl QueueMessages {
             let Some((due, attempts)) = outlook.delay(record.offset, times.max(), now) else {
                 continue;
             };
+            let filter = self.filter.as_ref();
+            if filter.is_some_and(|it| !it.admits(from.topic, from.partition, &record)) {
+                continue;
+            }
             if room == 0 {
                 return Ok((record.offset, bytes));
             }

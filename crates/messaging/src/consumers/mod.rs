@@ -5,8 +5,10 @@ pub mod history;
 pub(crate) mod messages;
 pub(crate) mod queue_health;
 mod reset;
+pub mod trace;
 pub(crate) mod withheld;
 
+pub use messages::Admits;
 pub use reset::{OffsetReset, ResetOffsets};
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,6 +7,7 @@ pub(crate) mod handled;
 pub(crate) mod headers;
 pub(crate) mod letter_queue;
 mod list;
+pub(crate) mod of_key;
 mod redrive;
 mod topic;
 

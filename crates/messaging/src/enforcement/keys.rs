@@ -1,5 +1,9 @@
 //! The keys of a compacted topic: every record has one, and is written and looked up where that key belongs.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
+
 use super::Enforcement;
 use super::check::refusal;
 use super::key_forms::TopicKeys;
@@ -65,6 +69,24 @@ impl Enforcement {
         Ok(found.is_some_and(|topic| topic.cleanup.compacts()))
     }
 
+    /// The form in which a topic with a key subject stores the key, if it has one form for all.
+    pub(crate) async fn converted_key(
+        &self,
+        topic: &Arc<Topic>,
+        key: &[u8],
+    ) -> Result<Option<Bytes>, FetchError> {
+        let Some(keys) = TopicKeys::of(self, topic) else {
+            return Ok(None);
+        };
+        Box::pin(keys.for_lookup(key))
+            .await
+            .map_err(|error| match error {
+                TopicError::Route(error) => FetchError::Route(error),
+                TopicError::Closing => FetchError::Closing,
+                _ => FetchError::TopicUnknown(topic.entry.name.clone()),
+            })
+    }
+
     /// The latest committed record with this key in a compacted topic, and its partition.
     pub async fn latest_value(
         &self,
@@ -73,15 +95,7 @@ impl Enforcement {
         partition: Option<Partition>,
     ) -> Result<Option<(Partition, StoredRecord)>, LookupError> {
         let found = self.reader.compacted_topic(topic).await?;
-        let converted = match TopicKeys::of(self, &found) {
-            Some(keys) => Box::pin(keys.for_lookup(key)).await,
-            None => Ok(None),
-        };
-        let converted = converted.map_err(|error| match error {
-            TopicError::Route(error) => FetchError::Route(error),
-            TopicError::Closing => FetchError::Closing,
-            _ => FetchError::TopicUnknown(topic.clone()),
-        })?;
+        let converted = self.converted_key(&found, key).await?;
         // The bytes as given find records from before the topic had one form for its keys.
         let converted = converted.as_deref().filter(|converted| *converted != key);
         for key in [converted, Some(key)].into_iter().flatten() {

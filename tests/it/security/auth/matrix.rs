@@ -75,6 +75,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("GET /v1/topics/{topic}/partitions/{partition}/records/{offset}", &["read topic"], OK),
     ("GET /v1/topics/{topic}/keys/{key}", &["read topic"], 400),
     ("GET /v1/topics/{topic}/keys", &["read topic"], 400),
+    ("GET /v1/topics/{topic}/trace", &["read topic"], OK),
     ("DELETE /v1/topics/{topic}/partitions/{partition}/records", &["alter topic"], 404),
     ("POST /v1/transactions", &["write topic"], OK),
     ("POST /send", &["write topic"], OK),
@@ -98,9 +99,9 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("DELETE /v1/queues/{group}", &["delete group"], 404),
     ("POST /v1/queues/{group}/acquire", &["read group", "read topic"], OK),
     ("POST /v1/queues/{group}/acknowledge", &["read group"], OK),
-    ("GET /v1/queues/{group}/dead-letters", &["read group", "read topic"], OK),
+    ("GET /v1/queues/{group}/dead-letters", &["describe group", "read topic"], OK),
     ("POST /v1/queues/{group}/redrive", &["alter group", "read topic", "write topic"], OK),
-    ("GET /v1/queues/{group}/delayed", &["read group", "read topic"], OK),
+    ("GET /v1/queues/{group}/delayed", &["describe group", "read topic"], OK),
     // What these need on topics is tested in `messages`.
     ("DELETE /v1/queues/{group}/messages/{topic}/{partition}/{offset}", &["alter group"], 404),
     ("POST /v1/queues/{group}/dead-letters/redrive", &["alter group"], 404),
@@ -117,7 +118,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
 
     // What depends on a subscription's owner is tested in `push::access`.
     ("PUT /v1/subscriptions/{name}", &["read group"], 400),
-    ("GET /v1/subscriptions/{name}/dead-letters", &["read group"], 404),
+    ("GET /v1/subscriptions/{name}/dead-letters", &["describe group"], 404),
     ("GET /v1/subscriptions/{name}", &["describe group"], 404),
     ("DELETE /v1/subscriptions/{name}", &["describe group"], 404),
     ("POST /v1/subscriptions/{name}/pause", &["describe group"], 404),
@@ -129,7 +130,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("POST /v1/subscriptions/{name}/replay", &["describe group"], 404),
     ("POST /v1/subscriptions/{name}/messages/{topic}/{partition}/{offset}/resend", &["describe group"], 404),
     ("POST /v1/subscriptions/{name}/redrive", &["describe group"], 404),
-    ("GET /v1/subscriptions/{name}/delayed", &["read group"], 404),
+    ("GET /v1/subscriptions/{name}/delayed", &["describe group"], 404),
     ("DELETE /v1/subscriptions/{name}/messages/{topic}/{partition}/{offset}", &["describe group"], 404),
     ("POST /v1/subscriptions/{name}/dead-letters/redrive", &["describe group"], 404),
     ("POST /v1/subscriptions/{name}/dead-letters/discard", &["describe group"], 404),
@@ -305,7 +306,7 @@ fn request(route: &str, status: u16, user: &str, guid: &str) -> (Method, String,
     let query = match route {
         "GET /v1/groups/{group}/events" | "GET /v1/groups/{group}/lag" => "?topics=orders",
         "DELETE /v1/topics/{topic}/partitions/{partition}/records" => "?before=0",
-        "GET /v1/topics/{topic}/keys" => "?key=k",
+        "GET /v1/topics/{topic}/keys" | "GET /v1/topics/{topic}/trace" => "?key=k",
         _ => "",
     };
     let path = template

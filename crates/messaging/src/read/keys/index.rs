@@ -21,6 +21,8 @@ const BLOCK_BYTES: usize = 256 * 1024;
 const BLOCK_OVERHEAD: usize = 128;
 /// Offsets that a lookup indexes first. It doubles them until it finds its key.
 const FIRST_STEP: u64 = 4096;
+/// The most that it indexes at a time, and so the most whose results are lost if it is interrupted.
+const LARGEST_STEP: u64 = 256 * 1024;
 
 /// Reads batches as [`LogReader::read`](pilgrimage_storage::LogReader::read) does.
 pub(super) type ReadLog<'a> = &'a dyn Fn(Offset, usize) -> Result<Bytes, ReadError>;
@@ -86,6 +88,19 @@ impl Index {
         counts: Counts<'_>,
         offsets: Range<Offset>,
     ) -> Result<Option<StoredRecord>, ReadError> {
+        self.walk(read, key, counts, offsets, &mut |_| true)
+    }
+
+    /// As [`find`](Self::find). After each step without a result, `continues` gets the offset from which all records were
+    /// searched, and can end the search.
+    pub(super) fn walk(
+        &mut self,
+        read: ReadLog<'_>,
+        key: &[u8],
+        counts: Counts<'_>,
+        offsets: Range<Offset>,
+        continues: &mut dyn FnMut(Offset) -> bool,
+    ) -> Result<Option<StoredRecord>, ReadError> {
         let (start, mut to) = (offsets.start.0, offsets.end.0);
         let (wanted, mut step) = (fingerprint(key), FIRST_STEP);
         while start < to {
@@ -108,13 +123,13 @@ impl Index {
                             continue;
                         }
                         found => {
-                            step = step.saturating_mul(2);
+                            step = LARGEST_STEP.min(2 * step);
                             (from, found?)
                         }
                     }
                 }
             };
-            if found.is_some() {
+            if found.is_some() || !continues(Offset(from)) {
                 return Ok(found);
             }
             to = from;

@@ -1,5 +1,6 @@
 //! Finds the latest value of a key for a lookup or a redrive, at the leader of the key's partition.
 
+pub(crate) mod all;
 pub(crate) mod hidden;
 mod index;
 
@@ -194,6 +195,23 @@ impl KeyIndexes {
     }
 }
 
+/// Frees what the index holds of deleted records, before a search that begins at `from`.
+fn prune(index: &mut Index, handle: &PartitionHandle, from: Offset) {
+    let reader = handle.reader();
+    match reader.log_start() <= from {
+        true => index.prune(from, reader.stats().bytes),
+        false => index.prune(from, u64::MAX),
+    }
+}
+
+/// Reads from the local log, or else from the object store. Blocking.
+fn read_any_tier(handle: &PartitionHandle, at: Offset, bytes: usize) -> Result<Bytes, ReadError> {
+    match handle.reader().read(at, bytes) {
+        Err(ReadError::Trimmed { .. }) => Handle::current().block_on(handle.read(at, bytes)),
+        read => read,
+    }
+}
+
 fn search(
     index: &mut Index,
     handle: &PartitionHandle,
@@ -203,21 +221,11 @@ fn search(
 ) -> Result<Option<StoredRecord>, ReadError> {
     let reader = handle.reader();
     let (mut from, mut found) = (origin.map_or(reader.log_start(), |_| handle.start()), None);
-    let is_local = reader.log_start() <= from;
-    index.prune(
-        from,
-        if is_local {
-            reader.stats().bytes
-        } else {
-            u64::MAX
-        },
-    );
+    prune(index, handle, from);
     let read = |at, bytes| {
-        turn.read(|| match reader.read(at, bytes) {
-            Err(ReadError::Trimmed { .. }) if origin.is_some() => {
-                Handle::current().block_on(handle.read(at, bytes))
-            }
-            read => read,
+        turn.read(|| match origin {
+            Some(_) => read_any_tier(handle, at, bytes),
+            None => reader.read(at, bytes),
         })
     };
     let counts = |batch: &Header, record: &RecordRef<'_>| {

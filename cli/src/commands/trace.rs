@@ -1,0 +1,133 @@
+//! `trace`: what has happened to the records of a key.
+
+use std::ffi::OsString;
+
+use clap::Args;
+use pilgrimage::api::v1::{ConsumerTrace, DeliveryAttempt, TraceSearch, TracedRecord};
+use pilgrimage::client::TraceOptions;
+use pilgrimage::types::{Offset, Partition, TopicName};
+
+use crate::connection::target::Target;
+use crate::failure::Failure;
+use crate::input::key::key_bytes;
+use crate::output::printer::shown;
+use crate::output::{self, Output};
+
+/// Characters of a value that the table shows.
+const VALUE_CHARS: usize = 80;
+
+/// Show the records of a key, and their state in every group, queue and subscription.
+#[derive(Debug, Args)]
+pub(crate) struct TraceArgs {
+    /// The topic.
+    topic: TopicName,
+    /// The key.
+    #[arg(long, short, allow_negative_numbers = true)]
+    key: OsString,
+    /// KEY is in base64, as `consume` shows binary keys.
+    #[arg(long)]
+    base64: bool,
+    /// Maximum number of records, up to 100. The newest are shown.
+    #[arg(long, short = 'n', default_value_t = 20)]
+    limit: usize,
+    /// Search only this partition.
+    #[arg(long, short)]
+    partition: Option<u32>,
+    /// Search only below this offset of the partition.
+    #[arg(long, value_name = "OFFSET", requires = "partition")]
+    before: Option<u64>,
+}
+
+/// Runs `trace`.
+pub(crate) async fn run(args: TraceArgs, target: &Target, output: Output) -> Result<(), Failure> {
+    let mut options = TraceOptions::default();
+    options.limit = Some(args.limit);
+    options.partition = args.partition.map(Partition);
+    options.before = args.before.map(Offset);
+    let key = key_bytes(&args.key, args.base64)?;
+    let trace = target.client()?.trace(&args.topic, key, options).await?;
+    for warning in &trace.warnings {
+        output::warn(&shown(warning.as_bytes()));
+    }
+    output.one(&trace, || {
+        let mut parts = Vec::from_iter(trace.records.iter().map(|it| story(&args.topic, it)));
+        if parts.is_empty() {
+            parts.push("no record with this key was found".into());
+        }
+        parts.push(searched(&trace.search));
+        let attempts = trace.search.attempts_since.map(output::time);
+        parts.extend(attempts.map(|time| format!("attempts before {time} may be missing")));
+        parts.join("\n\n")
+    })
+}
+
+fn story(
+    topic: &TopicName,
+    TracedRecord {
+        record, consumers, ..
+    }: &TracedRecord,
+) -> String {
+    let value = record.value.as_ref().map_or("(binary)", |it| it.get());
+    let value: String = value.chars().take(VALUE_CHARS).collect();
+    let (time, value) = (output::time(record.timestamp), shown(value.as_bytes()));
+    let head = format!(
+        "{topic}/{}:{}  {time}  {value}",
+        record.partition, record.offset
+    );
+    let mut rows = Vec::new();
+    for consumer in consumers {
+        let (kind, state) = (output::word(&consumer.kind), output::word(&consumer.state));
+        rows.push(vec![kind, consumer.name.clone(), state, details(consumer)]);
+        let attempts = consumer.attempts.iter();
+        rows.extend(
+            attempts.map(|it| vec![String::new(), String::new(), String::new(), attempt(it)]),
+        );
+    }
+    match rows.is_empty() {
+        true => format!("{head}\nno consumer that you may see reads this topic"),
+        false => format!(
+            "{head}\n{}",
+            output::table(&["KIND", "NAME", "STATE", "DETAIL"], rows)
+        ),
+    }
+}
+
+fn details(of: &ConsumerTrace) -> String {
+    let parts = [
+        of.detail
+            .as_ref()
+            .map(|it| shown(it.as_bytes()).into_owned()),
+        of.deliveries.map(|count| format!("deliveries: {count}")),
+        of.due.map(|due| format!("due at {}", output::time(due))),
+        of.letter
+            .map(|it| format!("letter {}:{}", it.partition, it.offset)),
+    ];
+    Vec::from_iter(parts.into_iter().flatten()).join("; ")
+}
+
+fn attempt(of: &DeliveryAttempt) -> String {
+    let status = of.status.map(|status| format!("status {status}"));
+    let result = of.error.clone().or(status).unwrap_or_default();
+    let (time, result) = (output::time(of.timestamp), shown(result.as_bytes()));
+    format!(
+        "{time}  attempt {}, {} ms: {result}",
+        of.attempt, of.duration_ms
+    )
+}
+
+fn searched(search: &TraceSearch) -> String {
+    let since = search
+        .since
+        .map(|time| format!(", back to {}", output::time(time)));
+    let since = since.unwrap_or_default();
+    let Some(first) = search.unsearched.first() else {
+        return format!("searched to the oldest stored record{since}");
+    };
+    let before = first.before.map(|offset| format!(" --before {offset}"));
+    format!(
+        "searched only in part{since}; partitions with older records: {}; continue with --partition {}{}",
+        search.unsearched.len(),
+        first.partition,
+        before.unwrap_or_default()
+    )
+}

@@ -1,0 +1,45 @@
+//! Traces a key through the consumers of its topic.
+
+use reqwest::Method;
+
+use super::keys::query_value;
+use super::{Client, ClientError};
+use pilgrimage_api::v1::{HEADER_VALUES, Trace};
+use pilgrimage_core::types::{Offset, Partition, TopicName};
+
+/// Which records [`Client::trace`] lists. The default is the newest 20 of all partitions.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TraceOptions {
+    /// Maximum number of records, up to 100.
+    pub limit: Option<usize>,
+    /// Only this partition.
+    pub partition: Option<Partition>,
+    /// Only the records below this offset of `partition`.
+    pub before: Option<Offset>,
+}
+
+impl Client {
+    /// The newest records of a key, each with its state in the groups, queues and subscriptions that the caller may
+    /// describe.
+    ///
+    /// # Errors
+    /// `topic_not_found`; `conflict` until an upgrade is finalized; any [`ClientError`].
+    pub async fn trace(
+        &self,
+        topic: &TopicName,
+        key: impl AsRef<[u8]>,
+        options: TraceOptions,
+    ) -> Result<Trace, ClientError> {
+        let path = format!("/v1/topics/{topic}/trace?key={}", query_value(key.as_ref()));
+        let call = self.request(Method::GET, &path).with(|mut call| {
+            if self.exact_values {
+                call = call.header(HEADER_VALUES, "exact");
+            }
+            call.query(&[("limit", options.limit)])
+                .query(&[("partition", options.partition.map(|it| it.0))])
+                .query(&[("before", options.before.map(|it| it.0))])
+        });
+        call.json().await
+    }
+}

@@ -1,0 +1,156 @@
+//! Derives the states of a key's records from what a coordinator knows of one group or queue. Pure.
+
+use serde::{Deserialize, Serialize};
+
+use super::KeyRecord;
+use pilgrimage_api::v1::{ConsumerKind, ConsumerTrace, MessageState};
+use pilgrimage_core::record::{RedrivenCopy, due};
+use pilgrimage_core::types::{GroupName, Offset, Timestamp, TopicId, TopicName};
+use pilgrimage_engine::queue::{Fate, Outcome};
+
+/// What a coordinator knows of one consumer. The lists have an item for each record.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Progress {
+    Group {
+        committed: Vec<Option<Offset>>,
+        is_kafka: bool,
+    },
+    Queue(QueueProgress),
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct QueueProgress {
+    pub(super) fates: Vec<Fate>,
+    pub(super) key_ordered: bool,
+    pub(super) latest_per_key: bool,
+    pub(super) dead_letter: Option<TopicName>,
+}
+
+impl Progress {
+    /// The state of each record. They are of one key, and in each partition in the order of their offsets.
+    pub(super) fn states(
+        &self,
+        name: &GroupName,
+        topic: TopicId,
+        records: &[KeyRecord],
+        now: Timestamp,
+    ) -> Vec<ConsumerTrace> {
+        let (kind, shown) = match (self, name.subscription()) {
+            (Self::Group { .. }, _) => (ConsumerKind::Group, name.as_str()),
+            (Self::Queue(_), None) => (ConsumerKind::Queue, name.as_str()),
+            (Self::Queue(_), Some(subscription)) => (ConsumerKind::Subscription, subscription),
+        };
+        let mut traces: Vec<ConsumerTrace> = Vec::new();
+        for (index, record) in records.iter().enumerate() {
+            let mut trace = ConsumerTrace::new(kind, shown, MessageState::Unknown);
+            let copy = RedrivenCopy::of_record(topic, &record.stored.record);
+            let is_foreign = |copy: RedrivenCopy<'_>| {
+                record.is_redriven && copy.replaces.is_none() && !copy.is_for(name)
+            };
+            match self {
+                _ if copy.is_some_and(is_foreign) => {
+                    let why = "it is a copy that was redriven for another consumer";
+                    trace.set(MessageState::Excluded, Some(why));
+                }
+                Self::Group {
+                    committed,
+                    is_kafka,
+                } => {
+                    in_group(
+                        &mut trace,
+                        record.stored.offset,
+                        committed[index],
+                        *is_kafka,
+                    );
+                }
+                Self::Queue(queue) => {
+                    queue.apply(&mut trace, records, index, now);
+                    let mut older = records.iter().zip(&traces);
+                    let holds_back = |(other, its): (&KeyRecord, &ConsumerTrace)| {
+                        other.partition == record.partition && its.state.is_unfinished()
+                    };
+                    if trace.state == MessageState::NotReached
+                        && queue.key_ordered
+                        && older.any(holds_back)
+                    {
+                        trace.detail = Some("it waits for an earlier message of its key".into());
+                    }
+                }
+            }
+            traces.push(trace);
+        }
+        traces
+    }
+}
+
+fn in_group(trace: &mut ConsumerTrace, offset: Offset, committed: Option<Offset>, is_kafka: bool) {
+    let detail = match committed {
+        Some(committed) => format!("the committed offset is {committed}"),
+        None => "the group has committed no offset in this partition".to_owned(),
+    };
+    let state = match committed {
+        Some(committed) if offset < committed => MessageState::Done,
+        // Only the client knows whether it starts at the end.
+        None if is_kafka => MessageState::Unknown,
+        _ => MessageState::NotReached,
+    };
+    trace.set(state, Some(&detail));
+}
+
+impl QueueProgress {
+    fn apply(
+        &self,
+        trace: &mut ConsumerTrace,
+        records: &[KeyRecord],
+        index: usize,
+        now: Timestamp,
+    ) {
+        use MessageState as State;
+        let (record, fate) = (&records[index], self.fates[index]);
+        let stored = &record.stored;
+        let replaces =
+            |newer: &KeyRecord| newer.partition == record.partition && !newer.is_redriven;
+        let is_replaced = self.latest_per_key && records[index + 1..].iter().any(replaces);
+        let is_tombstone = self.latest_per_key && stored.record.value.is_none();
+        match fate {
+            Fate::Undelivered(_) | Fate::Ended(Outcome::Replaced) if is_tombstone => {
+                let why = "a tombstone cancels the message of its key, and is not delivered";
+                trace.set(State::Excluded, Some(why));
+            }
+            // The queue reads the newer record before it delivers anything (PROTOCOL Q11).
+            Fate::Undelivered(_) | Fate::Retrying(..) if is_replaced => {
+                trace.state = State::Replaced
+            }
+            Fate::Undelivered(known) => {
+                let headers = stored.record.headers.iter();
+                let times = headers.filter_map(|(name, value)| due(name, value, stored.timestamp));
+                trace.due = known.or(times.max()).filter(|at| now < *at).map(|at| at.0);
+                trace.state = trace.due.map_or(State::NotReached, |_| State::Delayed);
+            }
+            Fate::InFlight(count) => {
+                (trace.state, trace.deliveries) = (State::InFlight, Some(count))
+            }
+            Fate::Retrying(count, at) => {
+                (trace.state, trace.deliveries, trace.due) =
+                    (State::Retrying, Some(count), Some(at.0));
+            }
+            Fate::Dying(count) => {
+                trace.set(State::Dead, Some("its dead letter is not stored yet"));
+                trace.deliveries = Some(count);
+            }
+            Fate::Cancelled => trace.state = State::Cancelled,
+            Fate::Accepted => trace.state = State::Done,
+            Fate::Ended(Outcome::Dead) => trace.state = State::Dead,
+            Fate::Ended(Outcome::Expired) => trace.state = State::Expired,
+            Fate::Ended(Outcome::Replaced) => trace.state = State::Replaced,
+            Fate::Ended(Outcome::Skipped) => {
+                let why = "the consumer started after it, or a reset passed over it";
+                trace.set(State::Skipped, Some(why));
+            }
+            Fate::Forgotten => {
+                let why = "it is finished, but too long ago to tell how";
+                trace.set(State::Unknown, Some(why));
+            }
+        }
+    }
+}

@@ -1,0 +1,152 @@
+// A topic's Trace tab: the records of one key, and what each group, queue and subscription has done with them.
+
+import { param, setParams } from "./address.js";
+import { request } from "./api.js";
+import { button, denied, failure, field, h, notice, pagedTable, sentence, setText, stateDot } from "./dom.js";
+import { count, plural, shortTime, time } from "./format.js";
+import { groupId } from "./group_id.js";
+import { elements, members } from "./json.js";
+import { decode, recordLine } from "./record.js";
+import { may } from "./session.js";
+
+/**
+ * @typedef {{ timestamp: number, attempt: number, duration_ms: number, status?: number, error?: string }} Attempt
+ * @typedef {{ kind: string, name: string, state: string, due?: number, deliveries?: number, detail?: string, attempts?: Attempt[] }} Consumer
+ * @typedef {{ partition: number, before?: number }} Unsearched
+ * @typedef {{ since?: number, attempts_since?: number, unsearched: Unsearched[] }} Search
+ */
+
+/** @type {Record<string, [label: string, colour: string]>} */
+const STATES = {
+  not_reached: ["Not reached yet", "unknown"],
+  excluded: ["Excluded", "unknown"],
+  delayed: ["Delayed", "unknown"],
+  in_flight: ["In flight", "degraded"],
+  retrying: ["Retrying", "degraded"],
+  done: ["Done", "ready"],
+  replaced: ["Replaced", "unknown"],
+  cancelled: ["Cancelled", "unknown"],
+  dead: ["Dead", "down"],
+  expired: ["Expired", "down"],
+  skipped: ["Skipped", "unknown"],
+  unknown: ["Unknown", "unknown"],
+};
+/** @type {Record<string, string>} */
+const KINDS = { group: "Consumer group", queue: "Queue", subscription: "Subscription" };
+/** The most partitions for which a search can be continued with a button. */
+const CONTINUATIONS = 5;
+
+/** @param {Consumer} consumer */
+function stateOf({ state }) {
+  const [text, colour] = STATES[state] ?? STATES.unknown;
+  const dot = stateDot(() => ({ state: colour, text }));
+  dot.set(null);
+  return dot.element;
+}
+
+/** @param {Attempt} attempt */
+function attemptLine({ timestamp, attempt, duration_ms: ms, status, error }) {
+  return h("li", { class: error === undefined ? undefined : "failed" },
+    `${shortTime(timestamp)}, attempt ${count(attempt)}, ${count(ms)} ms: ${error ?? `status ${status}`}`);
+}
+
+/** @param {Consumer} consumer */
+function detailsOf({ due, deliveries, detail, attempts = [] }) {
+  const parts = [detail, deliveries && plural(deliveries, "delivery", "deliveries"), due && `due ${shortTime(due)}`];
+  return h("div", {}, parts.filter(Boolean).join("; "),
+    attempts.length !== 0 && h("ol", { class: "trace-attempts", "aria-label": "Attempts, oldest first" }, attempts.map(attemptLine)));
+}
+
+/**
+ * One step of the timeline: a record and its consumers.
+ * @param {string} topic
+ * @param {string} raw The JSON text of a traced record.
+ */
+function step(topic, raw) {
+  const found = members(raw);
+  const record = { ...decode(found.get("record")), topic };
+  /** @type {Consumer[]} */
+  const consumers = JSON.parse(found.get("consumers"));
+  const place = `${topic}/${record.partition}:${record.offset}`;
+  const link = (/** @type {Consumer} */ { kind, name }) => h("a", { href: `#/${kind}s/${encodeURIComponent(name)}` }, kind === "group" ? groupId(name) : name);
+  const list = pagedTable(`Consumers of ${place}`, [
+    { label: "Consumer", align: "main", node: link },
+    { label: "Type", text: (/** @type {Consumer} */ { kind }) => KINDS[kind] ?? kind },
+    { label: "State", node: stateOf },
+    { label: "Details", align: "wrap anywhere", node: detailsOf },
+  ], (/** @type {Consumer} */ { kind, name }) => `${kind} ${name}`);
+  list.update(consumers);
+  return h("li", {},
+    h("h2", {}, `${time(record.timestamp)}: ${place}`),
+    h("div", { class: "card flush" }, h("ol", { class: "records", "aria-label": place }, recordLine(record))),
+    consumers.length === 0 ? h("p", { class: "hint" }, "No consumer that you may see reads this topic.") : list.element);
+}
+
+/**
+ * @param {number} records
+ * @param {Search} search
+ * @param {Unsearched | undefined} within
+ */
+function summary(records, { since, attempts_since: kept, unsearched }, within) {
+  const where = within === undefined ? "" : ` in partition ${within.partition}${within.before === undefined ? "" : ` below offset ${count(within.before)}`}`;
+  const back = since === undefined ? "" : `, back to ${time(since)}`;
+  const extent = unsearched.length === 0 ? `The search reached the oldest stored record${back}.`
+    : `The search covered only a part${back}: older records may be in ${plural(unsearched.length, "partition")}.`;
+  return `Found ${plural(records, "record")}${where}. ${extent}${kept === undefined ? "" : ` Attempts before ${time(kept)} may be missing.`}`;
+}
+
+/**
+ * Fills the Trace tab. The key is part of the address, so a trace can be linked.
+ * @param {HTMLElement} root
+ * @param {AbortSignal} signal
+ * @param {string} topic
+ */
+export function traceTab(root, signal, topic) {
+  if (!may("read", "topic", topic)) {
+    root.append(denied(`a trace needs the read permission on topic ${topic}`));
+    return;
+  }
+  let running = new AbortController();
+  signal.addEventListener("abort", () => running.abort());
+  const input = h("input", { type: "text", name: "trace-key", required: true, autocomplete: "off", autocapitalize: "off", spellcheck: "false", value: param("key") ?? "" });
+  const form = h("form", { class: "filters", role: "search" }, field("Key", input), button("Trace", { type: "submit", kind: "primary" }));
+  const status = h("p", { class: "hint", role: "status" }, "Enter a key to see its records, and their state in every group, queue and subscription.");
+  const results = h("div", {});
+  root.append(h("section", { class: "trace" }, form, status, results));
+
+  /**
+   * @param {string} key
+   * @param {Unsearched} [within]
+   */
+  async function trace(key, within) {
+    running.abort();
+    running = new AbortController();
+    const { signal: own } = running;
+    setParams({ key });
+    setText(status, "Searching…");
+    results.replaceChildren();
+    try {
+      const response = await request("GET", `/v1/topics/${encodeURIComponent(topic)}/trace`, { query: { key, ...within }, signal: own });
+      const found = members(await response.text());
+      const records = elements(found.get("records"));
+      /** @type {Search} */
+      const search = JSON.parse(found.get("search"));
+      const further = search.unsearched.slice(0, CONTINUATIONS).map((rest) => button(`Search further back in partition ${rest.partition}`, { onclick: () => trace(key, rest) }));
+      setText(status, summary(records.length, search, within));
+      results.replaceChildren(
+        ...JSON.parse(found.get("warnings")).map((/** @type {string} */ text) => notice("error", "The trace is incomplete", sentence(text))),
+        h("div", { class: "row" }, further),
+        h("ol", { class: "timeline", "aria-label": "Records of the key, oldest first" }, records.map((/** @type {string} */ raw) => step(topic, raw))));
+    } catch (error) {
+      if (own.aborted) return;
+      setText(status, "");
+      results.replaceChildren(failure("The trace failed", error));
+    }
+  }
+
+  form.addEventListener("submit", (/** @type {Event} */ event) => {
+    event.preventDefault();
+    trace(input.value);
+  });
+  if (input.value !== "") trace(input.value);
+}

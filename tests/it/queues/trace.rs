@@ -1,0 +1,181 @@
+//! The trace of a key through groups, queues and subscriptions.
+
+use std::time::Duration;
+
+use pilgrimage::api::v1::Message;
+use pilgrimage::client::Verdict;
+use serde_json::{Value, json};
+
+use crate::support::caller::Caller;
+use crate::support::receiver::{Receiver, status};
+use crate::support::shell::Shell;
+use crate::support::{Node, eventually, require};
+
+const TRACE: &str = "/v1/topics/orders/trace?key=4711";
+
+async fn write(api: &Caller, records: Value) {
+    let path = "/v1/topics/orders/records";
+    api.post(path, records).await.success();
+}
+
+/// Waits until each consumer has these states, record by record, and returns the trace.
+async fn traced(api: &Caller, expected: &[(&str, &str)]) -> Value {
+    eventually("the states in the trace", async || {
+        let trace = api.get(TRACE).await.ok();
+        let records = trace["records"].as_array().unwrap();
+        let consumers = records[0]["consumers"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .enumerate();
+        let rows = consumers.map(|(index, consumer)| {
+            let states = records
+                .iter()
+                .map(|it| it["consumers"][index]["state"].as_str().unwrap());
+            (
+                consumer["name"].as_str().unwrap(),
+                Vec::from_iter(states).join(" "),
+            )
+        });
+        let rows = Vec::from_iter(rows);
+        let is_expected = rows
+            .iter()
+            .map(|it| (it.0, it.1.as_str()))
+            .eq(expected.iter().copied());
+        require(is_expected, format!("{rows:?}"))?;
+        Ok(trace.clone())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trace_has_the_state_of_each_record_in_every_consumer() {
+    let mut shell = Shell::start(&[]).await;
+    let api = Caller::anonymous(&shell.node);
+    let receiver = Receiver::start(|it| status(if it.text() == "bad" { 422 } else { 204 }));
+    api.topic("orders", &[]).await;
+    let record = |value, customer, delay| json!({"key": "4711", "value": value, "headers": {"customer": customer, "deliver-after": delay}});
+    write(
+        &api,
+        json!([
+            record("good", "ada", "0s"),
+            record("bad", "ada", "0s"),
+            record("busy", "bob", "0s"),
+            record("held", "bob", "0s"),
+            record("cancelled", "bob", "1h"),
+            record("later", "ada", "1h"),
+            {"key": "4712", "value": "other"},
+        ]),
+    )
+    .await;
+    for (path, mut settings) in [
+        ("queues/jobs", json!({"lock": "1h", "max_deliveries": 2})),
+        ("queues/late", json!({"start": "latest"})),
+        ("queues/reminders", json!({"latest_per_key": true})),
+        (
+            "subscriptions/ada",
+            json!({"url": receiver.url, "max_deliveries": 1, "filter": {"header": ["customer:ada"]}}),
+        ),
+    ] {
+        settings["topics"] = json!(["orders"]);
+        api.put(&format!("/v1/{path}"), settings).await.expect(201);
+    }
+    let commit = json!({"commit": [{"topic": "orders", "partition": 0, "offset": 2}]});
+    api.post("/v1/groups/billing/commit", commit)
+        .await
+        .success();
+
+    let acquire = json!({"max": 4, "wait": "10s"});
+    let tokens = api
+        .post("/v1/queues/jobs/acquire", acquire)
+        .await
+        .each("messages", "token");
+    let release = json!([{"token": tokens[1], "delay": "0s"}, {"token": tokens[2], "delay": "1h"}]);
+    let acknowledge = json!({"accept": [tokens[0]], "release": release});
+    api.post("/v1/queues/jobs/acknowledge", acknowledge)
+        .await
+        .success();
+    let mut worker = shell.node.client().worker("jobs".parse().unwrap());
+    let work = |message: Message| async move {
+        match message.record.offset {
+            1 => Err("the warehouse timed out"),
+            _ => Ok(Verdict::Accept),
+        }
+    };
+    let mut handled = 0;
+    while handled < 2 {
+        handled += worker
+            .try_each(2, Duration::from_secs(10), work)
+            .await
+            .unwrap();
+    }
+    api.delete("/v1/queues/jobs/messages/orders/0/4")
+        .await
+        .expect(204);
+
+    let mut expected = [
+        (
+            "billing",
+            "done done not_reached not_reached not_reached not_reached",
+        ),
+        ("jobs", "done dead retrying in_flight cancelled delayed"),
+        ("late", "skipped skipped skipped skipped skipped skipped"),
+        (
+            "reminders",
+            "replaced replaced replaced replaced replaced delayed",
+        ),
+        ("ada", "done dead excluded excluded excluded delayed"),
+    ];
+    traced(&api, &expected).await;
+    eventually("the reasons and the attempts", async || {
+        let dead = api.get(TRACE).await.ok()["records"][1]["consumers"].clone();
+        let letter = json!({"kind": "queue", "name": "jobs", "state": "dead", "deliveries": 2,
+            "detail": "the warehouse timed out", "letter": {"partition": 0, "offset": 0}});
+        let mut found = dead[1].clone();
+        found["letter"]["partition"] = json!(0);
+        require(
+            found == letter && dead[4]["attempts"][0]["status"] == 422,
+            dead,
+        )
+    })
+    .await;
+
+    // A subscription's list has no record that its filter excludes.
+    api.post("/v1/subscriptions/ada/pause", json!({}))
+        .await
+        .success();
+    write(
+        &api,
+        json!([{"key": "4713", "value": "for bob", "headers": {"deliver-after": "1h"}}]),
+    )
+    .await;
+    let delayed = api.get("/v1/subscriptions/ada/delayed").await.ok();
+    assert_eq!(
+        delayed["messages"].as_array().unwrap().len(),
+        1,
+        "{delayed}"
+    );
+
+    let text = shell.run(&["trace", "orders", "--key", "4711", "--limit", "5"]);
+    for part in [
+        "orders/0:1 ",
+        "the warehouse timed out",
+        "the subscription is paused",
+        "--partition 0 --before 1",
+    ] {
+        assert!(text.text().contains(part), "{part}: {}", text.text());
+    }
+    let rest = api.get(&format!("{TRACE}&partition=0&before=1")).await.ok();
+    assert_eq!(rest["records"].as_array().unwrap().len(), 1);
+    assert_eq!(rest["search"]["unsearched"], json!([]));
+
+    // After a change of the filter, only a stored attempt tells a sent record from an excluded one.
+    let filter = json!({"filter": {"header": ["customer:bob"]}});
+    api.put("/v1/subscriptions/ada", filter).await.expect(200);
+    expected[4].1 = "done dead unknown unknown unknown delayed";
+    let storage = shell.node.storage().to_owned();
+    shell.node.kill();
+    let node = Node::start_in(&storage, &[]).await;
+    let trace = traced(&Caller::anonymous(&node), &expected).await;
+    assert_eq!(trace["warnings"], json!([]));
+}
