@@ -13,7 +13,8 @@ use super::PARTITIONS;
 use super::apart::{apart, done};
 use super::meddler::Meddler;
 use super::run::Run;
-use crate::support::cluster::{Cluster, NAMES, NODES, loopback, rounds};
+use super::slow::{has_metric, reports};
+use crate::support::cluster::{Cluster, NAMES, NODES, loopback, replicated, rounds};
 use crate::support::wait_until;
 
 /// What the file system of a node holds.
@@ -63,6 +64,31 @@ fn full_disks_refuse_and_recover_by_themselves_and_lose_nothing() {
             run.progress(20).await;
         }
         run.check().await;
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_full_disk_is_held_out_and_new_partitions_start_without_it() {
+    let name = "cluster::disk::a_full_disk_is_held_out_and_new_partitions_start_without_it";
+    apart(name, &["mount", "unshare"], || async {
+        let cluster = on_small_disks().await;
+        let full = cluster.controller().await;
+        let (name, other) = (NAMES[full], (full + 1) % NODES);
+        fill(&cluster.seats[full].storage, 2 << 20);
+        let finding = format!("the disk of node {name} is full");
+        reports(&cluster.caller(other), &finding).await;
+        has_metric(&cluster.caller(full), "full", 1).await;
+        let client = &cluster.clients()[other];
+        for (topic, factor) in [("pair", 2), ("triple", 3)] {
+            let (topic, mut patch) = (topic.parse().unwrap(), replicated());
+            patch.replication_factor = Some(factor);
+            client.create_topic(&topic, &patch).await.unwrap();
+            for partition in client.partitions(&topic).await.unwrap().partitions {
+                assert!(partition.isr.iter().all(|it| it != name), "{partition:?}");
+                assert_eq!(partition.replicas.iter().any(|it| it == name), factor == 3);
+            }
+        }
     });
 }
 

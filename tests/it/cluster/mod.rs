@@ -15,6 +15,7 @@ mod copies;
 mod damage;
 mod delay;
 mod disk;
+mod elections;
 mod followers;
 mod half_reachable;
 mod history;

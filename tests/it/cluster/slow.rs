@@ -24,14 +24,14 @@ const SLOW_FLUSH: &str = "delay_exit=300000";
 const HUNG_FLUSH: &str = "delay_exit=600s";
 
 /// Waits until the findings of `caller`'s node have this text.
-async fn reports(caller: &Caller, text: &str) {
+pub(super) async fn reports(caller: &Caller, text: &str) {
     wait_until(text, || async {
         caller.get("/v1/cluster").await.body.contains(text)
     })
     .await;
 }
 
-async fn has_metric(caller: &Caller, cause: &str, value: u8) {
+pub(super) async fn has_metric(caller: &Caller, cause: &str, value: u8) {
     let line = format!("pilgrimage_node_slow{{cause=\"{cause}\"}} {value}");
     wait_until(&line, || async {
         caller.get("/metrics").await.body.contains(&line)
@@ -40,7 +40,7 @@ async fn has_metric(caller: &Caller, cause: &str, value: u8) {
 }
 
 /// Waits until `node` is reported as slow for this reason, is in no ISR of `topic`, and is not the controller.
-async fn is_held_out(cluster: &Cluster, topic: &TopicName, node: usize, reason: &str) {
+pub(super) async fn is_held_out(cluster: &Cluster, topic: &TopicName, node: usize, reason: &str) {
     let (name, other) = (NAMES[node], (node + 1) % NODES);
     let text = format!("node {name} is slow: {reason}");
     reports(&cluster.caller(other), &text).await;
@@ -127,6 +127,31 @@ async fn a_hung_disk_is_held_out_and_its_node_lets_its_clients_go() {
     run.heals().await;
     run.progress(20).await;
     run.check().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
+async fn a_disk_that_stalls_again_and_again_is_held_out() {
+    let run = Run::start("a stuttering disk", Cluster::start().await).await;
+    let (cluster, stuttering) = (&run.cluster, run.cluster.controller().await);
+    // Only the probe stalls, so that the node stays responsive on a busy machine.
+    let probe = cluster.seats[stuttering].storage.join("flush-probe");
+    let stutter = async {
+        loop {
+            let disk =
+                Meddler::attach(cluster.pid(stuttering), Some(&probe), "delay_exit=800000").await;
+            disk.harms().await;
+            run.lasting(Duration::from_millis(800)).await;
+            drop(disk);
+            run.lasting(Duration::from_secs(3)).await;
+        }
+    };
+    tokio::select! {
+        () = stutter => {}
+        () = is_held_out(cluster, &run.topic, stuttering, "its disk stalled three times") => {}
+    }
+    has_metric(&cluster.caller(stuttering), "disk", 1).await;
+    run.progress(20).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
