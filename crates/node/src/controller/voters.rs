@@ -1,5 +1,5 @@
 //! Chooses the Raft voters: one in a cluster of one or two nodes, three in one of up to four, otherwise
-//! five, spread over the racks (PROTOCOL M9, M10). Pure.
+//! five, spread over the racks (PROTOCOL M9, M12). Pure.
 
 use std::collections::BTreeSet;
 
