@@ -121,6 +121,14 @@ const DRAIN: Duration = Duration::from_secs(12);
 /// How long what is left may take after the brokers are closed.
 const REST: Duration = Duration::from_secs(5);
 
+/// What all Kafka listeners of a node have in common.
+#[derive(Default)]
+struct KafkaSettings {
+    max_transaction_timeout: Duration,
+    read_uncommitted: bool,
+    fetch_as_stored: bool,
+}
+
 impl Running {
     /// Starts a node: takes the address, opens the storage, recovers every partition, then listens.
     ///
@@ -132,7 +140,7 @@ impl Running {
             config,
             ExtraOptions::default(),
             Vec::new(),
-            (Duration::ZERO, false),
+            KafkaSettings::default(),
             None,
             false,
             no_auth,
@@ -168,6 +176,7 @@ impl Running {
             named_kafka: _,
             kafka_max_transaction_timeout,
             kafka_read_uncommitted,
+            kafka_fetch_as_stored,
             object_store,
             shutdown_timeout,
             memory_limit,
@@ -206,7 +215,11 @@ impl Running {
             base,
             extra,
             kafka,
-            (kafka_max_transaction_timeout, kafka_read_uncommitted),
+            KafkaSettings {
+                max_transaction_timeout: kafka_max_transaction_timeout,
+                read_uncommitted: kafka_read_uncommitted,
+                fetch_as_stored: kafka_fetch_as_stored,
+            },
             tls,
             is_secured,
             enable_auth,
@@ -226,7 +239,7 @@ impl Running {
         config: Config,
         mut extra: ExtraOptions,
         kafka: Vec<(Option<String>, KafkaListener)>,
-        (max_transaction_timeout, read_uncommitted): (Duration, bool),
+        kafka_settings: KafkaSettings,
         tls: Option<Tls>,
         is_secured: bool,
         enable_auth: impl FnOnce(Broker) -> F,
@@ -348,8 +361,9 @@ impl Running {
             let options = pilgrimage_kafka::Options {
                 name: kafka.name,
                 advertised: kafka.advertised,
-                max_transaction_timeout,
-                read_uncommitted,
+                max_transaction_timeout: kafka_settings.max_transaction_timeout,
+                read_uncommitted: kafka_settings.read_uncommitted,
+                fetch_as_stored: kafka_settings.fetch_as_stored,
                 tls: tls.clone(),
 
                 allow_anonymous: config.allow_anonymous,

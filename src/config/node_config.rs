@@ -89,6 +89,8 @@ pub struct NodeOptions {
     pub kafka_max_transaction_timeout: Option<Duration>,
     /// Whether Kafka consumers with `read_uncommitted` get the records of open and aborted transactions. Default false.
     pub kafka_read_uncommitted: Option<bool>,
+    /// Whether every Kafka consumer gets batches with the codec of their producer or topic, as from Kafka. Default false.
+    pub kafka_fetch_as_stored: Option<bool>,
     /// Where records and metadata are uploaded: `s3://BUCKET/PREFIX` or `file:///DIR`. Default: nowhere.
     pub object_store: Option<String>,
     /// Rebuilds the cluster from the object store, if this node would otherwise found one. Default false.
@@ -138,6 +140,7 @@ const OWN_KEYS: &[&str] = &[
     "kafka_advertise",
     "kafka_max_transaction_timeout",
     "kafka_read_uncommitted",
+    "kafka_fetch_as_stored",
     "object_store",
     "restore",
     "upload_interval",
@@ -228,6 +231,7 @@ impl NodeOptions {
                 .kafka_max_transaction_timeout
                 .or(below.kafka_max_transaction_timeout),
             kafka_read_uncommitted: self.kafka_read_uncommitted.or(below.kafka_read_uncommitted),
+            kafka_fetch_as_stored: self.kafka_fetch_as_stored.or(below.kafka_fetch_as_stored),
             object_store: self.object_store.or(below.object_store),
             restore: self.restore.or(below.restore),
             upload_interval: self.upload_interval.or(below.upload_interval),
@@ -324,6 +328,8 @@ pub struct NodeConfig {
     pub kafka_max_transaction_timeout: Duration,
     /// See [`NodeOptions::kafka_read_uncommitted`].
     pub kafka_read_uncommitted: bool,
+    /// See [`NodeOptions::kafka_fetch_as_stored`].
+    pub kafka_fetch_as_stored: bool,
     /// The object store, if there is one.
     pub object_store: Option<ObjectStoreOptions>,
     /// See [`NodeOptions::shutdown_timeout`].
@@ -368,6 +374,7 @@ impl NodeConfig {
             named_kafka: kafka,
             kafka_max_transaction_timeout: kafka::max_transaction_timeout(&options)?,
             kafka_read_uncommitted: options.kafka_read_uncommitted.unwrap_or(false),
+            kafka_fetch_as_stored: options.kafka_fetch_as_stored.unwrap_or(false),
             object_store: object_store::options(&options, memory)?,
             memory_limit: memory.limit(),
             process_memory_limit: None,
@@ -469,6 +476,7 @@ impl From<Config> for NodeConfig {
             named_kafka: BTreeMap::new(),
             kafka_max_transaction_timeout: kafka::MAX_TRANSACTION_TIMEOUT,
             kafka_read_uncommitted: false,
+            kafka_fetch_as_stored: false,
             object_store: None,
             shutdown_timeout: DEFAULT_TIMEOUT,
             memory_limit: None,

@@ -107,7 +107,7 @@ macro_rules! apis {
 // Name = key, versions, first flexible version, request, response.
 apis! {
     Produce = 0, 0..=12, Some(9), ProduceRequest, ProduceResponse;
-    Fetch = 1, 4..=12, Some(12), FetchRequest, FetchResponse;
+    Fetch = 1, 4..=18, Some(12), FetchRequest, FetchResponse;
     ListOffsets = 2, 1..=8, Some(6), ListOffsetsRequest, ListOffsetsResponse;
     Metadata = 3, 0..=12, Some(9), MetadataRequest, MetadataResponse;
     OffsetCommit = 8, 2..=9, Some(8), OffsetCommitRequest, OffsetCommitResponse;

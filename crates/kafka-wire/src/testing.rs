@@ -1,8 +1,6 @@
 //! Compresses batches as producers do, for the tests of other crates.
 #![allow(clippy::unwrap_used, missing_docs)]
 
-use std::io::Write;
-
 use bytes::Bytes;
 
 use crate::{Batch, BatchWriter, Compression, TimestampType};
@@ -15,21 +13,7 @@ pub const CODECS: [Compression; 4] = [
 ];
 
 pub fn compress(compression: Compression, bytes: &[u8]) -> Vec<u8> {
-    match compression {
-        Compression::None => bytes.to_vec(),
-        Compression::Gzip => {
-            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), Default::default());
-            encoder.write_all(bytes).unwrap();
-            encoder.finish().unwrap()
-        }
-        Compression::Snappy => snap::raw::Encoder::new().compress_vec(bytes).unwrap(),
-        Compression::Lz4 => {
-            let mut encoder = lz4_flex::frame::FrameEncoder::new(Vec::new());
-            encoder.write_all(bytes).unwrap();
-            encoder.finish().unwrap()
-        }
-        Compression::Zstd => zstd::encode_all(bytes, 1).unwrap(),
-    }
+    compression.compress(bytes).unwrap()
 }
 
 /// The uncompressed batch of a produce request, with its records compressed.

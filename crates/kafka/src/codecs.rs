@@ -3,34 +3,73 @@
 
 use pilgrimage_kafka_wire::Compression::{self, Gzip, Lz4, Snappy, Zstd};
 
-/// The codecs that a client can decompress. Batches with others are sent uncompressed.
+const ALL: &[Compression] = &[Zstd, Lz4, Snappy, Gzip];
+
+/// The codecs that a client can decompress.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Codecs(&'static [Compression]);
+pub(crate) struct Codecs {
+    /// Those that its usual installation has. A producer's batch with one of them is sent as it came.
+    usual: &'static [Compression],
+    /// Those that no installation lacks, the best first. The node compresses with no other, so that it never asks for a
+    /// codec that the user has not chosen and may not have.
+    built_in: &'static [Compression],
+}
+
+/// How one topic is sent to one client. The default is uncompressed.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Offer {
+    passed: &'static [Compression],
+    /// For compressed batches that cannot be sent as they are stored.
+    pub(crate) target: Option<Compression>,
+}
 
 impl Codecs {
     /// Takes note of a client's software name. Earlier versions of the request have none.
     pub(crate) fn learn(&mut self, software: &str) {
-        const ALL: &[Compression] = &[Gzip, Snappy, Lz4, Zstd];
-        self.0 = match software {
-            "" => self.0,
+        let (usual, built_in): (&[_], &[_]) = match software {
+            "" => return,
             // The other two need native code, which it cannot load without a writable temporary directory.
-            "apache-kafka-java" => &[Gzip, Lz4],
+            "apache-kafka-java" => (&[Gzip, Lz4], &[Gzip]),
             // A build may lack the libraries for the other two.
-            "librdkafka" => &[Snappy, Lz4],
+            "librdkafka" => (&[Snappy, Lz4], &[Lz4]),
+            _ if software.starts_with("confluent-kafka-") => (ALL, &[Lz4]),
             // franz-go calls itself kgo.
-            "kgo" | "sarama" => ALL,
-            _ if software.starts_with("confluent-kafka-") => ALL,
-            _ => &[],
+            "kgo" | "sarama" => (ALL, ALL),
+            "kafka-python" | "platformatic-kafka" => (&[Gzip], &[Gzip]),
+            _ => (&[], &[]),
         };
+        *self = Self { usual, built_in };
     }
 
-    /// The codecs for a topic whose `compression.type` is `codec`, which may be all that its consumers can load.
-    pub(crate) fn within(self, codec: Compression) -> Self {
-        let same = self.0.iter().find(|it| **it == codec);
-        Self(same.map(std::slice::from_ref).unwrap_or_default())
+    /// The offer for a topic with this `compression.type`, which may be all that its consumers can load. With `as_stored`,
+    /// the operator vouches that consumers have the codecs of their producers and topics.
+    pub(crate) fn offer(self, of_topic: Option<Compression>, as_stored: bool) -> Offer {
+        let (usual, certain) = match as_stored {
+            true => (ALL, ALL),
+            false => (self.usual, self.built_in),
+        };
+        let best = self.built_in.first().copied();
+        match of_topic {
+            None => Offer {
+                passed: usual,
+                target: best,
+            },
+            Some(Compression::None) => Offer::default(),
+            Some(codec) => Offer {
+                passed: usual
+                    .iter()
+                    .find(|it| **it == codec)
+                    .map(std::slice::from_ref)
+                    .unwrap_or_default(),
+                target: certain.contains(&codec).then_some(codec).or(best),
+            },
+        }
     }
+}
 
-    pub(crate) fn contains(self, codec: Compression) -> bool {
-        self.0.contains(&codec)
+impl Offer {
+    /// Whether a batch with this codec can be sent as it is.
+    pub(crate) fn passes(self, codec: Compression) -> bool {
+        self.passed.contains(&codec) || self.target == Some(codec)
     }
 }

@@ -18,6 +18,7 @@ mod frames;
 mod handlers;
 mod limits;
 mod oversized;
+mod recompress;
 mod record_rules;
 mod records;
 mod response;

@@ -2,13 +2,17 @@
 
 use bytes::Bytes;
 
-use crate::codecs::Codecs;
-use crate::epochs;
+use crate::codecs::Offer;
 use crate::error::Failure;
+use crate::{epochs, recompress};
+use pilgrimage_broker::budget::ConvertedBatches;
 use pilgrimage_core::record::kafka::{header_to_kafka, to_kafka};
-use pilgrimage_core::record::{Batch, Header, flags};
+use pilgrimage_core::record::{Batch, Header, RecordRef, flags};
 use pilgrimage_core::types::{LeaderEpoch, Offset, TimestampType};
 use pilgrimage_kafka_wire::{self as wire, BatchWriter, ErrorCode};
+
+/// How many times as long it takes to compress a byte as to convert it.
+const COMPRESSION_WORK: usize = 16;
 
 /// Stored batches, and the part of them that a fetch returns.
 #[derive(Debug, Clone)]
@@ -30,15 +34,19 @@ pub(crate) struct Excerpt {
     pub(crate) timestamp_type: TimestampType,
     /// The producer whose transaction has the offset before `next`, if the client takes control batches.
     pub(crate) last_producer: Option<u64>,
-    pub(crate) codecs: Codecs,
+    pub(crate) offer: Offer,
+    /// No further batch is compressed once so many uncompressed bytes have been.
+    pub(crate) max_recompressed_bytes: usize,
 }
 
 /// What [`Excerpt::write`] has written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Written {
     pub(crate) records: u64,
-    /// The batches with a Kafka payload that it has decompressed.
+    /// The batches that it has compressed, and those with a Kafka payload that it has sent uncompressed.
     pub(crate) converted: u64,
+    /// The uncompressed size of the batches that it has compressed, or found in the cache.
+    pub(crate) recompressed_bytes: usize,
     /// Where the consumer continues.
     pub(crate) next: Offset,
 }
@@ -50,6 +58,9 @@ impl Excerpt {
         let batches = std::iter::from_fn(|| Batch::take(&mut rest).ok());
         let work = |batch: Batch| match self.as_it_came(&batch) {
             Some(sent) => sent.encoded_len(),
+            None if self.target_for(&batch.header).is_some() => {
+                COMPRESSION_WORK * batch.header.unpacked_len as usize
+            }
             None => batch.header.unpacked_len as usize,
         };
         batches.map(work).sum()
@@ -70,14 +81,31 @@ impl Excerpt {
     /// The batch with its producer's compression, if the client can take that. It must not get records before `from`,
     /// which may have been deleted.
     fn as_it_came(&self, batch: &Batch) -> Option<wire::Batch> {
-        // librdkafka inflates zstd in growing steps, and gives up beyond the size of its largest response.
-        let inflates = 4 * batch.header.unpacked_len as usize <= self.response_max_bytes;
         to_kafka(batch).filter(|sent| {
-            self.codecs.contains(sent.compression)
+            self.offer.passes(sent.compression)
                 && self.from <= batch.header.base_offset
-                && sent.encoded_len() <= self.partition_max_bytes.min(self.response_max_bytes)
-                && (inflates || sent.compression != wire::Compression::Zstd)
+                && self.takes(sent)
+                && self.inflates(&batch.header, sent.compression)
         })
+    }
+
+    /// The codec for a batch that is not sent as it came; none to send it uncompressed.
+    fn target_for(&self, batch: &Header) -> Option<wire::Compression> {
+        let pays = batch.is_compressed() && recompress::LEAST_BYTES <= batch.unpacked_len as usize;
+        self.offer
+            .target
+            .filter(|codec| pays && self.inflates(batch, *codec))
+    }
+
+    /// Whether the batch is within the client's limits.
+    fn takes(&self, batch: &wire::Batch) -> bool {
+        batch.encoded_len() <= self.partition_max_bytes.min(self.response_max_bytes)
+    }
+
+    /// librdkafka inflates zstd in growing steps, and gives up beyond the size of its largest response.
+    fn inflates(&self, batch: &Header, codec: wire::Compression) -> bool {
+        codec != wire::Compression::Zstd
+            || 4 * batch.unpacked_len as usize <= self.response_max_bytes
     }
 
     fn timestamp_type_of(&self, batch: &Header) -> wire::TimestampType {
@@ -91,54 +119,50 @@ impl Excerpt {
 
     /// Appends it to `out` as Kafka batches. They reach up to `next` even if no record does, or consumers
     /// that wait for the end offset would hang in front of a gap.
-    pub(crate) fn write(mut self, out: &mut Vec<u8>) -> Result<Written, Failure> {
-        let max_len = out.len() + self.limit;
+    pub(crate) fn write(
+        mut self,
+        out: &mut Vec<u8>,
+        cache: &ConvertedBatches,
+    ) -> Result<Written, Failure> {
         let work = self.work();
         out.reserve(self.limit.min(work + work / 16 + 128));
         let shown = |epoch: Option<LeaderEpoch>| epoch.map_or(epochs::UNKNOWN, epochs::to_kafka);
-        let mut writer = BatchWriter::new(out, wire::TimestampType::CreateTime);
-        writer.continue_with(shown(self.last_epoch), wire::TimestampType::CreateTime);
-        let mut written = Written {
-            records: 0,
-            converted: 0,
-            next: self.from,
+        let mut out = Output {
+            max_len: out.len() + self.limit,
+            writer: BatchWriter::new(out, wire::TimestampType::CreateTime),
+            needs_one: self.needs_one,
+            written: Written {
+                records: 0,
+                converted: 0,
+                recompressed_bytes: 0,
+                next: self.from,
+            },
         };
+        out.writer
+            .continue_with(shown(self.last_epoch), wire::TimestampType::CreateTime);
         while !self.batches.is_empty() {
             let batch = Batch::take(&mut self.batches).map_err(unreadable)?;
-            let epoch = self.last_epoch.and(Some(batch.header.leader_epoch));
-            if let Some(sent) = self.as_it_came(&batch) {
-                let is_needed = self.needs_one && written.records == 0;
-                if !is_needed && max_len < writer.buffer_len() + sent.encoded_len() {
-                    return Ok(written);
+            let epoch = shown(self.last_epoch.and(Some(batch.header.leader_epoch)));
+            let is_complete = if let Some(sent) = self.as_it_came(&batch) {
+                out.writer.continue_with(epoch, sent.timestamp_type);
+                out.push_whole(&sent)?
+            } else {
+                out.writer
+                    .continue_with(epoch, self.timestamp_type_of(&batch.header));
+                match self.target_for(&batch.header) {
+                    Some(codec) => self.write_recompressed(&batch, codec, cache, &mut out)?,
+                    None => self.write_plain(&batch, &mut out)?,
                 }
-                writer.continue_with(shown(epoch), sent.timestamp_type);
-                writer.push_whole(&sent).map_err(unreadable)?;
-                written.records += u64::from(batch.header.record_count);
-                written.next = batch.header.end_offset();
-                continue;
-            }
-            written.converted += u64::from(batch.header.has_kafka_payload());
-            writer.continue_with(shown(epoch), self.timestamp_type_of(&batch.header));
-            let unpacked = batch.unpack().map_err(unreadable)?;
-            for record in unpacked.records().skip_to(self.from) {
-                // By reference: moving it takes an eighth of this loop.
-                let record = record.as_ref().map_err(unreadable)?;
-                let converted = wire::Record {
-                    offset: record.offset.0.cast_signed(),
-                    timestamp: Some(record.timestamp.0),
-                    key: record.key,
-                    value: record.value,
-                    headers: record.headers().map(header_to_kafka),
-                };
-                let is_needed = self.needs_one && written.records == 0;
-                let max_len = if is_needed { usize::MAX } else { max_len };
-                if !writer.push_within(converted, max_len).map_err(unreadable)? {
-                    return Ok(written);
-                }
-                written.records += 1;
-                written.next = Offset(record.offset.0 + 1);
+            };
+            if !is_complete {
+                return Ok(out.written);
             }
         }
+        let Output {
+            mut writer,
+            mut written,
+            ..
+        } = out;
         let next = self.next.0.cast_signed();
         match self.last_producer.filter(|_| written.next < self.next) {
             // librdkafka commits past a control batch, but not past an empty one.
@@ -153,15 +177,142 @@ impl Excerpt {
         written.next = self.next;
         Ok(written)
     }
+
+    /// Returns whether all records of the batch have fitted.
+    fn write_plain(&self, batch: &Batch, out: &mut Output<'_>) -> Result<bool, Failure> {
+        out.written.converted += u64::from(batch.header.has_kafka_payload());
+        let unpacked = batch.unpack().map_err(unreadable)?;
+        for record in unpacked.records().skip_to(self.from) {
+            // By reference: moving it takes an eighth of this loop.
+            if !out.push(to_wire(record.as_ref().map_err(unreadable)?))? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// The same with a codec.
+    fn write_recompressed(
+        &self,
+        batch: &Batch,
+        codec: wire::Compression,
+        cache: &ConvertedBatches,
+        out: &mut Output<'_>,
+    ) -> Result<bool, Failure> {
+        if self.max_recompressed_bytes <= out.written.recompressed_bytes && out.written.records != 0
+        {
+            return Ok(false);
+        }
+        out.written.recompressed_bytes += batch.header.unpacked_len as usize;
+        let (kind, from) = (
+            self.timestamp_type_of(&batch.header),
+            self.from.0.cast_signed(),
+        );
+        let pieces = cache.get_or_convert(&batch.header, [codec as u8, kind as u8], || {
+            out.written.converted += 1;
+            recompress::pieces(batch, kind, codec)
+        })?;
+        for piece in wire::Batches::new(pieces) {
+            let piece = piece?;
+            let has_fitted = if piece.last_offset() < from {
+                true
+            } else if !self.takes(&piece) {
+                out.push_records(&piece, from)?
+            } else if piece.base_offset < from {
+                let rest = recompress::cut(&piece, from)?;
+                match self.takes(&rest) {
+                    true => out.push_whole(&rest)?,
+                    false => out.push_records(&rest, from)?,
+                }
+            } else {
+                out.push_whole(&piece)?
+            };
+            if !has_fitted {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
 }
 
-fn unreadable(error: impl ToString) -> Failure {
+/// A partition's part of a response. Its methods return whether what they were given has fitted.
+struct Output<'a> {
+    writer: BatchWriter<'a>,
+    max_len: usize,
+    needs_one: bool,
+    written: Written,
+}
+
+impl Output<'_> {
+    #[inline]
+    fn max_len(&self) -> usize {
+        match self.needs_one && self.written.records == 0 {
+            true => usize::MAX,
+            false => self.max_len,
+        }
+    }
+
+    #[inline]
+    fn push<'h>(
+        &mut self,
+        record: wire::Record<'_, impl Iterator<Item = wire::Header<'h>> + Clone>,
+    ) -> Result<bool, Failure> {
+        let (next, max_len) = (Offset(record.offset.cast_unsigned() + 1), self.max_len());
+        let fits = self
+            .writer
+            .push_within(record, max_len)
+            .map_err(unreadable)?;
+        if fits {
+            (self.written.records, self.written.next) = (self.written.records + 1, next);
+        }
+        Ok(fits)
+    }
+
+    fn push_whole(&mut self, batch: &wire::Batch) -> Result<bool, Failure> {
+        if self.max_len() < self.writer.buffer_len() + batch.encoded_len() {
+            return Ok(false);
+        }
+        self.writer.push_whole(batch).map_err(unreadable)?;
+        self.written.records += batch.record_count as u64;
+        self.written.next = Offset(batch.last_offset().cast_unsigned() + 1);
+        Ok(true)
+    }
+
+    /// Writes the batch's records from that offset on, uncompressed.
+    fn push_records(&mut self, batch: &wire::Batch, from: i64) -> Result<bool, Failure> {
+        let records = batch.records(usize::MAX)?;
+        for record in records.iter() {
+            let record = record?;
+            if from <= record.offset && !self.push(record)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+#[inline]
+pub(crate) fn to_wire<'a>(
+    record: &'a RecordRef<'a>,
+) -> wire::Record<'a, impl Iterator<Item = wire::Header<'a>> + Clone> {
+    wire::Record {
+        offset: record.offset.0.cast_signed(),
+        timestamp: Some(record.timestamp.0),
+        key: record.key,
+        value: record.value,
+        headers: record.headers().map(header_to_kafka),
+    }
+}
+
+pub(crate) fn unreadable(error: impl ToString) -> Failure {
     Failure::new(ErrorCode::CORRUPT_MESSAGE, error)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codecs::Codecs;
+    use pilgrimage_broker::budget::{Budget, Exhausted};
     use pilgrimage_core::record::kafka::from_kafka;
     use pilgrimage_core::record::{BatchBuilder, Codec, Producer};
     use pilgrimage_core::record::{Format, Record};
@@ -202,14 +353,22 @@ mod tests {
             last_producer: None,
             partition_max_bytes: 1 << 20,
             response_max_bytes: 1 << 20,
-            codecs: Codecs::default(),
+            offer: Offer::default(),
+            max_recompressed_bytes: usize::MAX,
             timestamp_type: TimestampType::Create,
         }
     }
 
     fn fetched(excerpt: Excerpt) -> (Written, Vec<wire::Batch>) {
+        fetched_through(
+            excerpt,
+            &ConvertedBatches::within(Budget::new(1 << 20, Exhausted::Responses)),
+        )
+    }
+
+    fn fetched_through(excerpt: Excerpt, cache: &ConvertedBatches) -> (Written, Vec<wire::Batch>) {
         let mut out = Vec::new();
-        let written = excerpt.write(&mut out).unwrap();
+        let written = excerpt.write(&mut out, cache).unwrap();
         (
             written,
             wire::Batches::new(out.into()).map(Result::unwrap).collect(),
@@ -278,6 +437,81 @@ mod tests {
         assert_eq!(written(2, 3500, false), (3, 5));
         assert_eq!(written(2, 1, true), (1, 3));
         assert_eq!(written(2, 1, false), (0, 2));
+    }
+
+    /// A batch of about 600 KB, for a client that gets gzip.
+    fn for_java(seed: u64) -> (Vec<Record>, Excerpt) {
+        let value =
+            |n: u64| format!("{:x} ", (seed + n).wrapping_mul(0x9e37_79b9_7f4a_7c15)).repeat(60);
+        let records: Vec<_> = (0..600).map(|n| Record::text(value(n))).collect();
+        let mut codecs = Codecs::default();
+        codecs.learn("apache-kafka-java");
+        let excerpt = Excerpt {
+            offer: codecs.offer(None, false),
+            needs_one: true,
+            ..stored(&records)
+        };
+        (records, excerpt)
+    }
+
+    #[test]
+    fn a_batch_is_compressed_once_and_read_whole_from_any_offset_within_any_limit() {
+        let (records, all) = for_java(1);
+        let cache = ConvertedBatches::within(Budget::new(1 << 20, Exhausted::Responses));
+        let mut conversions = 0;
+        for (start, limit) in [
+            (0, 1 << 20),
+            (7, 1 << 20),
+            (300, 20_000),
+            (590, 3_000),
+            (597, 1),
+        ] {
+            let (mut from, mut read) = (Offset(start), Vec::new());
+            while from < all.next {
+                let excerpt = Excerpt {
+                    from,
+                    limit,
+                    partition_max_bytes: limit,
+                    ..all.clone()
+                };
+                let (written, batches) = fetched_through(excerpt, &cache);
+                let bytes: usize = batches.iter().map(wire::Batch::encoded_len).sum();
+                assert!(written.records == 1 || (1 < written.records && bytes <= limit));
+                assert!(
+                    limit < 20_000
+                        || batches
+                            .iter()
+                            .all(|it| it.compression == wire::Compression::Gzip)
+                );
+                for batch in batches {
+                    let records = batch.records(usize::MAX).unwrap();
+                    let records = records.iter().map(Result::unwrap);
+                    read.extend(
+                        records.map(|it| (it.offset as u64, it.value.map(Bytes::copy_from_slice))),
+                    );
+                }
+                (from, conversions) = (written.next, conversions + written.converted);
+            }
+            let expected = (0..)
+                .zip(&records)
+                .map(|(offset, it)| (offset, it.value.clone()));
+            assert_eq!(read, Vec::from_iter(expected.skip(start as usize)));
+        }
+        assert_eq!(conversions, 1);
+    }
+
+    #[test]
+    fn the_cache_stays_within_its_budget() {
+        let budget = Budget::new(50_000, Exhausted::Responses);
+        let cache = ConvertedBatches::within(budget.clone());
+        for seed in 0..8 {
+            assert_eq!(fetched_through(for_java(seed).1, &cache).0.converted, 1);
+            assert!(
+                (1..=budget.size()).contains(&budget.used()),
+                "{}",
+                budget.used()
+            );
+        }
     }
 
     #[test]

@@ -41,6 +41,8 @@ pub struct Options {
     pub max_transaction_timeout: Duration,
     /// Whether fetches with `read_uncommitted` get the records of open and aborted transactions.
     pub read_uncommitted: bool,
+    /// Whether every consumer is taken to have the codecs of its producers and topics.
+    pub fetch_as_stored: bool,
 }
 
 /// What all connections share.

@@ -51,6 +51,7 @@ impl Messaging {
     /// Frees everything that can be read or computed again.
     pub async fn drop_caches(&self) {
         self.schemas.drop_cache();
+        self.budgets.converted.clear();
         self.reader.key_indexes.clear();
         self.queues.backlogs.drop_cache();
         self.node.drop_caches().await;

@@ -5,14 +5,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use pilgrimage_kafka_wire::messages::*;
 use pilgrimage_kafka_wire::{
-    BatchWriter, Batches, ErrorCode, Producer, Record, RequestBody, ResponseBody, TimestampType,
-    decode_response, encode_request,
+    ApiKey, BatchWriter, Batches, ErrorCode, Producer, Record, RequestBody, ResponseBody,
+    TimestampType, decode_response, encode_request,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// The latest version, except that fetches name their topics.
+fn usual_version(api: ApiKey) -> i16 {
+    match api {
+        ApiKey::Fetch => 12,
+        _ => *api.versions().end(),
+    }
+}
 
 pub struct Connection {
     stream: TcpStream,
@@ -51,14 +59,14 @@ impl Connection {
             .into_bytes()
     }
 
-    /// Sends a request in its latest version.
+    /// Sends a request in its usual version.
     pub async fn send<R: RequestBody>(&mut self, request: &R) {
-        let bytes = self.encode(*R::API.versions().end(), request);
+        let bytes = self.encode(usual_version(R::API), request);
         self.write(&bytes).await;
     }
 
     pub async fn receive<R: ResponseBody>(&mut self) -> R {
-        self.receive_in(*R::API.versions().end()).await
+        self.receive_in(usual_version(R::API)).await
     }
 
     pub async fn receive_in<R: ResponseBody>(&mut self, version: i16) -> R {
@@ -70,7 +78,7 @@ impl Connection {
     }
 
     pub async fn call<R: RequestBody>(&mut self, request: &R) -> R::Response {
-        self.call_in(*R::API.versions().end(), request).await
+        self.call_in(usual_version(R::API), request).await
     }
 
     pub async fn call_in<R: RequestBody>(&mut self, version: i16, request: &R) -> R::Response {
@@ -213,6 +221,7 @@ pub fn fetch(topic: &str, fetch_offset: i64, max_wait_ms: i32) -> FetchRequest {
         topics: vec![FetchRequestTopic {
             topic: topic.into(),
             partitions: vec![partition],
+            ..Default::default()
         }],
         ..Default::default()
     }

@@ -406,6 +406,10 @@ fn arguments(config: &NodeConfig) -> Vec<OsString> {
             "kafka-read-uncommitted",
             config.kafka_read_uncommitted.to_string().into(),
         );
+        say(
+            "kafka-fetch-as-stored",
+            config.kafka_fetch_as_stored.to_string().into(),
+        );
     }
     if let Some(bytes) = config.memory_limit {
         say("memory-limit", bytes.to_string().into());

@@ -33,6 +33,9 @@ pub(super) struct KafkaArgs {
     /// Give consumers with isolation.level=read_uncommitted the records of open and aborted transactions, as Kafka does.
     #[arg(long, env = "PILGRIMAGE_KAFKA_READ_UNCOMMITTED", hide_env_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set)]
     kafka_read_uncommitted: Option<bool>,
+    /// Send every consumer batches with the codec of their producer or topic, as Kafka does. It must have that codec.
+    #[arg(long, env = "PILGRIMAGE_KAFKA_FETCH_AS_STORED", hide_env_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set)]
+    kafka_fetch_as_stored: Option<bool>,
 }
 
 impl KafkaArgs {
@@ -41,5 +44,6 @@ impl KafkaArgs {
         options.kafka_advertise = self.kafka_advertise.clone();
         options.kafka_max_transaction_timeout = self.kafka_max_transaction_timeout;
         options.kafka_read_uncommitted = self.kafka_read_uncommitted;
+        options.kafka_fetch_as_stored = self.kafka_fetch_as_stored;
     }
 }

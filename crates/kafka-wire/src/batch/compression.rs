@@ -1,9 +1,10 @@
-//! Decompresses the records of a batch within a limit.
+//! Compresses the records of a batch, and decompresses them within a limit.
 
 use std::fmt;
-use std::io::Read;
+use std::io::{self, Read, Write};
 
 use bytes::Bytes;
+use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
 
 use crate::BatchError;
 use crate::limits::ZSTD_WINDOW_LOG;
@@ -35,6 +36,27 @@ impl Compression {
         let all = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
         let known = all.get(usize::from(id)).copied();
         known.ok_or(BatchError::UnknownCompression(id))
+    }
+
+    /// Compresses at a fast level, in the framing that every consumer reads.
+    pub(crate) fn compress(self, records: &[u8]) -> io::Result<Vec<u8>> {
+        match self {
+            Self::None => Ok(records.to_vec()),
+            Self::Gzip => {
+                let mut encoder =
+                    flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+                encoder.write_all(records)?;
+                encoder.finish()
+            }
+            Self::Snappy => Ok(snap::raw::Encoder::new().compress_vec(records)?),
+            Self::Lz4 => {
+                let frame = FrameInfo::new().block_size(BlockSize::Max64KB);
+                let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
+                encoder.write_all(records)?;
+                Ok(encoder.finish()?)
+            }
+            Self::Zstd => zstd::bulk::compress(records, 1),
+        }
     }
 
     pub(super) fn decompress(self, payload: &Bytes, limit: usize) -> Result<Bytes, BatchError> {

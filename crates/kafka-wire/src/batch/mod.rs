@@ -197,6 +197,20 @@ impl Batch {
         Records::new(self, self.compression.decompress(&self.payload, limit)?)
     }
 
+    /// An uncompressed batch with its records compressed, if that makes it smaller.
+    #[must_use]
+    pub fn compressed(self, compression: Compression) -> Self {
+        debug_assert_eq!(self.compression, Compression::None);
+        match compression.compress(&self.payload) {
+            Ok(payload) if payload.len() < self.payload.len() => Self {
+                compression,
+                payload: payload.into(),
+                ..self
+            },
+            _ => self,
+        }
+    }
+
     fn split_from(bytes: &mut Bytes) -> Result<Self, BatchError> {
         let remaining = bytes.len();
         let truncated = |needed| BatchError::Truncated { needed, remaining };

@@ -1,6 +1,7 @@
 //! Fetch, ListOffsets and OffsetForLeaderEpoch.
 
 use bytes::Bytes;
+use uuid::Uuid;
 
 use crate::ErrorCode;
 use crate::declare::messages;
@@ -8,7 +9,7 @@ use crate::declare::messages;
 messages! {
     /// Reads records.
     FetchRequest {
-        replica_id: i32 = -1,
+        replica_id: i32 [0..=14] = -1,
         max_wait_ms: i32,
         min_bytes: i32,
         max_bytes: i32 = i32::MAX,
@@ -22,7 +23,8 @@ messages! {
     }
     /// The partitions to read of one topic.
     FetchRequestTopic {
-        topic: String,
+        topic: String [0..=12],
+        topic_id: Uuid [13..],
         partitions: Vec<FetchRequestPartition>,
     }
     /// Where to read one partition, and how much.
@@ -36,7 +38,8 @@ messages! {
     }
     /// Partitions that leave a fetch session.
     FetchRequestForgottenTopic {
-        topic: String,
+        topic: String [0..=12],
+        topic_id: Uuid [13..],
         partitions: Vec<i32>,
     }
     /// The records of each partition.
@@ -48,7 +51,8 @@ messages! {
     }
     /// The records of one topic.
     FetchResponseTopic {
-        topic: String,
+        topic: String [0..=12],
+        topic_id: Uuid [13..],
         partitions: Vec<FetchResponsePartition>,
     }
     /// The records and offsets of one partition.

@@ -6,6 +6,7 @@
 mod account;
 mod caller;
 mod connections;
+mod converted;
 mod decoded;
 mod decompression;
 mod ledger;
@@ -18,6 +19,7 @@ use pilgrimage_core::types::memory::MemoryPlan;
 
 pub use account::{Account, Part, PartUsage, Unit};
 pub use connections::{Connection, Connections, Slot, TooManyConnections};
+pub use converted::ConvertedBatches;
 pub(crate) use decoded::record_memory;
 pub use decoded::{DECODED_RECORD_BYTES, header_memory};
 pub use decompression::Decompression;
@@ -47,6 +49,8 @@ pub struct Budgets {
     pub reads: ReadBudget,
     /// For responses that clients have not read yet.
     pub responses: Budget,
+    /// Keeps batches that were compressed for Kafka consumers.
+    pub converted: ConvertedBatches,
 }
 
 impl Budgets {
@@ -54,6 +58,8 @@ impl Budgets {
         let account = Account::new(plan);
         let open = |name, exhausted, bytes| account.open(Part::memory(name, exhausted), bytes);
         let decompression = Decompression::new(&account, plan);
+        // A memory limit has nothing to spare, so the cache then takes from the responses that it is for.
+        let spared = plan.limit().map(|_| plan.responses() / 16);
         Self {
             plan,
             connections: Connections::new(&account, plan),
@@ -64,7 +70,12 @@ impl Budgets {
             decoded: open("decoded", Exhausted::Requests, plan.decoded()),
             reads: ReadBudget::new(&account, plan, decompression.clone()),
             decompression,
-            responses: open("responses", Exhausted::Responses, plan.responses()),
+            responses: open(
+                "responses",
+                Exhausted::Responses,
+                plan.responses() - spared.unwrap_or(0),
+            ),
+            converted: ConvertedBatches::new(&account, spared.unwrap_or(CONVERTED_BYTES)),
             account,
         }
     }
@@ -83,6 +94,8 @@ fn count(name: &'static str) -> Part {
     }
 }
 
+/// The size of [`ConvertedBatches`] without a memory limit.
+const CONVERTED_BYTES: usize = 64 * 1024 * 1024;
 /// How long a read waits for its share of the response budget.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Under a memory limit, how long a small request waits behind large ones.

@@ -91,6 +91,15 @@ impl LocalTopics {
             .map(LocalTopic)
     }
 
+    /// Catches up with the metadata if one of these ids is unknown: another node may have only just created its topic.
+    pub async fn learn_of(&self, mut ids: impl Iterator<Item = TopicId>) {
+        if ids.any(|id| self.node.topic_by_id(id).is_none())
+            && Box::pin(self.reader.catch_up_metadata()).await
+        {
+            Box::pin(self.node.settle()).await;
+        }
+    }
+
     /// The settings of a topic that is created now without any.
     pub fn defaults(&self) -> TopicConfig {
         self.topics.defaults().into()

@@ -171,7 +171,9 @@ async fn every_reader_gets_the_same_records_also_with_encryption_a_schema_and_co
             let compact = http.request(Method::POST, &format!("/v1/topics/{topic}/compact"));
             compact.send().await.unwrap().error_for_status().unwrap();
         }
-        assert_eq!(values(&kafka.fetch("squeezed", 0).await).len(), 25);
+        let compacted = kafka.fetch("squeezed", 0).await;
+        assert_eq!(values(&compacted).len(), 25);
+        assert!(codecs(&compacted).iter().all(|it| *it == Compression::Zstd));
         let expected = readings(&server, "plainly", "after").await;
         assert_eq!(readings(&server, "squeezed", "after").await, expected);
     }
@@ -187,9 +189,9 @@ async fn a_client_gets_only_the_codecs_that_it_is_known_to_have() {
     let all = messages(&kafka.fetch("t", 0).await);
     for (software, expected) in [
         ("confluent-kafka-python", &CODECS[..]),
-        ("librdkafka", &[None, Snappy, Lz4, None]),
-        ("apache-kafka-java", &[Gzip, None, Lz4, None]),
-        ("kafka-python", &[None]),
+        ("librdkafka", &[Lz4, Snappy, Lz4, Lz4]),
+        ("apache-kafka-java", &[Gzip, Gzip, Lz4, Gzip]),
+        ("kafka-python", &[Gzip; 4]),
         ("", &[None]),
     ] {
         let fetched = client(&server, software).await.fetch("t", 0).await;
@@ -200,7 +202,8 @@ async fn a_client_gets_only_the_codecs_that_it_is_known_to_have() {
         );
     }
     let converted = r#"pilgrimage_kafka_converted_batches_total{on="fetch"}"#;
-    assert_eq!(server.metric(converted).await, 12);
+    // Two to lz4, three to gzip, and four that are sent uncompressed.
+    assert_eq!(server.metric(converted).await, 9);
 
     assert_eq!(
         codecs(&fetched(kafka.call_in(10, &fetch("t", 0, 0)).await)),
@@ -210,6 +213,20 @@ async fn a_client_gets_only_the_codecs_that_it_is_known_to_have() {
         .call(&edit("t", &[("compression.type", 0, Some("uncompressed"))]))
         .await;
     assert_eq!(codecs(&kafka.fetch("t", 0).await), [None]);
+}
+
+#[tokio::test]
+async fn with_the_setting_every_client_gets_the_codec_of_the_producer_or_the_topic() {
+    let server = Server::start_in(tempfile::tempdir().unwrap(), &["--kafka-fetch-as-stored"]).await;
+    server.http.topic("t", &[]).await;
+    let mut kafka = client(&server, "").await;
+    fill(&mut kafka, "t", true).await;
+    assert_eq!(codecs(&kafka.fetch("t", 0).await), CODECS);
+    kafka
+        .call(&edit("t", &[("compression.type", 0, Some("snappy"))]))
+        .await;
+    let mut java = client(&server, "apache-kafka-java").await;
+    assert_eq!(codecs(&java.fetch("t", 0).await), [Compression::Snappy; 4]);
 }
 
 #[tokio::test]
@@ -224,12 +241,10 @@ async fn a_topic_with_a_codec_is_fetched_with_no_other() {
         kafka.call(&set).await;
         let fetched = kafka.fetch("t", 0).await;
         assert_eq!(messages(&fetched), all, "{name}");
-        let mut codecs = codecs(&fetched);
-        codecs.retain(|it| *it != Compression::None);
-        codecs
+        codecs(&fetched)
     };
     for (name, codec) in ["gzip", "snappy", "lz4", "zstd"].into_iter().zip(CODECS) {
-        assert_eq!(compressed(name).await, [codec]);
+        assert_eq!(compressed(name).await, [codec; 4]);
     }
     assert_eq!(compressed("producer").await, CODECS);
 }
@@ -278,7 +293,7 @@ async fn reads_keep_to_their_limits_and_return_no_deleted_record() {
     let fetched = kafka.fetch("t", 4).await;
     assert_eq!(
         (codecs(&fetched), &messages(&fetched)[..]),
-        (vec![None, Snappy, Lz4, Zstd], &all[4..])
+        (vec![Zstd, Snappy, Lz4, Zstd], &all[4..])
     );
 }
 

@@ -126,6 +126,7 @@ async fn a_session_names_only_partitions_with_news() {
         .push(FetchRequestForgottenTopic {
             topic: "t".into(),
             partitions: vec![0, 9],
+            ..Default::default()
         });
     assert_eq!(session.named(request).await, [0; 0]);
 

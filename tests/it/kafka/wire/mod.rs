@@ -22,6 +22,7 @@ mod resends;
 pub(crate) mod security;
 mod starts;
 mod tiering;
+mod topic_ids;
 mod transactions;
 mod trims;
 mod uncommitted;

@@ -110,7 +110,7 @@ fn replicated() -> Value {
 #[tokio::test]
 #[ignore = "soak: a real client covers the usual path"]
 async fn a_follower_serves_what_is_committed_and_leaves_every_verdict_to_the_leader() {
-    let scene = Scene::new(&[], replicated()).await;
+    let scene = Scene::new(&["--kafka-read-uncommitted"], replicated()).await;
     let (http, back) = (scene.cluster.caller(scene.leader), (0, scene.leader_id));
     scene.write("k", "a").await;
     scene.write("k", "b").await;
@@ -167,6 +167,34 @@ async fn a_follower_serves_what_is_committed_and_leaves_every_verdict_to_the_lea
         assert_eq!(producer.produce("t", "k", value).await, 0);
         producer.kafka = coordinator;
         scene.follower_serves(0, &["a", "b"]).await;
+        let uncommitted = FetchRequest {
+            isolation_level: 0,
+            ..scene.request(2)
+        };
+        wait_until("the open record", || async {
+            let fetched = fetched(scene.connect(scene.near).await.call(&uncommitted).await);
+            outcome(&fetched) == SERVED && values(&fetched).iter().any(|it| it == value)
+        })
+        .await;
+        if !commits {
+            // The second fetch comes late enough for the follower to compare its end with the leader's.
+            let waiting = FetchRequest {
+                max_wait_ms: 2_100,
+                ..scene.request(2)
+            };
+            wait_until(
+                "a consumer that stays behind an open transaction",
+                || async {
+                    let mut follower = scene.connect(scene.near).await;
+                    let first = outcome(&fetched(follower.call(&waiting).await));
+                    (
+                        first,
+                        outcome(&fetched(follower.call(&scene.request(2)).await)),
+                    ) == (SERVED, SERVED)
+                },
+            )
+            .await;
+        }
         assert_eq!(producer.end(commits).await, 0);
     }
     scene.follower_serves(0, &["a", "b", "committed"]).await;
@@ -189,7 +217,9 @@ async fn a_follower_serves_what_is_committed_and_leaves_every_verdict_to_the_lea
     patch.send().await.unwrap().error_for_status().unwrap();
     scene.cluster.told(&["topic", "compact", "t"]);
     scene.follower_serves(1, &["committed", "c"]).await;
-    let of_leader = scene.connect(scene.leader).await.fetch("t", 1).await;
+    let mut without_rack = scene.request(1);
+    without_rack.rack_id.clear();
+    let of_leader = fetched(scene.connect(scene.leader).await.call(&without_rack).await);
     assert_eq!(
         messages(&scene.fetch(scene.near, 1).await),
         messages(&of_leader)

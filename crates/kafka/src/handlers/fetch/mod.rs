@@ -12,13 +12,14 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
+use uuid::Uuid;
 
 use self::racks::Moves;
 use self::read_ahead::ReadAhead;
 use self::session::FetchSession;
 use super::{Call, Reply};
 use crate::admit::BRIEF_DELAY;
-use crate::codecs::Codecs;
+use crate::codecs::{Codecs, Offer};
 use crate::configs::topic_codec;
 use crate::epochs;
 use crate::error::Failure;
@@ -26,13 +27,14 @@ use crate::frames::Closed;
 use crate::limits::{FETCH_BYTES, FETCH_WAIT, SHORTAGE_TIMEOUT};
 use crate::records::{Excerpt, Written};
 use crate::telemetry::count_converted;
-use pilgrimage_broker::LedPartition;
 use pilgrimage_broker::budget::{
-    BRIEF_TIMEOUT, Budget, Decompression, RESPONSE_TIMEOUT, ReadBudget, SMALL_BYTES, Share,
+    BRIEF_TIMEOUT, Budget, ConvertedBatches, Decompression, RESPONSE_TIMEOUT, ReadBudget,
+    SMALL_BYTES, Share,
 };
+use pilgrimage_broker::{LedPartition, LocalTopic};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::record::kafka;
-use pilgrimage_core::types::{NodeId, Offset};
+use pilgrimage_core::record::largest_compressed;
+use pilgrimage_core::types::{NodeId, Offset, TopicId};
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::{
     FetchRequest, FetchRequestPartition, FetchResponse, FetchResponsePartition, FetchResponseTopic,
@@ -40,6 +42,9 @@ use pilgrimage_kafka_wire::messages::{
 
 /// Clients of earlier versions, such as kafka-go and kafka-python 2.0, rewind or crash on a batch without records.
 const EMPTY_BATCH_VERSION: i16 = 11;
+
+/// From this version, requests name topics by their ids (KIP-516).
+const TOPIC_ID_VERSION: i16 = 13;
 
 /// What clients fetch of a partition by default. So much is converted without a second trip to a blocking thread.
 const INLINE_FETCH_BYTES: usize = 1024 * 1024;
@@ -69,6 +74,8 @@ struct Cursor {
     /// The client's isolation level.
     reads_committed: bool,
     codecs: Codecs,
+    /// See [`Options::fetch_as_stored`](crate::Options::fetch_as_stored).
+    as_stored: bool,
     /// The limit that the client has given for the whole response.
     response_max_bytes: usize,
     /// The end of the log for this client at the last read.
@@ -79,6 +86,15 @@ struct Cursor {
 
 /// A partition's index, and its cursor unless it is not served.
 type Part = (i32, Result<Cursor, Refusal>);
+
+/// A topic as a request names it. Depending on the version, the name or the id is empty.
+#[derive(Clone, PartialEq, Eq)]
+struct Named {
+    name: String,
+    id: Uuid,
+}
+
+type Topic = (Named, Vec<Part>);
 
 /// Why a partition is not served.
 enum Refusal {
@@ -98,8 +114,11 @@ struct Total<'a> {
     memory: &'a Budget,
     reads: &'a ReadBudget,
     decompression: &'a Decompression,
+    converted: &'a ConvertedBatches,
     share: Share,
     bytes: usize,
+    /// See [`Written::recompressed_bytes`]. It bounds the work for records that compress very well.
+    recompressed_bytes: usize,
     max_bytes: usize,
     /// No further partition is read, for lack of space or memory.
     is_full: bool,
@@ -113,7 +132,11 @@ pub(super) async fn fetch(
     kept: &mut Fetches,
 ) -> Result<Reply, Closed> {
     let max_partitions = session::max_partitions(call.features.budgets.is_limited());
-    if let Err(error_code) = kept.session.expand(&mut request, random_id, max_partitions) {
+    let by_id = TOPIC_ID_VERSION <= call.header.version;
+    if let Err(error_code) = kept
+        .session
+        .expand(&mut request, by_id, random_id, max_partitions)
+    {
         return call.respond(FetchResponse {
             error_code,
             ..FetchResponse::default()
@@ -126,8 +149,16 @@ pub(super) async fn fetch(
     let is_near = rack.is_some_and(|it| call.topics().is_in_rack(it));
     let (codecs, max_bytes) = (kept.codecs, size(request.max_bytes));
     let (mut topics, mut progress) = (Vec::new(), Vec::new());
+    if by_id {
+        let ids = request.topics.iter().map(|it| TopicId(it.topic_id));
+        call.topics().learn_of(ids).await;
+    }
     for wanted in request.topics {
-        let topic = call.topic(Operation::Read, &wanted.topic).await;
+        let (name, id) = (wanted.topic, wanted.topic_id);
+        let topic = match by_id {
+            true => readable_by_id(&call, TopicId(id)).await,
+            false => call.topic(Operation::Read, &name).await,
+        };
         let mut parts: Vec<Part> = Vec::with_capacity(wanted.partitions.len());
         for at in wanted.partitions {
             let open = |it| Cursor::new(&call, it, &at, codecs, max_bytes, reads_committed);
@@ -143,7 +174,7 @@ pub(super) async fn fetch(
         }
         let first = parts.iter().find_map(|(_, cursor)| cursor.as_ref().ok());
         progress.extend(first.map(|cursor| cursor.partition.progress()));
-        topics.push((wanted.topic, parts));
+        topics.push((Named { name, id }, parts));
     }
     match rack {
         Some(_) if is_near => {
@@ -159,6 +190,8 @@ pub(super) async fn fetch(
     let mut total = Total {
         reads,
         decompression: &budgets.decompression,
+        converted: &budgets.converted,
+        recompressed_bytes: 0,
         memory: &memory,
         share: Share::default(),
         bytes: 0,
@@ -197,12 +230,27 @@ pub(super) async fn fetch(
     let brokers = LazyCell::new(|| call.brokers());
     let broker_id = |node| brokers.reachable(node).map(|(id, _)| id);
     let responses = topics.into_iter().map(|(topic, parts)| FetchResponseTopic {
-        topic,
+        topic: topic.name,
+        topic_id: topic.id,
         partitions: parts.into_iter().map(|it| respond(it, broker_id)).collect(),
     });
     let reply = call.respond(kept.session.respond(responses.collect()))?;
     let share = total.share;
     Ok(Reply { share, ..reply })
+}
+
+/// As in Kafka, a caller without the right is told so, and not that the id is unknown: clients would retry that.
+async fn readable_by_id(call: &Call<'_>, id: TopicId) -> Result<LocalTopic, Failure> {
+    let unknown = || {
+        Failure::new(
+            ErrorCode::UNKNOWN_TOPIC_ID,
+            "there is no topic with this id",
+        )
+    };
+    let topic = call.topics().by_id(id).ok_or_else(unknown)?;
+    let resource = Resource::Topic(topic.entry().name.clone());
+    call.authorize(Operation::Read, &resource).await?;
+    Ok(topic)
 }
 
 fn random_id() -> i32 {
@@ -221,7 +269,7 @@ async fn any_changed(all: &mut [watch::Receiver<u64>]) {
 }
 
 /// A right may be revoked during the wait.
-async fn recheck_rights(call: &Call<'_>, topics: &mut [(String, Vec<Part>)]) {
+async fn recheck_rights(call: &Call<'_>, topics: &mut [Topic]) {
     for (_, parts) in topics.iter_mut().filter(|_| call.user().is_some()) {
         let Some(cursor) = parts.iter().find_map(|(_, cursor)| cursor.as_ref().ok()) else {
             continue;
@@ -235,7 +283,7 @@ async fn recheck_rights(call: &Call<'_>, topics: &mut [(String, Vec<Part>)]) {
     }
 }
 
-async fn read_all(topics: &mut [(String, Vec<Part>)], total: &mut Total<'_>) {
+async fn read_all(topics: &mut [Topic], total: &mut Total<'_>) {
     for (_, parts) in topics {
         for (_, part) in parts {
             if let Ok(cursor) = part
@@ -303,6 +351,7 @@ impl Cursor {
             takes_empty_batch: EMPTY_BATCH_VERSION <= call.header.version,
             reads_committed,
             codecs,
+            as_stored: call.session.shared.options.fetch_as_stored,
             response_max_bytes,
             end: partition.known_end(),
             partition,
@@ -353,15 +402,16 @@ impl Cursor {
         // Compaction may have removed the marker at the log's end, which clients need to commit up to there.
         let lacks_marker = self.end == next && self.partition.log().may_have_purged_markers();
         // A compressed batch cannot be stretched over a gap behind it, so the client must take an empty one.
-        let codecs = if self.takes_empty_batch && kafka::has_payloads(&fetched.batches) {
+        let offer = if self.takes_empty_batch && largest_compressed(&fetched.batches) != 0 {
             let setting = self.partition.topic().entry().settings.compression;
-            topic_codec(setting, self.partition.kafka_configs())
-                .map_or(self.codecs, |codec| self.codecs.within(codec))
+            let of_topic = topic_codec(setting, self.partition.kafka_configs());
+            self.codecs.offer(of_topic, self.as_stored)
         } else {
-            Codecs::default()
+            Offer::default()
         };
         let excerpt = Excerpt {
-            codecs,
+            offer,
+            max_recompressed_bytes: FETCH_BYTES.saturating_sub(total.recompressed_bytes),
             partition_max_bytes: self.max_bytes,
             response_max_bytes: self.response_max_bytes,
             batches: fetched.batches,
@@ -377,28 +427,29 @@ impl Cursor {
             timestamp_type: self.partition.topic().entry().settings.timestamp_type,
         };
         let before = self.batches.len();
-        let written = self.write(excerpt, total.decompression).await?;
+        let written = self.write(excerpt, total).await?;
         count_converted("fetch", written.converted);
         (self.next, self.records) = (written.next, self.records + written.records);
         total.bytes += self.batches.len() - before;
         total.is_due |= written.next < fetched.high_watermark;
         total.is_full |= written.next < next && limit == total_left;
+        total.recompressed_bytes += written.recompressed_bytes;
+        total.is_full |= FETCH_BYTES <= total.recompressed_bytes;
         Ok(())
     }
 
-    async fn write(
-        &mut self,
-        excerpt: Excerpt,
-        decompression: &Decompression,
-    ) -> Result<Written, Failure> {
-        let turn = decompression.take(excerpt.largest_decompressed()).await;
+    async fn write(&mut self, excerpt: Excerpt, total: &Total<'_>) -> Result<Written, Failure> {
+        let turn = total
+            .decompression
+            .take(excerpt.largest_decompressed())
+            .await;
         if excerpt.work() <= INLINE_FETCH_BYTES {
-            return excerpt.write(&mut self.batches);
+            return excerpt.write(&mut self.batches, total.converted);
         }
-        let mut batches = std::mem::take(&mut self.batches);
+        let (mut batches, cache) = (std::mem::take(&mut self.batches), total.converted.clone());
         let write = tokio::task::spawn_blocking(move || {
             let _turn = turn;
-            (excerpt.write(&mut batches), batches)
+            (excerpt.write(&mut batches, &cache), batches)
         });
         let failed = |error| Failure::new(ErrorCode::REQUEST_TIMED_OUT, error);
         let (written, batches) = write.await.map_err(failed)?;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::{Call, Cursor, Part, Refusal};
+use super::{Call, Cursor, Refusal, Topic};
 use crate::epochs;
 use crate::error::Failure;
 use pilgrimage_broker::{LedPartition, LocalTopic};
@@ -45,7 +45,7 @@ impl Moves {
         &mut self,
         call: &Call<'_>,
         rack: &str,
-        topics: &mut [(String, Vec<Part>)],
+        topics: &mut [Topic],
         max_partitions: usize,
     ) {
         let (now, brokers) = (Instant::now(), LazyCell::new(|| call.brokers()));
@@ -86,11 +86,7 @@ impl Moves {
 
     /// As a follower, gives up the partitions whose commits it has missed. It stays in sync while nothing is written, even
     /// if it cannot reach the leader.
-    pub(super) async fn release_stalled(
-        &mut self,
-        topics: &mut [(String, Vec<Part>)],
-        max_partitions: usize,
-    ) {
+    pub(super) async fn release_stalled(&mut self, topics: &mut [Topic], max_partitions: usize) {
         let (now, earlier) = (Instant::now(), std::mem::take(&mut self.hidden));
         let mut checks = Vec::new();
         for (_, part) in topics.iter_mut().flat_map(|(_, parts)| parts) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use super::{Cursor, Part, Total};
+use super::{Cursor, Topic, Total};
 use crate::limits::SMALL_FRAME_BYTES;
 use pilgrimage_broker::budget::{Budgets, Share};
 use pilgrimage_core::types::{LeaderEpoch, Offset, Partition, TopicId};
@@ -70,7 +70,7 @@ impl Position {
 
 impl ReadAhead {
     /// Notes where the consumer of this response will continue.
-    pub(super) fn plan(&mut self, topics: &[(String, Vec<Part>)], total: &Total<'_>) {
+    pub(super) fn plan(&mut self, topics: &[Topic], total: &Total<'_>) {
         let has_backlog = total.is_due || total.is_full;
         if !has_backlog || total.bytes <= SMALL_FRAME_BYTES {
             return;
@@ -111,7 +111,7 @@ impl ReadAhead {
     }
 
     /// Gives a new fetch what was read for it, and drops the rest.
-    pub(super) fn hand_over(&mut self, topics: &mut [(String, Vec<Part>)], total: &mut Total<'_>) {
+    pub(super) fn hand_over(&mut self, topics: &mut [Topic], total: &mut Total<'_>) {
         let Some(mut prepared) = self.prepared.take() else {
             return;
         };
@@ -167,6 +167,8 @@ impl Plan {
             memory,
             reads: &budgets.reads,
             decompression: &budgets.decompression,
+            converted: &budgets.converted,
+            recompressed_bytes: 0,
             // With a share, reads do not wait for this budget.
             share: memory.try_take(1).ok()?,
             bytes: 0,

@@ -3,6 +3,9 @@
 //! A session belongs to its connection, so it needs no eviction and no check of its owner. After a reconnect the client
 //! is told that it is gone, and starts another.
 
+use uuid::Uuid;
+
+use super::Named;
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::{
     FetchRequest, FetchRequestPartition, FetchRequestTopic, FetchResponse, FetchResponseTopic,
@@ -21,12 +24,14 @@ pub(super) fn max_partitions(is_memory_limited: bool) -> usize {
 pub(super) struct FetchSession {
     id: i32,
     next_epoch: i32,
+    /// Whether its requests name topics by their ids.
+    by_id: bool,
     /// In the order in which they are read.
     entries: Vec<Entry>,
 }
 
 struct Entry {
-    topic: String,
+    topic: Named,
     wanted: FetchRequestPartition,
     /// The high watermark, last stable offset and log start that the client knows.
     told: Option<[i64; 3]>,
@@ -37,6 +42,7 @@ impl FetchSession {
     pub(super) fn expand(
         &mut self,
         request: &mut FetchRequest,
+        by_id: bool,
         new_id: impl FnOnce() -> i32,
         max_partitions: usize,
     ) -> Result<(), ErrorCode> {
@@ -47,7 +53,9 @@ impl FetchSession {
             if request.session_epoch != 0 || !self.update(request, max_partitions) {
                 return Ok(());
             }
-            self.id = new_id();
+            (self.id, self.by_id) = (new_id(), by_id);
+        } else if request.session_id == self.id && by_id != self.by_id {
+            return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
         } else if request.session_id == self.id && request.session_epoch != self.next_epoch {
             return Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH);
         } else if request.session_id != self.id || !self.update(request, max_partitions) {
@@ -57,7 +65,8 @@ impl FetchSession {
         let runs = self.entries.chunk_by(|a, b| a.topic == b.topic);
         request.topics = runs
             .map(|run| FetchRequestTopic {
-                topic: run[0].topic.clone(),
+                topic: run[0].topic.name.clone(),
+                topic_id: run[0].topic.id,
                 partitions: run.iter().map(|entry| entry.wanted.clone()).collect(),
             })
             .collect();
@@ -66,33 +75,38 @@ impl FetchSession {
 
     /// Applies the changes of a request. Returns false, and ends the session, if that would be too large.
     fn update(&mut self, request: &FetchRequest, max_partitions: usize) -> bool {
-        let named = request
-            .topics
-            .iter()
-            .flat_map(|it| it.partitions.iter().map(|wanted| (&it.topic, wanted)));
-        let forgotten = request
-            .forgotten_topics_data
-            .iter()
-            .flat_map(|it| it.partitions.iter().map(|index| (&it.topic, *index)));
+        let named = request.topics.iter().flat_map(|it| {
+            it.partitions
+                .iter()
+                .map(|wanted| (&it.topic, it.topic_id, wanted))
+        });
+        let forgotten = request.forgotten_topics_data.iter().flat_map(|it| {
+            it.partitions
+                .iter()
+                .map(|index| (&it.topic, it.topic_id, *index))
+        });
         if named.clone().count().max(forgotten.clone().count()) <= max_partitions
             && request
                 .topics
                 .iter()
                 .all(|it| it.topic.len() <= MAX_NAME_BYTES)
         {
-            for (topic, wanted) in named {
+            for (name, id, wanted) in named {
                 let wanted = wanted.clone();
-                match self.find(topic, wanted.partition) {
+                match self.find(name, id, wanted.partition) {
                     Some(at) => self.entries[at].wanted = wanted,
                     None => self.entries.push(Entry {
-                        topic: topic.clone(),
+                        topic: Named {
+                            name: name.clone(),
+                            id,
+                        },
                         wanted,
                         told: None,
                     }),
                 }
             }
-            for (topic, index) in forgotten {
-                if let Some(at) = self.find(topic, index) {
+            for (name, id, index) in forgotten {
+                if let Some(at) = self.find(name, id, index) {
                     self.entries.remove(at);
                 }
             }
@@ -104,10 +118,10 @@ impl FetchSession {
         false
     }
 
-    fn find(&self, topic: &str, index: i32) -> Option<usize> {
-        self.entries
-            .iter()
-            .position(|it| it.wanted.partition == index && it.topic == topic)
+    fn find(&self, name: &str, id: Uuid, index: i32) -> Option<usize> {
+        self.entries.iter().position(|it| {
+            it.wanted.partition == index && it.topic.id == id && it.topic.name == name
+        })
     }
 
     /// The response to the last expanded request, given that to each of its partitions in order.
