@@ -3,12 +3,14 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
+use super::access::admin_of;
 use super::cluster::runner_of;
 use super::{numbered, path};
 use crate::queues::timers::fully_replicated;
 use crate::support::caller::Caller;
 use crate::support::cluster::{Cluster, replicated};
 use crate::support::receiver::{Receiver, status};
+use crate::support::server::{NODE_ID, start_node};
 use crate::support::{Node, wait_until};
 
 const REFUSAL: &str = "the endpoint responded 422 Unprocessable Entity";
@@ -75,8 +77,9 @@ async fn attempts_outlast_a_kill_and_belong_to_their_subscription() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn retention_bounds_the_attempts_and_accepted_ones_push_out_no_failure() {
-    let (node, receiver) = (Node::start().await, receiver());
-    let caller = Caller::anonymous(&node);
+    let (dir, receiver) = (tempfile::tempdir().unwrap(), receiver());
+    let node = start_node(dir.path(), NODE_ID, &["--push-allow", "127.0.0.1"]).await;
+    let caller = admin_of(&node).await;
     caller.topic("t", &[]).await;
     let settings = json!({"backoff": "1h"});
     caller.subscribe("t", &receiver, settings).await.success();
