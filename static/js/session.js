@@ -33,8 +33,8 @@ export const isAdmin = () => current === null || current.roles.includes("admin")
  * @param {string} name
  */
 export function may(operation, resource, name) {
-  if (resource === "topic" && (name === "__groups" || name === "__audit")) {
-    const isOpen = operation === "read" || (operation === "alter" && name === "__audit");
+  if (resource === "topic" && ["__groups", "__audit", "__pilgrimage_attempts"].includes(name)) {
+    const isOpen = operation === "read" || (operation === "alter" && name !== "__groups");
     if (!isOpen || !isAdmin()) return false;
   }
   if (current?.rules === undefined) return true;

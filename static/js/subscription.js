@@ -3,7 +3,7 @@
 import { keySearch } from "./by_key.js";
 import { deletionDialog, formDialog } from "./dialog.js";
 import { single } from "./directory.js";
-import { button, denied, failure, h, notice, setText, table, tile, toast } from "./dom.js";
+import { button, denied, failure, h, notice, setText, tile, toast } from "./dom.js";
 import { findingsList } from "./findings.js";
 import { amount, compact, count, plural, shortTime } from "./format.js";
 import { healthFindings } from "./health.js";
@@ -11,12 +11,12 @@ import { letterList, letterOf } from "./letters.js";
 import { may, user } from "./session.js";
 import * as api from "./subscription_api.js";
 import { delayedCard, letterChooser } from "./single_messages.js";
-import { rotateDialog, settingsDialog, settingsList } from "./subscription_forms.js";
+import { attemptsCard, resultOf } from "./subscription_attempts.js";
+import { replayDialog, rotateDialog, settingsDialog, settingsList } from "./subscription_forms.js";
 import { stateOf } from "./subscriptions.js";
 
 /**
  * @typedef {import("./health.js").Health} Health
- * @typedef {import("./subscription_api.js").Attempt} Attempt
  * @typedef {import("./subscription_api.js").Subscription} Subscription
  */
 
@@ -27,8 +27,6 @@ const LETTERS_POLL_MS = 30_000;
 /** A letter is written a moment after its record counts as dead. */
 const LETTER_DELAY_MS = 5000;
 
-const resultOf = (/** @type {Attempt} */ { error, status }) => error ?? `Accepted (${status})`;
-
 /**
  * @param {Subscription} subscription
  * @param {Health | undefined} report
@@ -37,30 +35,6 @@ function findingsOf({ paused_reason: reason, warning }, report) {
   /** @type {Record<string, string | undefined>} */
   const hints = { paused: reason, full: warning, failing: "the endpoint gets one request at a time, and deliveries resume when it accepts one" };
   return healthFindings(report).map((one) => ({ ...one, hint: hints[one.state ?? ""] ?? one.hint }));
-}
-
-function attemptsCard() {
-  const list = table("Recent attempts, newest first", [
-    { label: "Time", text: (/** @type {Attempt} */ one) => shortTime(one.timestamp) },
-    { label: "Record", align: "wrap", text: (/** @type {Attempt} */ one) => `${one.topic}/${one.partition}:${one.offset}${one.records === 1 ? "" : ` and ${count(one.records - 1)} more`}` },
-    { label: "Attempt", align: "end", text: (/** @type {Attempt} */ one) => count(one.attempt) },
-    { label: "Duration", align: "end", text: (/** @type {Attempt} */ one) => `${count(one.duration_ms)} ms` },
-    {
-      label: "Result", align: "main anywhere", text: resultOf,
-      paint: (/** @type {HTMLElement} */ cell, /** @type {Attempt} */ one) => cell.classList.toggle("failed", one.error !== undefined),
-    },
-  ], (/** @type {Attempt} */ one) => `${one.id} ${one.attempt} ${one.timestamp}`);
-  const card = h("div", { class: "card flush scroll attempts" }, list.element);
-  const none = notice("empty", "No attempts yet", "The node that runs the subscription keeps its latest attempts in memory.");
-  return {
-    element: h("section", { class: "section" }, h("h2", {}, "Recent attempts"), card, none),
-    /** @param {Attempt[]} attempts */
-    update(attempts) {
-      list.update(attempts);
-      card.hidden = attempts.length === 0;
-      none.hidden = attempts.length !== 0;
-    },
-  };
 }
 
 /**
@@ -153,7 +127,7 @@ export function subscription(root, signal, name) {
   const lastError = h("p", {});
   const lastErrorHeading = h("h2", {});
   const lastErrorCard = h("section", { class: "card section last-error" }, lastErrorHeading, lastError);
-  const attempts = attemptsCard();
+  const attempts = attemptsCard(name, signal);
   const letters = lettersCard(name, signal, () => load());
   const later = delayedCard("subscriptions", name, signal, () => load());
   const byKey = keySearch("subscriptions", name, signal, () => {
@@ -180,6 +154,8 @@ export function subscription(root, signal, name) {
   };
   const pause = action("Pause", "pause", () => api.pause(name));
   const resume = action("Resume", "play", () => api.resume(name));
+  const retry = action("Retry now", "refresh", () => api.retry(name));
+  const replay = button("Replay", { icon: "send", onclick: () => replayDialog(name, load) });
   const test = action("Send test", "send", async () => {
     const { error, status, duration_ms: ms } = await api.test(name);
     if (error === undefined) toast(`The endpoint accepted the test delivery: status ${status} in ${count(ms)} ms.`);
@@ -199,6 +175,9 @@ export function subscription(root, signal, name) {
   function paint() {
     // The node redacts a subscription for those who may not change it.
     test.hidden = rotate.hidden = change.hidden = current.redacted;
+    const mayResend = !current.redacted && current.topics.every((topic) => may("read", "topic", topic));
+    replay.hidden = !mayResend;
+    retry.hidden = current.redacted || current.state === "paused" || !current.backlog;
     pause.hidden = current.redacted || current.state === "paused";
     resume.hidden = current.redacted || current.state !== "paused";
     deletion.hidden = !may("delete", "group", name) && (current.redacted || current.owner !== user()?.name);
@@ -211,7 +190,7 @@ export function subscription(root, signal, name) {
       setText(lastErrorHeading, `Last error, at ${shortTime(current.last_error.timestamp)}`);
       setText(lastError, resultOf(current.last_error));
     }
-    attempts.update(current.recent_attempts ?? []);
+    attempts.update(current.recent_attempts ?? [], mayResend);
     const list = settingsList(current);
     if (list.textContent !== settings.textContent) settings.replaceChildren(list);
   }
@@ -221,7 +200,7 @@ export function subscription(root, signal, name) {
     noun: "subscription",
     name,
     stateOf,
-    buttons: [pause, resume, test, rotate, deletion],
+    buttons: [pause, resume, retry, replay, test, rotate, deletion],
     body: h("div", {},
       outcome, health.element,
       h("dl", { class: "tiles" }, [backlog, rate, failed, dead].map((one) => one.element)),

@@ -1,4 +1,4 @@
-// A push subscription's settings as a list, and the dialogs that create one, change it and rotate its secret.
+// A push subscription's settings as a list, and the dialogs that create one, change it, replay it and rotate its secret.
 
 import { FormError, formDialog } from "./dialog.js";
 import { button, copyText, field, h, toast } from "./dom.js";
@@ -16,9 +16,10 @@ export const subscriptionHref = (name) => `#/subscriptions/${encodeURIComponent(
 export const endpointOf = ({ url, redacted }) => (redacted ? `${url} (path hidden)` : url);
 
 const readDuration = (/** @type {string} */ text) => `${parseSpan(text)}ms`;
-const giveUpText = (/** @type {number | undefined} */ ms) => (ms === undefined ? "never" : exactSpan(ms));
+const limitText = (/** @type {number | undefined} */ ms) => (ms === undefined ? "never" : exactSpan(ms));
 const NUMBER = { read: readCount, write: String, mode: "numeric" };
 const DURATION = { read: readDuration, write: exactSpan };
+const LIMIT = { read: (/** @type {string} */ text) => (/^never$/i.test(text) ? text : readDuration(text)), write: limitText };
 
 /** @type {any[]} Fields of `settingsForm`. */
 const FIELDS = [
@@ -35,9 +36,9 @@ const FIELDS = [
   {
     name: "give_up_after", label: "Give up after", unset: "never", advanced: true,
     hint: "A record that is undelivered this long after it was due is dead-lettered, also during an outage. Such as 1 d, or “never”.",
-    read: (/** @type {string} */ text) => (/^never$/i.test(text) ? text : readDuration(text)),
-    write: giveUpText,
+    ...LIMIT,
   },
+  { name: "pause_after", label: "Pause after", unset: "never", hint: "The subscription pauses when its endpoint has been down for this long. Such as 3 d, or “never”.", ...LIMIT, advanced: true },
   { name: "backoff", label: "Retry backoff", unset: "1 s", hint: "Doubles with each failed delivery.", ...DURATION, advanced: true },
   { name: "max_backoff", label: "Maximum backoff", unset: "10 m", hint: "The upper limit of the retry backoff.", ...DURATION, advanced: true },
 ];
@@ -67,7 +68,8 @@ export function settingsList(one) {
     ["Records per request", count(one.batch), "batch"],
     ["Timeout", exactSpan(one.timeout_ms), "timeout"],
     ["Maximum deliveries", count(one.max_deliveries), "max_deliveries"],
-    ["Give up after", giveUpText(one.give_up_after_ms), "give_up_after"],
+    ["Give up after", limitText(one.give_up_after_ms), "give_up_after"],
+    ["Pause after", limitText(one.pause_after_ms), "pause_after"],
     ["Retry backoff", `${exactSpan(one.backoff_ms)}, doubled up to ${exactSpan(one.max_backoff_ms)}`, "backoff, max_backoff"],
     ["Extra headers", one.header_count === 0 ? "None" : `${count(one.header_count)}, never shown`, "headers"],
     ["Dead-letter topic", one.dead_letter, "dead_letter"],
@@ -85,8 +87,8 @@ function readFilter(area) {
   const filter = {};
   for (const line of linesOf(area)) {
     const [, kind, value] = /^(\w+)=(.*)$/.exec(line) ?? [];
-    if (kind === "header" || kind === "json") (filter[kind] ??= []).push(value);
-    else if (kind !== "key" && kind !== "text") throw new FormError(`Filter: “${line}” does not start with key=, header=, json= or text=.`, area);
+    if (kind === "header" || kind === "json" || kind === "any_header" || kind === "any_json") (filter[kind] ??= []).push(value);
+    else if (kind !== "key" && kind !== "text") throw new FormError(`Filter: “${line}” does not start with key=, header=, json=, text=, any_header= or any_json=.`, area);
     else if (kind in filter) throw new FormError(`Filter: there can be only one ${kind}= condition.`, area);
     else filter[kind] = value;
   }
@@ -117,11 +119,11 @@ function subscriptionForm(current) {
   const savedFilter = filter.value;
   const headers = area({ name: "headers", placeholder: "Authorization: Bearer …" });
   const settings = current
-    ? settingsForm({ ...current, timeout: current.timeout_ms, backoff: current.backoff_ms, max_backoff: current.max_backoff_ms, give_up_after: current.give_up_after_ms }, FIELDS)
+    ? settingsForm({ ...current, timeout: current.timeout_ms, backoff: current.backoff_ms, max_backoff: current.max_backoff_ms, give_up_after: current.give_up_after_ms, pause_after: current.pause_after_ms }, FIELDS)
     : settingsForm(null, [...FIELDS, ...CREATION_FIELDS]);
   const more = settings.element.querySelector("details");
   more.querySelector(".fields").append(
-    field("Filter", filter, "One condition per line: key=KEY, header=NAME:VALUE, json=/POINTER:JSON or text=TEXT."),
+    field("Filter", filter, "One condition per line: key=KEY, header=NAME:VALUE, json=/POINTER:JSON or text=TEXT. Of the lines with any_header= or any_json=, one each must match."),
     field("Extra headers", headers, `One per line; they are never shown again.${current?.header_count ? " Leave this empty to keep the stored ones, or enter “(none)” to remove them." : ""}`));
   return {
     url,
@@ -221,4 +223,24 @@ export function rotateDialog(name, done) {
       done();
     },
   });
+}
+
+/**
+ * @param {string} name
+ * @param {() => void} done
+ */
+export function replayDialog(name, done) {
+  const since = textInput("since", { required: true, placeholder: "-1h" });
+  formDialog({
+    title: `Replay ${name}?`,
+    intro: "The endpoint gets all records since this time again, each with a new webhook-id.",
+    content: field("Since", since, "Such as -1h, 2026-01-31, 2026-01-31T09:00:00Z or earliest."),
+    action: "Replay",
+    async submit() {
+      await api.replay(name, since.value.trim());
+      toast("The records are sent again.");
+      done();
+    },
+  });
+  since.focus();
 }

@@ -108,6 +108,22 @@ async fn a_subscription_is_managed_in_the_console_and_its_records_stay_text() {
     let redriven = endpoint.request(4).await;
     assert_eq!(redriven.text(), MARKUP);
 
+    browser.click("[name=attempts] [value=failed]", None).await;
+    shows(&browser, ".attempts td.main", &[ERROR]).await;
+    press("Send again").await;
+    confirm("Send again").await;
+    assert_eq!(endpoint.request(5).await.text(), MARKUP);
+    browser
+        .until("return !document.querySelector('dialog')")
+        .await;
+    press("Replay").await;
+    fill(&browser, "since", "-30m").await;
+    confirm("Replay").await;
+    assert_eq!(endpoint.request(6).await.text(), MARKUP);
+    browser
+        .until("return !document.querySelector('dialog')")
+        .await;
+
     // What the form does not show is kept.
     press("Change").await;
     fill(&browser, "concurrency", "2").await;

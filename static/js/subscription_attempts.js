@@ -1,0 +1,113 @@
+// The attempts of a push subscription: the latest ones, and on request those that the cluster keeps.
+
+import { formDialog } from "./dialog.js";
+import { button, failure, h, notice, setText, table, toast } from "./dom.js";
+import { count, shortTime } from "./format.js";
+import * as api from "./subscription_api.js";
+
+/** @typedef {import("./subscription_api.js").Attempt} Attempt */
+
+const PAGE = 50;
+
+export const resultOf = (/** @type {Attempt} */ { error, status }) => error ?? `Accepted (${status})`;
+const placeOf = (/** @type {Attempt} */ { topic = "(deleted)", partition, offset }) => `${topic}/${partition}:${offset}`;
+
+/**
+ * @param {string} name
+ * @param {Attempt} attempt
+ */
+function resendDialog(name, attempt) {
+  formDialog({
+    title: `Send ${placeOf(attempt)} again?`,
+    intro: "The endpoint gets this record once more, with a new webhook-id. The request is not retried.",
+    content: [],
+    action: "Send again",
+    async submit() {
+      const { error, status } = await api.resend(name, attempt);
+      if (error !== undefined) throw new Error(error);
+      toast(`The endpoint accepted the record: status ${status}.`);
+    },
+  });
+}
+
+/**
+ * @param {string} name
+ * @param {AbortSignal} signal
+ */
+export function attemptsCard(name, signal) {
+  /** @type {Attempt[]} */
+  let latest = [];
+  /** @type {Attempt[]} */
+  let kept = [];
+  /** @type {string | undefined} */
+  let token;
+  let [maySend, searches] = [false, 0];
+  const list = table("Attempts, newest first", [
+    { label: "Time", text: (/** @type {Attempt} */ one) => shortTime(one.timestamp) },
+    { label: "Record", align: "wrap", text: (/** @type {Attempt} */ one) => `${placeOf(one)}${one.records === 1 ? "" : ` and ${count(one.records - 1)} more`}` },
+    { label: "Attempt", align: "end", text: (/** @type {Attempt} */ one) => count(one.attempt) },
+    { label: "Duration", align: "end", text: (/** @type {Attempt} */ one) => `${count(one.duration_ms)} ms` },
+    {
+      label: "Result", align: "main anywhere", text: resultOf,
+      paint: (/** @type {HTMLElement} */ cell, /** @type {Attempt} */ one) => cell.classList.toggle("failed", one.error !== undefined),
+    },
+    {
+      label: "Action", align: "end",
+      node: (/** @type {Attempt} */ one) => button("Send again", { "aria-label": `Send again: ${placeOf(one)}`, onclick: () => resendDialog(name, one) }),
+      paint: (/** @type {HTMLElement} */ cell, /** @type {Attempt} */ one) => cell.firstElementChild?.toggleAttribute("hidden", !maySend || one.topic === undefined),
+    },
+  ], (/** @type {Attempt} */ one) => `${one.id} ${one.attempt} ${one.timestamp}`);
+  const choices = { latest: "Latest on this node", all: "History", failed: "History of failures" };
+  const choice = h("select", { name: "attempts", "aria-label": "Which attempts to show", onchange: () => search(undefined) },
+    Object.entries(choices).map(([value, label]) => h("option", { value }, label)));
+  const card = h("div", { class: "card flush scroll attempts" }, list.element);
+  const noneYet = notice("empty", "No attempts yet", "The history also has those from before a restart or a failover.");
+  const remark = h("p", { "aria-live": "polite" });
+  const errors = h("div", {});
+  const older = button("Show older", { hidden: true, onclick: () => search(token) });
+
+  function paint() {
+    const isLive = choice.value === "latest";
+    const shown = isLive ? latest : kept;
+    list.update(shown);
+    card.hidden = shown.length === 0;
+    noneYet.hidden = !isLive || shown.length !== 0;
+    older.hidden = token === undefined;
+  }
+
+  /**
+   * A search may read the whole history, so it runs only on request.
+   * @param {string | undefined} from
+   */
+  async function search(from) {
+    const own = ++searches;
+    if (from === undefined) kept = [];
+    token = undefined;
+    errors.replaceChildren();
+    setText(remark, "");
+    paint();
+    if (choice.value === "latest") return;
+    try {
+      const page = await api.attempts(name, { limit: PAGE, failed: choice.value === "failed" ? "true" : undefined, page_token: from }, signal);
+      if (own !== searches) return;
+      [kept, token] = [[...kept, ...page.attempts], page.next_page_token];
+      if (token === undefined && page.kept_from !== undefined) setText(remark, `Attempts before ${shortTime(page.kept_from)} may be missing.`);
+      else if (kept.length === 0) setText(remark, "The history has no such attempts.");
+      paint();
+    } catch (error) {
+      if (own === searches) errors.replaceChildren(failure("The attempts could not be read", error));
+    }
+  }
+
+  return {
+    element: h("section", { class: "section" }, h("div", { class: "card-head wrap" }, h("h2", {}, "Attempts"), choice), errors, card, noneYet, remark, older),
+    /**
+     * @param {Attempt[]} attempts
+     * @param {boolean} mayResend
+     */
+    update(attempts, mayResend) {
+      [latest, maySend] = [attempts, mayResend];
+      paint();
+    },
+  };
+}
