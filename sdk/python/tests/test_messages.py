@@ -62,6 +62,20 @@ def test_messages_are_found_by_key_and_a_redrive_warns_of_the_rest(client, name,
     assert [(queue.redrive(limit=1), caplog.text.count("dead letters remain")) for _ in range(2)] == [(1, 1), (1, 1)]
 
 
+def test_a_subscription_lists_its_attempts_and_sends_again(client, http, name):
+    hook = client.subscription(name)
+    # The node refuses a POST to this route.
+    assert hook.configure(topics=[name], url=f"{http.base_url}/healthz", backoff="1h", max_deliveries=2, pause_after="1d")["pause_after_ms"] == 86_400_000
+    at = client.publish(name, "a")
+    wait_until(lambda: hook.describe()["counts"]["delayed"] == 1)
+    hook.retry()
+    wait_until(lambda: hook.describe()["counts"]["dead"] == 1)
+    assert hook.resend(name, at.partition, at.offset)["status"] == 405
+    hook.replay("earliest")
+    wait_until(lambda: [it["attempt"] for it in hook.attempts(message=f"{name}/{at.partition}:{at.offset}", since="-1h")] == [1, 1, 2, 1])
+    assert (len(hook.attempts(limit=3, failed=True)), hook.attempts(failed=False)) == (3, [])
+
+
 def test_a_subscription_takes_its_own_description(client, http, name):
     hook = client.subscription(name)
     hook.configure(topics=[name], url=f"{http.base_url}/healthz", give_up_after="1h")

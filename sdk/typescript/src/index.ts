@@ -11,7 +11,7 @@ export type { ReadOptions } from "./reader.js";
 export { TOMBSTONE } from "./records.js";
 export type { HeaderValue, Position, RecordOptions, StoredRecord } from "./records.js";
 export type { ScheduleInfo, ScheduleOptions, Schedules } from "./schedules.js";
-export type { Subscription, SubscriptionInfo, SubscriptionSettings } from "./subscription.js";
+export type { AttemptOptions, DeliveryAttempt, Subscription, SubscriptionInfo, SubscriptionSettings } from "./subscription.js";
 export type { Duration } from "./time.js";
 export type { TopicInfo, Topics, TopicSettings, TopicSummary } from "./topics.js";
 export { Reject, Retry } from "./worker.js";

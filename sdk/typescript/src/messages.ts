@@ -20,7 +20,8 @@ export interface DelayedMessage<T = unknown> extends StoredRecord<T> {
 
 type Letters = ReadonlyArray<wire.DeadLetterId>;
 
-const PAGE_MAX = 1000;
+/** @internal */
+export const PAGE_MAX = 1000;
 
 /** The single messages and dead letters of a queue or a push subscription. */
 export class Messages {

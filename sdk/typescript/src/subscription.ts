@@ -1,19 +1,36 @@
-import { Messages } from "./messages.js";
-import { type Camel, pathOf, toCamel, toSnake } from "./options.js";
+import { Messages, PAGE_MAX } from "./messages.js";
+import { type Camel, integer, onlyOptions, pathOf, toCamel, toSnake } from "./options.js";
 import { type Duration, durationText, startText } from "./time.js";
 import type { Transport } from "./transport.js";
 import type * as wire from "./wire.js";
 
-export interface SubscriptionSettings extends Omit<Camel<wire.SubscriptionPatch>, "timeout" | "backoff" | "maxBackoff" | "giveUpAfter" | "start"> {
+export interface SubscriptionSettings extends Omit<Camel<wire.SubscriptionPatch>, "timeout" | "backoff" | "maxBackoff" | "giveUpAfter" | "pauseAfter" | "start"> {
   timeout?: Duration | undefined;
   backoff?: Duration | undefined;
   maxBackoff?: Duration | undefined;
   /** How long after it was due an undelivered record becomes a dead letter, or `"never"`. */
   giveUpAfter?: Duration | undefined;
+  /** How long the endpoint may be down before the subscription pauses, or `"never"`. */
+  pauseAfter?: Duration | undefined;
   start?: string | Date | undefined;
 }
 
 export type SubscriptionInfo = Camel<wire.Subscription>;
+
+/** One request to an endpoint. It has an `error` unless the endpoint accepted it. */
+export type DeliveryAttempt = Camel<wire.DeliveryAttempt>;
+
+export interface AttemptOptions {
+  limit?: number | undefined;
+  /** Only the attempts of this record, as `TOPIC/PARTITION:OFFSET`. */
+  message?: string | undefined;
+  /** Only the failed attempts, or only the accepted ones. */
+  failed?: boolean | undefined;
+  since?: string | Date | undefined;
+}
+
+/** A node waits up to 10 s for its turn to send, and up to 30 s for the endpoint. */
+const RESEND_WAIT_MS = 40_000;
 
 /** A push subscription, which sends the records of its topics to an HTTP endpoint. */
 export class Subscription extends Messages {
@@ -35,6 +52,7 @@ export class Subscription extends Messages {
       backoff: durationText("backoff", settings.backoff),
       maxBackoff: durationText("maxBackoff", settings.maxBackoff),
       giveUpAfter: settings.giveUpAfter === "never" ? "never" : durationText("giveUpAfter", settings.giveUpAfter),
+      pauseAfter: settings.pauseAfter === "never" ? "never" : durationText("pauseAfter", settings.pauseAfter),
       start: startText(settings.start),
     });
     // The names of headers keep their spelling.
@@ -44,5 +62,37 @@ export class Subscription extends Messages {
   /** The settings, the state and the record counts. */
   async describe(): Promise<SubscriptionInfo> {
     return toCamel(await this.#transport.json<wire.Subscription>("GET", this.#path));
+  }
+
+  /** The newest `limit` kept attempts (default: 100), newest first. */
+  async attempts(options: AttemptOptions = {}): Promise<DeliveryAttempt[]> {
+    onlyOptions(options, ["limit", "message", "failed", "since"]);
+    const { limit = 100, message, failed, since } = options;
+    const found: DeliveryAttempt[] = [];
+    let token: string | undefined;
+    do {
+      const query = { limit: Math.min(limit - found.length, PAGE_MAX), page_token: token, message, failed: failed?.toString(), since: startText(since) };
+      const page: wire.DeliveryAttempts = await this.#transport.json("GET", `${this.#path}/attempts`, { query });
+      found.push(...toCamel(page.attempts));
+      token = page.next_page_token ?? undefined;
+    } while (token && found.length < limit);
+    return found;
+  }
+
+  /** Sends one finished record again, and returns the attempt. Rejects with `ConflictError` if it is pending, cancelled or excluded. */
+  async resend(topic: string, partition: number, offset: number): Promise<DeliveryAttempt> {
+    const place = `${integer("partition", partition, 0, 2 ** 31)}/${integer("offset", offset, 0, Number.MAX_SAFE_INTEGER)}`;
+    const path = `${this.#path}/messages/${encodeURIComponent(topic)}/${place}/resend`;
+    return toCamel(await this.#transport.json<wire.DeliveryAttempt>("POST", path, { unsafe: true, wait: RESEND_WAIT_MS }));
+  }
+
+  /** Sends all records again since a time, such as a `Date`, `"-1h"` or `"earliest"`. */
+  async replay(since: string | Date): Promise<void> {
+    await this.#transport.send("POST", `${this.#path}/replay`, { body: { since: startText(since) }, unsafe: true });
+  }
+
+  /** Ends all backoffs and the endpoint's `Retry-After`, so that the waiting records are sent now. */
+  async retry(): Promise<void> {
+    await this.#transport.send("POST", `${this.#path}/retry`, { unsafe: true });
   }
 }

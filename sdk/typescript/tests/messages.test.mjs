@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { before, describe, test } from "node:test";
 import { Client, NotFoundError, Reject, Retry, TOMBSTONE } from "pilgrimage-client";
-import { collect, fill, http, start, stopNodesAfterwards } from "./support.mjs";
+import { collect, fill, http, start, stopNodesAfterwards, until } from "./support.mjs";
 
 // Outside the project, so that the other suites show that the client works without it.
 const require = createRequire(`${process.env.OPENTELEMETRY}/`);
@@ -53,6 +53,38 @@ describe("single messages and trace context", () => {
     const warn = context.mock.method(console, "warn", () => {});
     assert.deepEqual([await queue.redrive({ max: 1 }), await queue.redrive({ max: 1 })], [1, 1]);
     assert.deepEqual(warn.mock.calls.map((call) => /dead letters remain/.test(call.arguments[0])), [true]);
+  });
+
+  test("a subscription lists its attempts and sends again", async () => {
+    const hook = client.subscription("again");
+    // The node refuses a POST to this route.
+    const created = await hook.configure({ topics: ["again"], url: `${node.url}/healthz`, backoff: "1h", maxDeliveries: 2, pauseAfter: "1d", filter: { anyHeader: ["type:a", "type:b"] } });
+    assert.deepEqual([created.pauseAfterMs, created.filter], [86_400_000, { anyHeader: ["type:a", "type:b"] }]);
+    const { partition, offset } = await client.publish("again", "a", { headers: { type: "b" } });
+    await until("a backoff", async () => (await hook.describe()).counts.delayed === 1);
+    await hook.retry();
+    await until("a dead letter", async () => (await hook.describe()).counts.dead === 1);
+    assert.equal((await hook.resend("again", partition, offset)).status, 405);
+    await hook.replay("earliest");
+    await until("four attempts", async () => (await hook.attempts({ message: `again/${partition}:${offset}`, since: "-1h" })).length === 4);
+    assert.deepEqual((await hook.attempts({ limit: 3, failed: true })).map(({ attempt }) => attempt), [1, 1, 2]);
+    assert.deepEqual(await hook.attempts({ failed: false }), []);
+  });
+
+  test("a subscription lists its attempts and sends again", async () => {
+    const hook = client.subscription("again");
+    // The node refuses a POST to this route.
+    const created = await hook.configure({ topics: ["again"], url: `${node.url}/healthz`, backoff: "1h", maxDeliveries: 2, pauseAfter: "1d", filter: { anyHeader: ["type:a", "type:b"] } });
+    assert.deepEqual([created.pauseAfterMs, created.filter], [86_400_000, { anyHeader: ["type:a", "type:b"] }]);
+    const { partition, offset } = await client.publish("again", "a", { headers: { type: "b" } });
+    await until("a backoff", async () => (await hook.describe()).counts.delayed === 1);
+    await hook.retry();
+    await until("a dead letter", async () => (await hook.describe()).counts.dead === 1);
+    assert.equal((await hook.resend("again", partition, offset)).status, 405);
+    await hook.replay("earliest");
+    await until("four attempts", async () => (await hook.attempts({ message: `again/${partition}:${offset}`, since: "-1h" })).length === 4);
+    assert.deepEqual((await hook.attempts({ limit: 3, failed: true })).map(({ attempt }) => attempt), [1, 1, 2]);
+    assert.deepEqual(await hook.attempts({ failed: false }), []);
   });
 
   test("a subscription takes its own description", async () => {

@@ -22,8 +22,8 @@ from ._sender import Delivery
 from ._subscription import AsyncSubscription
 from ._sync import Client, Group, Messages, Queue, Schedules, Subscription, Topics
 from ._time import Duration
-from ._wire import Queue as QueueInfo
 from ._wire import (
+    DeliveryAttempt,
     QueuePatch,
     QueueSettings,
     Schedule,
@@ -31,6 +31,7 @@ from ._wire import (
     Topic,
     TopicPatch,
 )
+from ._wire import Queue as QueueInfo
 from ._wire import Subscription as SubscriptionInfo
 
 __all__ = [
@@ -48,6 +49,7 @@ __all__ = [
     "ConflictError",
     "Delayed",
     "Delivery",
+    "DeliveryAttempt",
     "Duration",
     "Group",
     "InvalidError",

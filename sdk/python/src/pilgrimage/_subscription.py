@@ -2,10 +2,14 @@
 
 from datetime import timedelta
 from typing import Any, Unpack
+from urllib.parse import quote
 
 from . import _wire
-from ._messages import AsyncMessages
-from ._time import duration_text, start_text
+from ._messages import _PAGE_MAX, AsyncMessages
+from ._time import Start, duration_text, start_text
+
+# A node waits up to 10 s for its turn to send, and up to 30 s for the endpoint.
+_RESEND_TIMEOUT = 45.0
 
 
 class AsyncSubscription(AsyncMessages):
@@ -14,7 +18,7 @@ class AsyncSubscription(AsyncMessages):
     async def configure(self, **settings: Unpack[_wire.SubscriptionPatch]) -> _wire.Subscription:
         """Creates the subscription, or changes the given settings. Only the response that creates it has its `secret`."""
         body: dict[str, Any] = dict(settings)
-        for name in ("timeout", "backoff", "max_backoff", "give_up_after"):
+        for name in ("timeout", "backoff", "max_backoff", "give_up_after", "pause_after"):
             # The settings may be a description with changes, which has these durations in milliseconds.
             if name not in body and isinstance(body.get(f"{name}_ms"), timedelta):
                 body[name] = body[f"{name}_ms"]
@@ -32,3 +36,29 @@ class AsyncSubscription(AsyncMessages):
         """The settings, the state and the record counts."""
         subscription: _wire.Subscription = await self._transport.json("GET", self._route)
         return subscription
+
+    async def attempts(self, *, limit: int = 100, message: str | None = None, failed: bool | None = None, since: Start | None = None) -> list[_wire.DeliveryAttempt]:
+        """The newest `limit` kept attempts, newest first. `message` is `TOPIC/PARTITION:OFFSET`, and `failed` chooses by outcome."""
+        found: list[_wire.DeliveryAttempt] = []
+        wanted = {"message": message, "failed": None if failed is None else str(failed).lower(), "since": None if since is None else start_text(since)}
+        token = None
+        while True:
+            query = {**wanted, "limit": min(limit - len(found), _PAGE_MAX), "page_token": token}
+            page: _wire.DeliveryAttempts = await self._transport.json("GET", f"{self._route}/attempts", query=query)
+            found += page["attempts"]
+            if not (token := page.get("next_page_token")) or len(found) >= limit:
+                return found
+
+    async def resend(self, topic: str, partition: int, offset: int) -> _wire.DeliveryAttempt:
+        """Sends one finished record again, and returns the attempt. Raises `ConflictError` if it is pending, cancelled or excluded."""
+        route = f"{self._route}/messages/{quote(topic, safe='')}/{partition:d}/{offset:d}/resend"
+        attempt: _wire.DeliveryAttempt = await self._transport.json("POST", route, idempotent=False, timeout=_RESEND_TIMEOUT)
+        return attempt
+
+    async def replay(self, since: Start) -> None:
+        """Sends all records again since a time, a `timedelta` ago, or `earliest`."""
+        await self._transport.json("POST", f"{self._route}/replay", {"since": start_text(since)}, idempotent=False)
+
+    async def retry(self) -> None:
+        """Ends all backoffs and the endpoint's `Retry-After`, so that the waiting records are sent now."""
+        await self._transport.json("POST", f"{self._route}/retry", idempotent=False)

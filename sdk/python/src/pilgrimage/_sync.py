@@ -138,6 +138,22 @@ class Subscription(Messages):
         """The settings, the state and the record counts."""
         return finish(self._subscription.describe())
 
+    def attempts(self, *, limit: int = 100, message: str | None = None, failed: bool | None = None, since: Start | None = None) -> list[_wire.DeliveryAttempt]:
+        """The newest `limit` kept attempts, newest first. `message` is `TOPIC/PARTITION:OFFSET`, and `failed` chooses by outcome."""
+        return finish(self._subscription.attempts(limit=limit, message=message, failed=failed, since=since))
+
+    def resend(self, topic: str, partition: int, offset: int) -> _wire.DeliveryAttempt:
+        """Sends one finished record again, and returns the attempt. Raises `ConflictError` if it is pending, cancelled or excluded."""
+        return finish(self._subscription.resend(topic, partition, offset))
+
+    def replay(self, since: Start) -> None:
+        """Sends all records again since a time, a `timedelta` ago, or `earliest`."""
+        finish(self._subscription.replay(since))
+
+    def retry(self) -> None:
+        """Ends all backoffs and the endpoint's `Retry-After`, so that the waiting records are sent now."""
+        finish(self._subscription.retry())
+
 
 class Queue(Messages):
     """A queue, which hands out the records of its topics one message at a time."""

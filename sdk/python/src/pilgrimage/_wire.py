@@ -232,10 +232,12 @@ class SubscriptionFilter(TypedDict, total=False):
     header: list[str]
     json: list[str]
     text: str | None
+    any_header: list[str]
+    any_json: list[str]
 
 
 class SubscriptionPatch(TypedDict, total=False):
-    """Settings of a push subscription to change. `give_up_after` may be `never`."""
+    """Settings of a push subscription to change. `give_up_after` and `pause_after` may be `never`."""
 
     topics: list[str]
     url: str
@@ -252,6 +254,7 @@ class SubscriptionPatch(TypedDict, total=False):
     backoff: Duration
     max_backoff: Duration
     give_up_after: Duration
+    pause_after: Duration
 
 
 class Subscription(TypedDict):
@@ -275,11 +278,32 @@ class Subscription(TypedDict):
     backoff_ms: int
     max_backoff_ms: int
     give_up_after_ms: NotRequired[int | None]
+    pause_after_ms: NotRequired[int | None]
     dead_letter: str
     backlog: NotRequired[int | None]
     counts: NotRequired[QueueCounts | None]
     delivered: int
     failed: int
+
+
+class DeliveryAttempt(TypedDict):
+    """One request to an endpoint. It has an `error` unless the endpoint accepted it."""
+
+    timestamp: int
+    id: str
+    topic: NotRequired[str | None]
+    partition: NotRequired[int | None]
+    offset: NotRequired[int | None]
+    records: int
+    attempt: int
+    status: NotRequired[int | None]
+    error: NotRequired[str | None]
+    duration_ms: int
+
+
+class DeliveryAttempts(TypedDict):
+    attempts: list[DeliveryAttempt]
+    next_page_token: NotRequired[str | None]
 
 
 class TopicPatch(TypedDict, total=False):
