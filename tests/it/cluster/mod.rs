@@ -23,6 +23,7 @@ mod kill;
 mod load;
 mod meddler;
 mod members;
+mod narrow;
 mod network;
 mod panics;
 mod pause;
