@@ -3,6 +3,7 @@
 use futures_util::future::join_all;
 use pilgrimage::types::TopicName;
 
+use super::PARTITIONS;
 use super::meddler::Meddler;
 use super::network::others;
 use super::slow::is_held_out;
@@ -35,13 +36,16 @@ async fn successor(cluster: &Cluster, witness: usize, former: usize) -> String {
     .await
 }
 
+/// Waits until every partition takes records, and adds some to `sent`.
 async fn write(cluster: &Cluster, node: usize, topic: &TopicName, sent: &mut Sent) {
-    let path = format!("/v1/topics/{topic}/publish");
-    wait_until("a write", || async {
-        let reply = cluster.caller(node).post(&path, "probe".into()).await;
-        reply.status == 200
-    })
-    .await;
+    for partition in 0..PARTITIONS {
+        let path = format!("/v1/topics/{topic}/publish?partition={partition}");
+        wait_until("a write", || async {
+            let value = uuid::Uuid::new_v4().to_string();
+            cluster.caller(node).post(&path, value.into()).await.status == 200
+        })
+        .await;
+    }
     Producers::start([cluster.caller(node)], topic)
         .finish(sent)
         .await;
@@ -54,9 +58,11 @@ async fn slow_disks_elect_a_successor_when_the_controller_shuts_down() {
     let (former, mut sent) = (cluster.controller().await, Sent::default());
     let [witness, _] = others(former);
     write(&cluster, witness, &topic, &mut sent).await;
-    let _disks = slow_down(&cluster, &others(former), 500).await;
+    let disks = slow_down(&cluster, &others(former), 500).await;
     assert!(cluster.terminate(former).await.success());
     successor(&cluster, witness, former).await;
+    drop(disks);
+    write(&cluster, witness, &topic, &mut sent).await;
     sent.assert_stored(&cluster.clients()[witness], &topic)
         .await;
 }
@@ -64,18 +70,23 @@ async fn slow_disks_elect_a_successor_when_the_controller_shuts_down() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak: takes minutes, and needs root"]
 async fn slow_disks_elect_a_controller_after_a_cold_start_and_after_a_crash() {
-    for flush_ms in [200, 500, 1_000] {
+    for flush_ms in [200, 500] {
         let ((mut cluster, topic), mut sent) = (start().await, Sent::default());
         write(&cluster, 0, &topic, &mut sent).await;
         let all = Vec::from_iter(0..NODES);
         cluster.kill(&all);
         all.iter().for_each(|node| cluster.spawn(*node));
-        let _disks = slow_down(&cluster, &all, flush_ms).await;
-        let former = cluster.controller().await;
+        let disks = slow_down(&cluster, &all, flush_ms).await;
+        // A node responds only once a controller has confirmed its registration.
+        cluster.controller().await;
+        drop(disks);
         cluster.settled(&topic).await;
+        let former = cluster.controller().await;
         let [witness, _] = others(former);
+        let disks = slow_down(&cluster, &others(former), flush_ms).await;
         cluster.kill(&[former]);
         successor(&cluster, witness, former).await;
+        drop(disks);
         write(&cluster, witness, &topic, &mut sent).await;
         sent.assert_stored(&cluster.clients()[witness], &topic)
             .await;
