@@ -35,7 +35,7 @@ impl Codecs {
             _ if software.starts_with("confluent-kafka-") => (ALL, &[Lz4]),
             // franz-go calls itself kgo.
             "kgo" | "sarama" => (ALL, ALL),
-            "kafka-python" | "platformatic-kafka" => (&[Gzip], &[Gzip]),
+            "kafka-python" => (&[Gzip], &[Gzip]),
             _ => (&[], &[]),
         };
         *self = Self { usual, built_in };
