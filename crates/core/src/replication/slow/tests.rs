@@ -225,21 +225,21 @@ fn stuttering(flush: impl Fn(NodeId, u64) -> u64) -> BTreeSet<(u64, NodeId)> {
     // Each probe has the start of its current flush.
     let mut probes = NODES.map(|it| (u64::from(it.0) * 60, Stalls::default(), Window::default()));
     let mut found = BTreeSet::new();
-    for now in (0..180_000).step_by(100) {
+    for time in (0..180_000).step_by(100) {
         for (node, (began, stalls, window)) in NODES.into_iter().zip(&mut probes) {
             let took = flush(node, *began);
-            if *began + took <= now {
+            if *began + took <= time {
                 let delays = all.get_mut(&node).unwrap();
                 window.push(took as u32, 200 + took as u32);
                 (delays.flush_stalls, delays.flush) =
-                    (stalls.push(took as u32, now), window.summary());
+                    (stalls.push(took as u32, time), window.summary());
                 *began += took + 200;
             }
         }
         let faulty = NODES
             .into_iter()
             .filter(|node| disk_fault(*node, &all).is_some());
-        found.extend(faulty.map(|node| (now / 1000, node)));
+        found.extend(faulty.map(|node| (time / 1000, node)));
     }
     found
 }
