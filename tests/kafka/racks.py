@@ -7,7 +7,20 @@ import json
 import os
 from typing import Any
 
-from common import URL, equal, http, main, new_consumer, new_topic, nodes, produce, take, unique, values, wait_for
+from common import (
+    URL,
+    equal,
+    http,
+    main,
+    new_consumer,
+    new_topic,
+    nodes,
+    produce,
+    take,
+    unique,
+    values,
+    wait_for,
+)
 from confluent_kafka import TopicPartition
 
 PARTITIONS = 3
