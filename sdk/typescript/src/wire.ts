@@ -231,6 +231,7 @@ export type Subscription = {
   name: string;
   node?: string | null;
   owner?: string | null;
+  pause_after_ms?: number | null;
   paused_reason?: string | null;
   previous_secret_expires_at?: string | null;
   rate: number;
@@ -256,11 +257,18 @@ export type SubscriptionPatch = {
   latest_per_key?: boolean | null;
   max_backoff?: string | null;
   max_deliveries?: number | null;
+  pause_after?: string | null;
   rate_limit?: number | null;
   start?: string | null;
   timeout?: string | null;
   topics?: Array<string> | null;
   url?: Secret | null;
+};
+
+export type DeliveryAttempts = {
+  attempts: Array<DeliveryAttempt>;
+  kept_from?: number | null;
+  next_page_token?: string | null;
 };
 
 export type Reject = {
@@ -478,11 +486,14 @@ export type DeadLetterId = {
 export type DelayedMessage = {
   attempts: number;
   due: number;
+  last_error?: DeliveryAttempt | null;
   record: Record;
   topic: string;
 };
 
 export type SubscriptionFilter = {
+  any_header?: Array<string>;
+  any_json?: Array<string>;
   header?: Array<string>;
   json?: Array<string>;
   key?: string | null;
