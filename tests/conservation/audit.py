@@ -13,6 +13,7 @@ from operations.members import GROUP, MEMBERS, leave_group, poll_as_member
 from operations.reads import READERS, look_up, read
 from operations.subscriptions import alter_subscription
 from operations.transactions import end_transaction
+from traces import check_traces
 from world import PERCENTS, SUBSCRIPTIONS, World
 
 
@@ -25,6 +26,7 @@ def audit(world: World) -> None:
         finish_move(world, queue)
     world.update_model()
     check_logs(world)
+    check_traces(world)
     for queue in world.queues.keys() & SUBSCRIPTIONS:
         alter_subscription(world, queue, {"give_up_after": "never"})
     for queue in world.queues.values():
@@ -33,6 +35,7 @@ def audit(world: World) -> None:
         world.update_model()
     eventually(lambda: finish_work(world))
     check_logs(world)
+    check_traces(world)
     for log in world.logs.values():
         require(not log.changed_timestamps, "timestamps changed", log.changed_timestamps)
 
