@@ -137,14 +137,18 @@ async fn a_follower_serves_what_is_committed_and_leaves_every_verdict_to_the_lea
         values(&fetched(leader.call(&scene.request(1)).await)),
         ["b"]
     );
-    for rack in ["", "elsewhere", NAMES[scene.leader]] {
+    for (rack, refusal) in [
+        ("", (6, -1)),
+        ("elsewhere", back),
+        (NAMES[scene.leader], back),
+    ] {
         let request = FetchRequest {
             rack_id: rack.into(),
             ..scene.request(0)
         };
         let served = fetched(scene.connect(scene.leader).await.call(&request).await);
         let refused = fetched(scene.connect(scene.near).await.call(&request).await);
-        assert_eq!((values(&served).len(), outcome(&refused)), (2, (6, -1)));
+        assert_eq!((values(&served).len(), outcome(&refused)), (2, refusal));
     }
 
     let find = FindCoordinatorRequest {
@@ -205,10 +209,12 @@ async fn a_follower_serves_what_is_committed_and_leaves_every_verdict_to_the_lea
         assert_eq!(outcome(&scene.fetch(scene.near, offset).await), back);
         assert_eq!(outcome(&scene.fetch(scene.leader, offset).await), (1, -1));
     }
-    let mut without_epoch = scene.request(0);
-    without_epoch.topics[0].partitions[0].current_leader_epoch = -1;
-    let refused = fetched(scene.connect(scene.near).await.call(&without_epoch).await);
-    assert_eq!(outcome(&refused), (6, -1));
+    for epoch in [-1, scene.epoch + 1] {
+        let mut request = scene.request(0);
+        request.topics[0].partitions[0].current_leader_epoch = epoch;
+        let refused = fetched(scene.connect(scene.near).await.call(&request).await);
+        assert_eq!(outcome(&refused), (6, -1));
+    }
     scene.follower_serves(1, &["b", "committed"]).await;
 
     scene.write("other", "c").await;

@@ -164,9 +164,13 @@ pub(super) async fn fetch(
             let open = |it| Cursor::new(&call, it, &at, codecs, max_bytes, reads_committed);
             let cursor = match (call.led(&topic, at.partition).await, &topic) {
                 (Err(failure), Ok(topic))
-                    if is_near && failure.code == ErrorCode::NOT_LEADER_OR_FOLLOWER =>
+                    if rack.is_some() && failure.code == ErrorCode::NOT_LEADER_OR_FOLLOWER =>
                 {
-                    Box::pin(racks::follow(&call, topic, &at, open)).await
+                    match is_near {
+                        true => Box::pin(racks::follow(&call, topic, &at, open)).await,
+                        // This node may have changed its rack since the consumer was sent here.
+                        false => Err(racks::send_back(racks::leader(&call, topic, &at), failure)),
+                    }
                 }
                 (led, _) => led.and_then(open).map_err(Refusal::from),
             };

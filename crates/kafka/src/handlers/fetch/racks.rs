@@ -147,10 +147,7 @@ pub(super) async fn follow(
     open: impl FnOnce(LedPartition) -> Result<Cursor, Failure>,
 ) -> Result<Cursor, Refusal> {
     let partition = Partition(at.partition.cast_unsigned());
-    // A consumer that may take this node for the leader needs an error, or it would not refresh its metadata.
-    let leader = (call.topics().remote_leader(topic, partition))
-        .filter(|(_, epoch)| epochs::to_kafka(*epoch) <= at.current_leader_epoch)
-        .map(|(leader, _)| leader);
+    let leader = leader(call, topic, at);
     let followed = call.topics().followed(topic, partition).await;
     match followed.map_err(Failure::from).and_then(open) {
         Ok(cursor) => Ok(Cursor { leader, ..cursor }),
@@ -158,8 +155,20 @@ pub(super) async fn follow(
     }
 }
 
+/// The leader to send a consumer back to, if both know the same epoch. In an earlier one, the consumer may take this node
+/// for the leader, and needs an error to refresh its metadata. In a later one, the leader that this node knows may be dead.
+pub(super) fn leader(
+    call: &Call<'_>,
+    topic: &LocalTopic,
+    at: &FetchRequestPartition,
+) -> Option<NodeId> {
+    let partition = Partition(at.partition.cast_unsigned());
+    let (leader, epoch) = call.topics().remote_leader(topic, partition)?;
+    (epochs::to_kafka(epoch) == at.current_leader_epoch).then_some(leader)
+}
+
 /// A follower's only refusal. It names the leader if it can, because several clients stay with a follower that returns errors.
-fn send_back(leader: Option<NodeId>, mut failure: Failure) -> Refusal {
+pub(super) fn send_back(leader: Option<NodeId>, mut failure: Failure) -> Refusal {
     if failure.code == ErrorCode::FENCED_LEADER_EPOCH {
         return failure.into();
     }
