@@ -527,14 +527,12 @@ fn config(options: &StoreOptions) -> Result<Config, openraft::ConfigError> {
     let lease = u64::try_from(options.lease.as_millis()).unwrap_or(u64::MAX);
     Config {
         cluster_name: "pilgrimage".into(),
-        // Also how long an answer may take: nodes may be that far from one another.
         heartbeat_interval: lease / 4,
         // Who hears nobody falls silent now and then, so that the others can elect somebody.
         quorum_loss_probe_interval: Some(2 * lease),
         election_timeout_min: lease / 2,
         // This is the lease, too.
         election_timeout_max: lease,
-        install_snapshot_timeout: 60_000,
         max_payload_entries: 64,
         max_append_entries: Some(512),
         replication_lag_threshold: options.snapshot_every,
