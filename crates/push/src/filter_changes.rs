@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
+use crate::operations::conflict;
 use crate::webhook::secrets::{self, Secrets};
 use crate::{Definition, Definitions, PutSubscription, SubscriptionError, Subscriptions, store};
 use pilgrimage_api::v1::SubscriptionFilter;
@@ -16,6 +17,8 @@ const EARLIER_FILTERS: usize = 100;
 const EARLIER_ENDS: usize = 20_000;
 /// How long a change waits to learn which replaced filters it can forget.
 const PRUNE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How often a replay asks again within that time.
+const PRUNE_INTERVAL: Duration = Duration::from_millis(100);
 
 type Result<T> = std::result::Result<T, SubscriptionError>;
 
@@ -122,6 +125,42 @@ impl Subscriptions {
             .filter_map(|name| Some(view.topic(name)?.id))
             .collect();
         secrets.earlier_filters.prune(&topics, finished, &view);
+    }
+
+    /// Forgets all earlier filters, so that replayed records meet the present one. Refuses if one is still needed.
+    pub(crate) async fn forget_earlier_filters(&self, of: &Definition) -> Result<()> {
+        let mut secrets = self.load_secrets(&self.node.store().catalog(), of)?;
+        // Just after a change, the runner has yet to store its progress past excluded records.
+        let deadline = Instant::now() + PRUNE_TIMEOUT;
+        while !secrets.earlier_filters.is_empty() {
+            if deadline < Instant::now() {
+                return Err(conflict(
+                    "records from before the last change of the filter are still pending, and a replay could drop \
+                     them: wait until they are sent, cancel them, or choose a time after that change",
+                ));
+            }
+            let finished = self
+                .queues
+                .finished_spans(&of.queue, &secrets.earlier_filters);
+            let finished = finished.await?;
+            self.prune(of, &mut secrets, &finished);
+            if !secrets.earlier_filters.is_empty() {
+                sleep(PRUNE_INTERVAL).await;
+            }
+        }
+        // The runner keeps even pruned filters until it gets a new revision.
+        let changed = self.change_subscription(&of.name, |catalog, stored| {
+            if stored.revision != of.revision {
+                return Err(conflict(
+                    "the subscription was changed meanwhile: try again",
+                ));
+            }
+            self.store_secrets(catalog, stored, secrets.clone())
+        });
+        let changed = [changed.await?];
+        // This request makes the runner's node catch up.
+        self.activities(&changed, false).await;
+        Ok(())
     }
 
     /// Forgets the earlier filters that this node's subscriptions no longer need.

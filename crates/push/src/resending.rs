@@ -78,7 +78,9 @@ impl Subscriptions {
             attempt: 1,
             lock: Duration::ZERO,
         };
-        let (endpoint, view) = (Endpoint::new(self, &definition)?, self.node.view());
+        let (mut endpoint, view) = (Endpoint::new(self, &definition)?, self.node.view());
+        // Earlier filters are kept only for pending records.
+        endpoint.selection.earlier = Default::default();
         if is_no_message || !endpoint.selection.admit(&mut message, at.topic, &view) {
             return Err(refuse(Code::Conflict, "the subscription excludes it"));
         }
@@ -131,6 +133,10 @@ impl Subscriptions {
                 "records older than give_up_after would become dead letters without a request: choose a later time, \
                  or raise give_up_after first",
             ));
+        }
+        let begins_before = |changed: Timestamp| since.is_none_or(|since| since <= changed);
+        if definition.filter_changed_at.is_some_and(begins_before) {
+            Box::pin(self.forget_earlier_filters(&definition)).await?;
         }
         let from = since.map_or(Start::Earliest, Start::Timestamp);
         Box::pin(

@@ -86,6 +86,37 @@ async fn a_replay_sends_what_came_since_its_time_and_leaves_the_rest_as_it_is() 
 }
 
 #[tokio::test]
+async fn records_that_are_sent_again_meet_the_present_filter() {
+    let (node, receiver) = (Node::start().await, Receiver::start(|_| status(204)));
+    let caller = Caller::anonymous(&node);
+    caller.topic("t", &[]).await;
+    let only = |condition: &str| json!({"filter": {"any_header": [condition]}});
+    let created = caller.subscribe("t", &receiver, only("type:paid")).await;
+    created.success();
+    let records = [
+        record("waits", "paid", "1h"),
+        record("missed", "sent", "0s"),
+        record("first", "paid", "0s"),
+    ];
+    caller.append("t", records).await;
+    receiver.wait("/t", 1).await;
+    caller.subscription_with("t", "/backlog", json!(1)).await;
+    caller.put(&path("t"), only("type:sent")).await.success();
+
+    // The new filter would drop the record that waits.
+    let refused = replay(&caller, "t", "earliest").await;
+    refused.failed(409, "still pending");
+    let resent = caller.act_on("t", "messages/t/0/1/resend").await;
+    resent.success();
+    let waiting = format!("{}/messages/t/0/0", path("t"));
+    caller.delete(&waiting).await.success();
+    replay(&caller, "t", "earliest").await.success();
+    receiver.wait("/t", 3).await;
+    caller.drained("t").await;
+    assert_eq!(bodies(&receiver.at("/t")), ["first", "missed", "missed"]);
+}
+
+#[tokio::test]
 async fn a_replay_of_reminders_sends_only_the_latest_of_each_key() {
     let (node, receiver) = (Node::start().await, Receiver::start(|_| status(204)));
     let caller = Caller::anonymous(&node);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::format::{QueueId, Row};
-use super::search::{Place, Rank, Search};
+use super::search::{CLOCK_SLACK_MS, Place, Rank, Search};
 use crate::operations::invalid;
 use crate::{SubscriptionError, Subscriptions};
 use pilgrimage_api::v1::{
@@ -117,7 +117,7 @@ impl Subscriptions {
         let search = Search {
             queues: names.keys().copied().collect(),
             records: Some(records.iter().map(|it| (topic, it.0, it.1.0)).collect()),
-            since,
+            since: Timestamp(since.0.saturating_sub(CLOCK_SLACK_MS)),
             limit: ATTEMPTS_OF_A_RECORD,
             ..Search::default()
         };

@@ -20,8 +20,8 @@ const LONGEST_STEP: u64 = 4_096;
 const READ_BYTES: usize = 256 * 1024;
 /// The most attempts that a search holds.
 const FOUND_MAX: usize = 20_000;
-/// How far the clock of a runner may be ahead of the times in the log, in milliseconds.
-const CLOCK_SLACK_MS: i64 = 1_000;
+/// How far the clock of a runner may differ from the times in the log, in milliseconds.
+pub(super) const CLOCK_SLACK_MS: i64 = 1_000;
 /// How much longer than its duration a search waits for its turn or for a leader.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 
