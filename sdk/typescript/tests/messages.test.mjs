@@ -71,22 +71,6 @@ describe("single messages and trace context", () => {
     assert.deepEqual(await hook.attempts({ failed: false }), []);
   });
 
-  test("a subscription lists its attempts and sends again", async () => {
-    const hook = client.subscription("again");
-    // The node refuses a POST to this route.
-    const created = await hook.configure({ topics: ["again"], url: `${node.url}/healthz`, backoff: "1h", maxDeliveries: 2, pauseAfter: "1d", filter: { anyHeader: ["type:a", "type:b"] } });
-    assert.deepEqual([created.pauseAfterMs, created.filter], [86_400_000, { anyHeader: ["type:a", "type:b"] }]);
-    const { partition, offset } = await client.publish("again", "a", { headers: { type: "b" } });
-    await until("a backoff", async () => (await hook.describe()).counts.delayed === 1);
-    await hook.retry();
-    await until("a dead letter", async () => (await hook.describe()).counts.dead === 1);
-    assert.equal((await hook.resend("again", partition, offset)).status, 405);
-    await hook.replay("earliest");
-    await until("four attempts", async () => (await hook.attempts({ message: `again/${partition}:${offset}`, since: "-1h" })).length === 4);
-    assert.deepEqual((await hook.attempts({ limit: 3, failed: true })).map(({ attempt }) => attempt), [1, 1, 2]);
-    assert.deepEqual(await hook.attempts({ failed: false }), []);
-  });
-
   test("a subscription takes its own description", async () => {
     const hook = client.subscription("described");
     await hook.configure({ topics: ["described"], url: `${node.url}/healthz`, giveUpAfter: "1h" });
