@@ -177,6 +177,25 @@ async fn a_refused_batch_is_split_until_its_bad_records_are_alone() {
 }
 
 #[tokio::test]
+async fn the_only_batch_is_split_if_one_of_its_records_crashes_the_backend() {
+    let receiver = Receiver::start(|batch| match values(batch).contains(&1) {
+        true => status(502),
+        false => status(204),
+    });
+    let node = Node::start().await;
+    let caller = Caller::anonymous(&node);
+    caller.topic("t", &[]).await;
+    caller.append("t", numbered(0..8)).await;
+    let settings =
+        json!({"batch": 8, "backoff": "1ms", "max_backoff": "250ms", "max_deliveries": 2});
+    caller.subscribe("t", &receiver, settings).await.success();
+    assert_eq!(caller.drained("t").await["delivered"], 7);
+    caller
+        .subscription_with("t", "/counts/dead", json!(1))
+        .await;
+}
+
+#[tokio::test]
 async fn health_says_that_a_dead_endpoint_holds_up_retention_and_pause_after_pauses() {
     let (node, mut receiver) = (Node::start().await, Receiver::down());
     let caller = Caller::anonymous(&node);

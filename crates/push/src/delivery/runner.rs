@@ -468,6 +468,20 @@ impl Runner {
             }
             return;
         }
+        // Only other records tell an outage from a bad record. Without any, the halves serve as each other's.
+        if let Verdict::Hold { history, due } = verdict
+            && 1 < count
+            && self.locks.len() == count
+            && self.pacing.is_probing()
+            && !holds_endpoint(outcome)
+            && !matches!(outcome, Outcome::Unreachable(_))
+        {
+            self.may_have_more = true;
+            for half in delivery.split(count.div_ceil(2)) {
+                self.lineup.hold((half, history), due);
+            }
+            return;
+        }
         self.settle(delivery, verdict, attempt, retry_after);
     }
 
