@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from itertools import count
+from itertools import count, cycle
 from typing import Any, TypeVar
 
 from drivers.cluster import Cluster
@@ -60,6 +60,8 @@ class World:
         cleanup.callback(self.kafka.producers.clear)
 
         self.ids = count(1)
+        # The `client.rack` of each Kafka read in turn.
+        self.racks = cycle([node.name for node in self.cluster.nodes if nodes > 1] + [""])
         self.logs: dict[str, Log] = {}
         self.groups: dict[str, Consumer] = {}
         # The last page of each member of a group, and the records on it.

@@ -1,4 +1,4 @@
-"""One or three nodes in the current directory."""
+"""One node in the current directory, or three, each in a rack of its own name."""
 
 import re
 import shutil
@@ -52,7 +52,7 @@ class Cluster:
             flags += ["--object-store", Path("bucket").resolve().as_uri(), "--upload-interval", "2s"]
         if len(self.nodes) > 1:
             # The long round trip keeps a busy machine from causing elections of its own.
-            flags += ["--round-trip-ms", "800ms"]
+            flags += ["--round-trip-ms", "800ms", "--rack", node.name]
         if node is not self.nodes[0]:
             flags += ["--join", self.nodes[0].peers, "--cluster-secret-file", "one/cluster.key"]
         node.running = Process(node.name, [BINARY, "start", "--id", node.name, "--storage", node.name, *flags])

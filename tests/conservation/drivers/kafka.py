@@ -6,7 +6,6 @@ from typing import Any, TypeVar
 
 from confluent_kafka import (
     OFFSET_BEGINNING,
-    OFFSET_STORED,
     Consumer,
     ElectionType,
     IsolationLevel,
@@ -97,16 +96,16 @@ class Kafka:
         return results
 
     @contextmanager
-    def consumer(self, group: str, isolation: str = "read_committed") -> Iterator[Consumer]:
-        settings = {"group.id": group, "isolation.level": isolation, "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+    def consumer(self, group: str, isolation: str = "read_committed", rack: str = "") -> Iterator[Consumer]:
+        settings = {"group.id": group, "isolation.level": isolation, "client.rack": rack, "enable.auto.commit": False, "auto.offset.reset": "earliest"}
         with closing(Consumer(self.settings | settings | {"enable.partition.eof": True, "fetch.wait.max.ms": 20, "check.crcs": True})) as consumer:
             yield consumer
 
     @staticmethod
-    def read(consumer: Consumer, topic: str, partitions: int, resume: bool = False) -> tuple[list[Seen], dict[int, int]]:
-        """Returns the records from the start or from the group's offsets, and the offset at which each partition ended."""
+    def read(consumer: Consumer, topic: str, partitions: int, starts: dict[int, int] | None = None) -> tuple[list[Seen], dict[int, int]]:
+        """Returns the records from `starts` or else from the beginning, and the offset at which each partition ended."""
         retry(lambda: consumer.list_topics(topic, timeout=10))
-        consumer.assign([TopicPartition(topic, it, OFFSET_STORED if resume else OFFSET_BEGINNING) for it in range(partitions)])
+        consumer.assign([TopicPartition(topic, it, starts[it] if starts else OFFSET_BEGINNING) for it in range(partitions)])
         read, ends, errors = [], {}, set()
 
         def poll() -> None:
@@ -124,6 +123,15 @@ class Kafka:
 
         eventually(poll)
         return read, ends
+
+    def read_all(self, topic: str, partitions: int, isolation: str, rack: str) -> list[Seen]:
+        """Reads from the replicas in `rack`, if there is one. Followers hear of commits later, so the leaders serve the rest."""
+        near, ends = [], None
+        if rack:
+            with self.consumer("unused", isolation, rack) as consumer:
+                near, ends = self.read(consumer, topic, partitions)
+        with self.consumer("unused", isolation) as consumer:
+            return near + self.read(consumer, topic, partitions, ends)[0]
 
     @staticmethod
     def commit(consumer: Consumer, topic: str, offsets: dict[int, int]) -> None:

@@ -3,6 +3,7 @@
 import time
 from contextlib import suppress
 
+from confluent_kafka import OFFSET_STORED
 from drivers.http import Refused, from_json
 from model.consumer import Consumer
 from model.records import Seen
@@ -41,8 +42,9 @@ def poll_http(world: World, group: str, limit: int, commits: bool) -> tuple[list
 
 
 def poll_kafka(world: World, group: str, limit: int, commits: bool) -> tuple[list[Seen], bool]:
+    partitions = world.log(TOPIC).settings["partitions"]
     with world.kafka.consumer(group) as consumer:
-        found, offsets = world.kafka.read(consumer, TOPIC, world.log(TOPIC).settings["partitions"], resume=True)
+        found, offsets = world.kafka.read(consumer, TOPIC, partitions, dict.fromkeys(range(partitions), OFFSET_STORED))
         if commits:
             world.kafka.commit(consumer, TOPIC, offsets | dict(it.position for it in reversed(found[limit:])))
     return found[:limit], commits

@@ -27,8 +27,7 @@ def read(world: World, topic: str, reader: str = "http", page: int = 1000) -> ob
         elif reader == "binary":
             found = [seen for it in partitions for seen in world.http.read_batches(topic, it)]
         else:
-            with world.kafka.consumer("unused", reader) as consumer:
-                found, _ = world.kafka.read(consumer, topic, len(partitions))
+            found = world.kafka.read_all(topic, len(partitions), reader, next(world.racks))
         for partition, described in zip(partitions, world.http.partitions(topic), strict=True):
             part = [it for it in found if it.position.partition == partition]
             log.check_read(partition, part, described["log_start"], time.time())
