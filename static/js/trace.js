@@ -75,7 +75,9 @@ function step(topic, raw) {
     { label: "State", node: stateOf },
     { label: "Details", align: "wrap anywhere", node: detailsOf },
   ], (/** @type {Consumer} */ { kind, name }) => `${kind} ${name}`);
-  list.update(consumers);
+  // Among a thousand filtered subscriptions, the few that want the record must be on the first page.
+  const isBystander = (/** @type {Consumer} */ { state }) => Number(state === "excluded" || state === "skipped");
+  list.update(consumers.sort((a, b) => isBystander(a) - isBystander(b)));
   return h("li", {},
     h("h2", {}, `${time(record.timestamp)}: ${place}`),
     h("div", { class: "card flush" }, h("ol", { class: "records", "aria-label": place }, recordLine(record))),

@@ -3,7 +3,9 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use pilgrimage::api::v1::{ConsumerTrace, DeliveryAttempt, TraceSearch, TracedRecord};
+use pilgrimage::api::v1::{
+    ConsumerTrace, DeliveryAttempt, MessageState, TraceSearch, TracedRecord,
+};
 use pilgrimage::client::TraceOptions;
 use pilgrimage::types::{Offset, Partition, TopicName};
 
@@ -74,7 +76,9 @@ fn story(
         "{topic}/{}:{}  {time}  {value}",
         record.partition, record.offset
     );
-    let mut rows = Vec::new();
+    // Among a thousand filtered subscriptions, the few that want the record come first.
+    let (mut consumers, mut rows) = (Vec::from_iter(consumers), Vec::new());
+    consumers.sort_by_key(|it| matches!(it.state, MessageState::Excluded | MessageState::Skipped));
     for consumer in consumers {
         let (kind, state) = (output::word(&consumer.kind), output::word(&consumer.state));
         rows.push(vec![kind, consumer.name.clone(), state, details(consumer)]);
