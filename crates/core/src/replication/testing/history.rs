@@ -215,10 +215,23 @@ impl History {
         });
     }
 
-    /// A follower cuts its log (16).
-    pub(super) fn cuts(&mut self, partition: usize, node: NodeId, log: &[Entry], to: usize) {
+    /// A follower of the leader of `epoch` cuts its log (16).
+    pub(super) fn cuts(
+        &mut self,
+        partition: usize,
+        node: NodeId,
+        epoch: LeaderEpoch,
+        log: &[Entry],
+        to: usize,
+    ) {
         self.seen.truncations += 1;
         self.seen.records_cut += (log.len() - to) as u64;
+        if epoch < self.current[partition] {
+            // A deposed leader may lack a record that a later one has committed on other replicas. This replica must
+            // then not be a candidate (12), and it still keeps what is below its own high watermark (T3).
+            self.dirty = true;
+            return;
+        }
         let committed = &self.committed[partition];
         let is_committed = |at: &usize| committed.get(*at) == Some(&log[*at]);
         let lost = (to..log.len()).find(is_committed);

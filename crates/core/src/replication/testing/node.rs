@@ -227,7 +227,8 @@ impl Node {
                 follower.view_changed(record.clone());
                 if news && record.leader.is_some() && mutant == Some(Mutant::HwmTruncation) {
                     let to = copy.remembered;
-                    history.cuts(partition, self.id, &copy.log.entries, to);
+                    let epoch = record.leader_epoch;
+                    history.cuts(partition, self.id, epoch, &copy.log.entries, to);
                     copy.log.truncate(to);
                     follower.truncated(Offset(to as u64));
                 }

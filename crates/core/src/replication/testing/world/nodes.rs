@@ -365,7 +365,8 @@ impl World {
             }
             Step::Truncate { to } | Step::Restart { start: to } => {
                 let to = to.0 as usize;
-                self.history.cuts(partition, id, &log.entries, to);
+                let epoch = follower.record().leader_epoch;
+                self.history.cuts(partition, id, epoch, &log.entries, to);
                 log.truncate(to);
                 follower.truncated(log.end());
             }
