@@ -405,6 +405,8 @@ impl Store {
     async fn count_alive(&self, voters: &BTreeSet<NodeId>) -> usize {
         let asked = InstantOf::<Types>::now();
         let deadline = Instant::now() + ANSWER;
+        // With a long lease, the next regular heartbeat would come after the deadline.
+        self.inner.raft.trigger().heartbeat().await.ok();
         let mut metrics = self.inner.raft.metrics();
         loop {
             let heard = metrics
