@@ -77,10 +77,26 @@ pub(super) fn check_due<'a>(
         };
         let kept = retention_ms.and_then(|kept| i64::try_from(kept).ok());
         if kept.is_some_and(|kept| appended.0.saturating_add(kept) < due.0) {
-            return Err(InvalidRecord::DueTooLate { header: header() });
+            return Err(too_late(name, due.0.saturating_sub(sent.0)));
         }
     }
     Ok(())
+}
+
+/// The refusal of a delay beyond the retention. A delay of decades is a time since the epoch, for which
+/// a longer retention is the wrong advice.
+fn too_late(name: &str, delay_ms: i64) -> InvalidRecord {
+    const YEAR_MS: i64 = 365 * 86_400_000;
+    let years = delay_ms / YEAR_MS;
+    if years < 30 || !name.eq_ignore_ascii_case(DELIVER_AFTER) {
+        let header = name.to_owned();
+        return InvalidRecord::DueTooLate { header };
+    }
+    let header = format!(
+        "{name} is a delay of {years} years, which looks like a time since the epoch: send a time \
+         as {DELIVER_AT}, or give the client a Date or a datetime"
+    );
+    InvalidRecord::Due { header }
 }
 
 /// Whether the value of a delivery header has only one likely meaning.
@@ -208,6 +224,23 @@ mod tests {
         ] {
             let checked = check(name, value, days, kind);
             assert_eq!(checked.is_ok(), is_valid, "{name} {value} {days}");
+        }
+    }
+
+    #[test]
+    fn a_time_that_is_given_as_a_delay_is_named_as_the_mistake() {
+        let refusal = |name: &str, value: &str| {
+            let checked = check(name, value, 0, TimestampType::default());
+            checked.unwrap_err().to_string()
+        };
+        for value in [NOW.0.to_string(), format!("{}ms", NOW.0)] {
+            let said = refusal(DELIVER_AFTER, &value);
+            assert!(said.contains("a delay of 57 years"), "{said}");
+            assert!(said.contains(DELIVER_AT), "{said}");
+        }
+        for (name, value) in [(DELIVER_AFTER, "400d"), (DELIVER_AT, "2099-01-01")] {
+            let said = refusal(name, value);
+            assert!(said.contains("beyond the topic's retention"), "{said}");
         }
     }
 
