@@ -141,6 +141,16 @@ impl Queue {
         is_change
     }
 
+    /// The memory that its outcomes have grown by. The first range of each is part of a partition's fixed cost.
+    pub fn outcome_bytes(&self) -> usize {
+        let shares = self.topics.values().flat_map(|topic| &topic.shares);
+        let outcomes = shares.filter_map(|share| share.outcomes.as_ref());
+        let lists = outcomes.flat_map(|outcomes| outcomes.offsets.values());
+        let ranges: usize = lists.map(|it| it.iter().count().saturating_sub(1)).sum();
+        // A vector may have room for twice its length.
+        2 * ranges * size_of::<Range<u64>>()
+    }
+
     /// `begin` gets the offset from which all messages of a partition are unseen.
     fn begin_outcomes(&mut self, begin: impl Fn(u64) -> Outcomes) {
         self.keeps_outcomes = true;

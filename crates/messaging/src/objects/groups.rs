@@ -11,7 +11,7 @@ use super::{Books, NoRoom, Objects, Purpose};
 use pilgrimage_core::types::memory::cost;
 use pilgrimage_core::types::{GroupName, Partition, TopicName};
 use pilgrimage_engine::group::{self, Group, Topics, footprint};
-use pilgrimage_engine::queue::Settings;
+use pilgrimage_engine::queue::{Settings, released};
 use pilgrimage_node::coordinator::{Desk, Held, Subject};
 
 /// How long a count waits for a coordinator. One that is late is counted when its turn comes.
@@ -190,6 +190,7 @@ impl Objects {
                 Held::Queue(queue) => {
                     counted.follow(&queue.settings().topics, cost::QUEUE_PARTITION);
                     queue_cost(queue.settings(), &desk.topics)
+                        + released::inner(queue).outcome_bytes()
                 }
                 Held::Transaction(_) | Held::Aborted(_) => continue,
             };

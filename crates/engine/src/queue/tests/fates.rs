@@ -116,6 +116,7 @@ fn a_message_whose_end_is_not_remembered_never_counts_as_accepted() {
     assert!(bed.queue.keep_outcomes() && !bed.queue.keep_outcomes());
     bed.shadow = bed.queue.stored();
     assert_eq!(fates(&bed)[..2], [Forgotten, Undelivered(None)]);
+    assert_eq!(bed.queue.outcome_bytes(), 0);
     // Every other message dies, which makes two ranges too many.
     let step = |offset: u64| match offset % 2 {
         0 => vec![Step::Leased(1), Step::Accepted],
@@ -136,4 +137,5 @@ fn a_message_whose_end_is_not_remembered_never_counts_as_accepted() {
         fates(&bed)[1..6],
         [Forgotten, Forgotten, Forgotten, Accepted, Ended(Dead)]
     );
+    assert_eq!(bed.queue.outcome_bytes(), 32 * (bounds::outcomes() - 1));
 }
