@@ -110,6 +110,12 @@ pub mod queue_reference {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("push_reference.md"))]
 pub mod push_reference {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("schema_reference.md"))]
+pub mod schema_reference {}
+
+#[cfg_attr(any(doc, doctest), doc = include_str!("sqs_reference.md"))]
+pub mod sqs_reference {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("kafka_mapping.md"))]
 pub mod kafka_mapping {}
 
