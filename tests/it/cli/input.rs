@@ -12,6 +12,7 @@ async fn input_is_read_as_people_save_and_type_it() {
     a_space_after_every_separator_is_dropped(&shell);
     bad_input_names_its_line(&shell);
     plain_lines_are_kept_with_a_warning(&shell);
+    json_in_an_argument_is_text_with_a_warning_unless_the_format_says_so(&shell);
     enum_values_ignore_case(&shell);
     a_topic_in_place_of_a_broker_gets_a_hint(&shell);
 }
@@ -151,6 +152,26 @@ fn plain_lines_are_kept_with_a_warning(shell: &Shell) {
         expected.extend_from_slice(input);
     }
     assert_eq!(raw(shell, "plain").ok(), expected);
+}
+
+fn json_in_an_argument_is_text_with_a_warning_unless_the_format_says_so(shell: &Shell) {
+    for (arguments, warnings) in [
+        (r#"{"a":1} [2]"#, 1),
+        (r#"--key-separator = k={"a":3}"#, 1),
+        ("4 [INFO]", 0),
+        (r#"--format json {"a":5}"#, 0),
+    ] {
+        let produced = run(shell, &format!("produce given {arguments}"), b"");
+        let said = produced.err.matches("use --format json").count();
+        assert_eq!((produced.code, said), (Some(0), warnings), "{arguments}");
+    }
+    run(shell, "produce given --format csv a,b", b"").failed(2, "a VALUE is text");
+    let stored = run(shell, "consume --topic given --format ndjson", b"");
+    let values: Vec<serde_json::Value> = (stored.text().lines())
+        .map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap()["value"].clone())
+        .collect();
+    let expected = serde_json::json!([r#"{"a":1}"#, "[2]", r#"{"a":3}"#, "4", "[INFO]", {"a": 5}]);
+    assert_eq!(serde_json::Value::from(values), expected);
 }
 
 fn enum_values_ignore_case(shell: &Shell) {

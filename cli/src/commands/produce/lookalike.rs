@@ -78,6 +78,12 @@ impl WatchedLines {
     }
 }
 
+/// Whether a value is a JSON object or array. A number or a quoted word is as likely to be meant as text.
+pub(super) fn is_json(value: &[u8]) -> bool {
+    matches!(value.trim_ascii_start().first(), Some(b'{' | b'['))
+        && serde_json::from_slice::<IgnoredAny>(value).is_ok()
+}
+
 /// What the sample looks like, and the option that reads it.
 fn guess(sample: &[u8]) -> Option<(&'static str, &'static str)> {
     // The sample may end in the middle of a value.

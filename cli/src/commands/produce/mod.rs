@@ -60,8 +60,8 @@ A row of empty values is a record; at the end of the input, such rows are skippe
 pub(crate) struct ProduceArgs {
     /// The topic. One that does not exist is created with the node's defaults, if the node allows it.
     topic: TopicName,
-    /// Values, one record each. Without any, stdin is read.
-    #[arg(value_name = "VALUE", conflicts_with_all = ["file", "format"])]
+    /// Values, one record each: text, or JSON with --format json. Without any, stdin is read.
+    #[arg(value_name = "VALUE", conflicts_with = "file")]
     values: Vec<String>,
     /// Read this file instead of stdin.
     #[arg(long, short, value_name = "FILE")]
@@ -247,6 +247,9 @@ fn check_options(args: &ProduceArgs) -> Result<(), Failure> {
         || args.no_header
         || !args.columns.is_empty();
     let why = match args.format {
+        format if !args.values.is_empty() && !matches!(format, InputFormat::Lines | Json) => {
+            "a VALUE is text, or JSON with --format json; the other formats read stdin or --file"
+        }
         Ndjson if has_key || !args.headers.is_empty() => {
             "with --format ndjson each line has its own key and headers"
         }
@@ -382,12 +385,20 @@ async fn feed(
         return sender.finish().await;
     }
     if !args.values.is_empty() {
+        let mut has_json = false;
         for (i, value) in args.values.iter().enumerate() {
-            sender
-                .push(made.record(value.clone().into_bytes(), i as u64 + 1)?)
-                .await?;
+            let (partition, record) = made.record(value.clone().into_bytes(), i as u64 + 1)?;
+            has_json |= record.value.as_deref().is_some_and(lookalike::is_json);
+            sender.push((partition, record)).await?;
         }
-        return sender.finish().await;
+        sender.finish().await?;
+        if has_json && args.format == InputFormat::Lines && !args.encode {
+            output::warn(
+                "a value looks like JSON, but is stored as plain text, which no JSON filter matches; \
+                 use --format json",
+            );
+        }
+        return Ok(());
     }
     let (input, total) = open(args.file.as_deref()).await?;
     let lines = Lines::new(LINE_BYTES_MAX);
