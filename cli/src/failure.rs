@@ -13,7 +13,7 @@ pub(crate) enum Exit {
     Ok = 0,
     /// It did not, or it may not have; also: no such broker runs here.
     Failed = 1,
-    /// The command line is not valid.
+    /// The command line or the definitions file is not valid.
     Usage = 2,
     /// The topic, partition, record, schema, context, user, API key or ACL does not exist.
     NotFound = 3,
@@ -21,6 +21,8 @@ pub(crate) enum Exit {
     Refused = 4,
     /// The node cannot be reached, or is too busy or not ready; trying later may help.
     Unavailable = 5,
+    /// `diff --check` has found changes.
+    Differs = 6,
 }
 
 /// The table of exit codes as help shows it.
@@ -28,10 +30,11 @@ pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
   0  success
   1  failed, or the outcome is not known; no such broker runs here
-  2  the command line is not valid
+  2  the command line or the definitions file is not valid
   3  the topic, partition, record, schema, context, user, API key or ACL does not exist
   4  the node refused the request: nothing was changed
-  5  the node cannot be reached, is too busy or not ready: try again later";
+  5  the node cannot be reached, is too busy or not ready: try again later
+  6  diff --check has found changes";
 
 /// Why a command did not do what it was asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]

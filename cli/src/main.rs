@@ -19,8 +19,8 @@ use clap::{CommandFactory, Parser, Subcommand};
 
 use commands::{
     acls, api_keys, autoscaler, backup, bench, brokers, cluster, completions, consume, context,
-    get, groups, keys, log, login, node, produce, queues, schedules, schemas, start, subscriptions,
-    tls, topics, trace, transactions, users, variables,
+    definitions, get, groups, keys, log, login, node, produce, queues, schedules, schemas, start,
+    subscriptions, tls, topics, trace, transactions, users, variables,
 };
 use connection::target::Target;
 use failure::{EXIT_CODES, Exit, Failure};
@@ -71,6 +71,9 @@ enum Command {
     Subscription(Box<subscriptions::SubscriptionArgs>),
     Schedule(Box<schedules::ScheduleArgs>),
     Schema(schemas::SchemaArgs),
+    Export(definitions::ExportArgs),
+    Diff(definitions::DiffArgs),
+    Apply(definitions::ApplyArgs),
     Transaction(transactions::TransactionArgs),
     Node(node::NodeArgs),
     Cluster(cluster::ClusterArgs),
@@ -122,6 +125,9 @@ impl Cli {
             Command::Subscription(args) => subscriptions::run(*args, &target, output).await,
             Command::Schedule(args) => schedules::run(*args, &target, output).await,
             Command::Schema(args) => schemas::run(args, &target, output).await,
+            Command::Export(args) => definitions::export(args, &target, output).await,
+            Command::Diff(args) => definitions::diff(args, &target, output).await,
+            Command::Apply(args) => definitions::apply(args, &target, output).await,
             Command::Transaction(args) => transactions::run(args, &target, output).await,
             Command::Node(args) => node::run(args, &target, output).await,
             Command::Cluster(args) => cluster::run(args, &target, output).await,

@@ -11,6 +11,7 @@ pub(crate) mod compaction;
 pub(crate) mod completions;
 pub(crate) mod consume;
 pub(crate) mod context;
+pub(crate) mod definitions;
 pub(crate) mod get;
 pub(crate) mod groups;
 pub(crate) mod keys;

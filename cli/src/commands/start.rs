@@ -1,6 +1,7 @@
 //! `start`: runs a node in this process, or has several run beside it.
 
 mod allocator;
+mod definitions;
 mod host;
 mod kafka;
 mod node;
@@ -35,7 +36,7 @@ const AFTER_HELP: &str = "\
 Each setting can also be given in a TOML file (--config) under its name with underscores, or in the
 environment as PILGRIMAGE_ and its name in capitals. The command line takes precedence, then the
 environment, then the file, then the default. The admin password has no flag: set
-PILGRIMAGE_ADMIN_PASSWORD or --admin-password-file.
+PILGRIMAGE_ADMIN_PASSWORD or --admin-password-file. The file cannot have --apply and --secrets-out.
 SIGTERM and Ctrl-C shut down gracefully: requests finish, logs are synced. Logs go to stderr.";
 
 /// Start a node: console, API and documentation on one port, data in one directory.
@@ -244,6 +245,8 @@ pub(crate) struct StartArgs {
     #[arg(long, hide = true, value_delimiter = ',')]
     await_nodes: Option<Vec<String>>,
     #[command(flatten)]
+    definitions: definitions::DefinitionsArgs,
+    #[command(flatten)]
     security: security::SecurityArgs,
     #[command(flatten)]
     scaler: scaler::ScalerArgs,
@@ -394,6 +397,7 @@ pub(crate) async fn run(args: StartArgs) -> Result<(), Failure> {
 }
 
 async fn run_nodes(args: StartArgs, mut node_config: NodeConfig) -> Result<(), Failure> {
+    let definitions = args.definitions.read(&node_config)?;
     let config = &node_config.base;
     if config.nodes != 1 {
         return local_cluster::run(&node_config).await;
@@ -403,7 +407,14 @@ async fn run_nodes(args: StartArgs, mut node_config: NodeConfig) -> Result<(), F
     let mut registration = reserve(config)?;
     let mut companions = Companions::attach(&mut node_config, args.await_nodes.is_some())?;
     node_config.process_memory_limit = node_config.memory_limit;
-    let ran = node::run(&args, &node_config, registration.as_mut(), &mut companions).await;
+    let ran = node::run(
+        &args,
+        &node_config,
+        definitions,
+        registration.as_mut(),
+        &mut companions,
+    )
+    .await;
     let ran = ran.and(companions.shut_down().await);
     if let Some(registration) = &mut registration {
         registration.outcome = Some(
@@ -464,7 +475,12 @@ pub(crate) fn warn_of_setup(config: &NodeConfig) {
     }
 }
 
-fn greeting(config: &NodeConfig, running: &Running, url: &str) -> String {
+fn greeting(
+    config: &NodeConfig,
+    running: &Running,
+    url: &str,
+    password_file: Option<&Path>,
+) -> String {
     let storage = absolute(running.storage());
     let mut fields = vec![
         ("  Console", format!("{url}/")),
@@ -480,7 +496,7 @@ fn greeting(config: &NodeConfig, running: &Running, url: &str) -> String {
     let named = running.named_kafka_addresses();
     fields.extend(named.map(|(name, at)| ("  Kafka", format!("{at} ({name})"))));
     fields.extend(store_field(config));
-    let password_file = running.admin_password_file();
+    let password_file = running.admin_password_file().or(password_file);
     fields.extend(password_file.map(|file| login_field(absolute(file).display())));
     fields.push(("  Peers", running.peer_address().to_owned()));
     let warnings = running.broker().object_storage().restore_warnings();

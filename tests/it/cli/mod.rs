@@ -4,6 +4,7 @@ mod auth;
 mod autoscaler;
 mod bench;
 mod compression;
+mod definitions;
 mod exact;
 mod guides;
 mod input;

@@ -7,6 +7,7 @@ use pilgrimage::server::{self, Running};
 
 use super::watchdog::Watchdog;
 use super::{StartArgs, absolute, greeting, reachable, warn_of_setup};
+use crate::commands::definitions::File;
 use crate::commands::local_cluster;
 use crate::commands::local_cluster::{Companions, Responses};
 use crate::connection::registry::{Entry, Registration};
@@ -20,6 +21,7 @@ const KEEP_DATA: &str =
 pub(super) async fn run(
     args: &StartArgs,
     node_config: &NodeConfig,
+    definitions: Option<File>,
     registration: Option<&mut Registration>,
     companions: &mut Companions,
 ) -> Result<(), Failure> {
@@ -31,8 +33,16 @@ pub(super) async fn run(
         args.attached,
         companions.responses()
     ));
-    let running = tokio::select! {
-        running = Running::start_with(node_config.clone()) => running?,
+    let start = async {
+        let password_file = match definitions {
+            Some(file) => Box::pin(args.definitions.apply(file, node_config)).await?,
+            None => None,
+        };
+        let running = Running::start_with(node_config.clone()).await?;
+        Ok::<_, Failure>((running, password_file))
+    };
+    let (running, password_file) = tokio::select! {
+        started = start => started?,
         _ = &mut told_to_end => return match node_config.object_store {
             None => Ok(()),
             Some(_) => Err(Failure::failed("the node was stopped while it started, and has made no final upload").hint(KEEP_DATA)),
@@ -62,7 +72,12 @@ pub(super) async fn run(
         }
         warn_of_setup(node_config);
         // Whether anybody reads this is not what the node lives for.
-        let _ = output::line(&greeting(node_config, &running, &url));
+        let _ = output::line(&greeting(
+            node_config,
+            &running,
+            &url,
+            password_file.as_deref(),
+        ));
         std::future::pending().await
     };
     let mut spare = 0;

@@ -1,0 +1,60 @@
+//! Turns a cluster's objects into a definitions file.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::format::readable;
+use super::model::{Kind, State, field};
+
+/// The file that describes `state`. `has_store` says whether the cluster has an object store.
+pub(super) fn file(state: &State, has_store: bool) -> Value {
+    let (mut file, mut acls, mut variables) = (json!({}), Vec::new(), BTreeSet::new());
+    for ((kind, name), found) in state {
+        let is_automatic = *field(&found.settings, "auto_replication") == true;
+        let mut object = json!({});
+        for (setting, value) in &found.settings {
+            // These follow from the cluster, and must not bind another one.
+            let follows = match setting.as_str() {
+                "replication_factor" | "min_insync_replicas" => is_automatic,
+                "tiered" | "local_retention_ms" | "local_retention_bytes" => !has_store,
+                _ => false,
+            };
+            if !follows {
+                object[setting] = readable(setting, value);
+            }
+        }
+        let description = &found.description;
+        let has_headers = 0 < description["header_count"].as_u64().unwrap_or(0);
+        for (secret, is_set) in [
+            ("url", *kind == Kind::Subscription),
+            ("headers", has_headers),
+            ("password", description["has_password"] == true),
+        ] {
+            if is_set {
+                object[secret] = json!({"env": variable(name, secret, &mut variables)});
+            }
+        }
+        if *kind == Kind::Subscription {
+            object["start"] = "latest".into();
+        }
+        match kind {
+            Kind::Acl => acls.push(object),
+            _ => file[kind.section()][name] = object,
+        }
+    }
+    if !acls.is_empty() {
+        file[Kind::Acl.section()] = acls.into();
+    }
+    file
+}
+
+/// A variable's name that no other secret of the file has, such as `SHIPPING_URL`.
+fn variable(object: &str, secret: &str, taken: &mut BTreeSet<String>) -> String {
+    let name = format!("{object}_{secret}").to_ascii_uppercase();
+    let mut name = name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+    while name.starts_with(|c: char| c.is_ascii_digit()) || !taken.insert(name.clone()) {
+        name.insert(0, '_');
+    }
+    name
+}

@@ -1,0 +1,160 @@
+//! What a definitions file describes, and what a cluster has of it.
+
+use std::collections::BTreeMap;
+
+use serde::de::DeserializeOwned;
+use serde::{Serialize, Serializer};
+use serde_json::value::RawValue;
+use serde_json::{Map, Value, json};
+
+use crate::failure::Failure;
+use crate::output::json::Tree;
+
+/// The settings of one object, under the API's names and in one spelling.
+pub(super) type Settings = Map<String, Value>;
+
+/// The kinds of objects, in the order in which they are applied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Kind {
+    Schema,
+    Topic,
+    User,
+    Acl,
+    Queue,
+    Subscription,
+    Schedule,
+}
+
+impl Kind {
+    pub(super) const ALL: [Self; 7] = [
+        Self::Schema,
+        Self::Topic,
+        Self::User,
+        Self::Acl,
+        Self::Queue,
+        Self::Subscription,
+        Self::Schedule,
+    ];
+
+    /// The name of its section in the file.
+    pub(super) fn section(self) -> String {
+        format!("{self}s")
+    }
+}
+
+impl std::fmt::Display for Kind {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&crate::output::word(self))
+    }
+}
+
+/// An object's kind and name. The name of an ACL is its whole rule.
+pub(super) type Id = (Kind, String);
+
+/// An object of the file.
+#[derive(Clone, Default)]
+pub(super) struct Wanted {
+    pub(super) line: usize,
+    /// The line of each field, and of each item of a list as `FIELD.INDEX`.
+    pub(super) lines: BTreeMap<String, usize>,
+    pub(super) settings: Settings,
+    /// The value of each secret field, or why it cannot be read. That matters only if it is to be sent.
+    pub(super) secrets: BTreeMap<String, Result<Value, String>>,
+}
+
+impl Wanted {
+    pub(super) fn mistake(&self, (kind, name): &Id, field: &str, why: &str) -> Mistake {
+        let line = self.lines.get(field).copied().unwrap_or(self.line);
+        Mistake::new(line, format!("{kind} {name}: {why}"))
+    }
+
+    /// A node's refusal, at the line of the first field that it names.
+    pub(super) fn refusal(&self, id: &Id, why: &str) -> Mistake {
+        let named = self.settings.keys().filter_map(|field| {
+            let at = why.find(field.as_str())?;
+            Some((at, std::cmp::Reverse(field.len()), field.as_str()))
+        });
+        self.mistake(id, named.min().map_or("", |it| it.2), why)
+    }
+}
+
+pub(super) type Definitions = BTreeMap<Id, Wanted>;
+
+/// An object of the cluster.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Found {
+    pub(super) settings: Settings,
+    /// The node's whole description, which also has the owner and traces of the secrets.
+    pub(super) description: Value,
+}
+
+pub(super) type State = BTreeMap<Id, Found>;
+
+/// Something that is wrong in the file.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Mistake {
+    pub(super) line: usize,
+    pub(super) why: String,
+}
+
+impl Mistake {
+    pub(super) fn new(line: usize, why: impl Into<String>) -> Self {
+        let why = why.into();
+        Self { line, why }
+    }
+}
+
+/// The only key of an object that stands for JSON text. No field or header can have this name.
+const VERBATIM: &str = "\0json";
+
+/// A user's own JSON, such as a record's value. As a [`Value`] it would lose digits and the order of its keys.
+pub(super) fn verbatim(text: &str) -> Value {
+    json!({ VERBATIM: text })
+}
+
+/// Serializes a value with its [`verbatim`] parts as they were written.
+pub(super) struct Exact<'a>(pub(super) &'a Value);
+
+impl Serialize for Exact<'_> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        if let Some(text) = self.0[VERBATIM].as_str() {
+            let raw: &RawValue = serde_json::from_str(text).map_err(serde::ser::Error::custom)?;
+            return raw.serialize(to);
+        }
+        match self.0 {
+            Value::Object(all) => to.collect_map(all.iter().map(|(name, it)| (name, Exact(it)))),
+            Value::Array(items) => to.collect_seq(items.iter().map(Exact)),
+            scalar => scalar.serialize(to),
+        }
+    }
+}
+
+pub(super) fn json_text(value: &Value) -> String {
+    serde_json::to_string(&Exact(value)).unwrap_or_default()
+}
+
+/// Whether two values are equal as JSON.
+pub(super) fn same(a: &Value, b: &Value) -> bool {
+    let tree = |value: &Value| Tree::parse(&json_text(value)).ok();
+    a == b || tree(a).is_some_and(|a| Some(a) == tree(b))
+}
+
+/// A field's value; `null` if it is absent.
+pub(super) fn field<'a>(settings: &'a Settings, name: &str) -> &'a Value {
+    settings.get(name).unwrap_or(&Value::Null)
+}
+
+/// The items of a list; none for anything else.
+pub(super) fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// A value as one of the API's types.
+pub(super) fn typed<T: DeserializeOwned>(value: &Value) -> Result<T, Failure> {
+    serde_json::from_str(&json_text(value)).map_err(|error| {
+        // Its position is not one in the file.
+        let text = error.to_string();
+        Failure::usage(text.split(" at line ").next().unwrap_or_default())
+    })
+}

@@ -1,0 +1,86 @@
+//! Resolves `{env: NAME}` and `{file: PATH}`. No message has a secret's value.
+
+use std::path::Path;
+
+use reqwest::Url;
+use serde_json::Value;
+
+use super::format::SECRETS;
+use super::model::{Definitions, Kind, Mistake, Settings};
+
+/// Reads what the definitions refer to, with paths relative to `dir`. Only a missing schema is a mistake yet.
+pub(super) fn resolve(definitions: &mut Definitions, dir: &Path) -> Vec<Mistake> {
+    let mut mistakes = Vec::new();
+    for (id, wanted) in definitions {
+        for name in SECRETS {
+            let secret = match (name, wanted.settings.get(name)) {
+                (_, None) => continue,
+                ("url", Some(given)) => line(given, dir).and_then(|url| {
+                    public_part(&url)?;
+                    Ok(url.into())
+                }),
+                ("headers", Some(given)) => headers(given, dir),
+                (_, Some(given)) => line(given, dir).map(Value::from),
+            };
+            wanted.secrets.insert(name.into(), secret);
+        }
+        let mut failed = Vec::new();
+        if let (Kind::Schema, Some(Value::Array(versions))) =
+            (id.0, wanted.settings.get_mut("versions"))
+        {
+            for (index, version) in versions.iter_mut().enumerate() {
+                match text(&version["schema"], dir) {
+                    Ok(schema) => version["schema"] = schema.into(),
+                    Err(why) => failed.push((format!("versions.{index}"), why)),
+                }
+            }
+        }
+        mistakes.extend(failed.iter().map(|(at, why)| wanted.mistake(id, at, why)));
+    }
+    mistakes
+}
+
+/// The part of a URL that a node returns: no user, password or query.
+pub(super) fn public_part(text: &str) -> Result<String, String> {
+    let url = Url::parse(text.trim()).ok();
+    let url = url.filter(|url| matches!(url.scheme(), "http" | "https"));
+    let url = url.ok_or("it is not an http or https URL")?;
+    Ok(url.origin().ascii_serialization() + url.path())
+}
+
+fn text(given: &Value, dir: &Path) -> Result<String, String> {
+    if let Some(name) = given["env"].as_str() {
+        let value = std::env::var(name).ok().filter(|it| !it.is_empty());
+        return value.ok_or_else(|| format!("the variable {name} is not set"));
+    }
+    match given["file"].as_str().map(|path| dir.join(path)) {
+        Some(path) => pilgrimage::text_file::read(&path)
+            .map_err(|error| format!("read {}: {error}", path.display())),
+        None => Ok(given.as_str().unwrap_or_default().to_owned()),
+    }
+}
+
+/// The same without the byte order mark and the line end that a secret gets from a file.
+fn line(given: &Value, dir: &Path) -> Result<String, String> {
+    let text = text(given, dir)?;
+    let text = text.trim_start_matches('\u{feff}');
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// Headers by name, or one reference to lines of `NAME: VALUE`.
+fn headers(given: &Value, dir: &Path) -> Result<Value, String> {
+    let named = given.as_object().cloned().unwrap_or_default();
+    let mut headers = Settings::new();
+    if named.len() == 1 && (given["env"].is_string() || given["file"].is_string()) {
+        for header in line(given, dir)?.lines().filter(|it| !it.trim().is_empty()) {
+            let header = header.split_once(':');
+            let (name, value) = header.ok_or("each line must be NAME: VALUE")?;
+            headers.insert(name.trim().into(), value.trim().into());
+        }
+    } else {
+        for (name, value) in named {
+            headers.insert(name, line(&value, dir)?.into());
+        }
+    }
+    Ok(headers.into())
+}
