@@ -119,7 +119,7 @@ async fn create_sends_every_option_and_set_changes_only_what_is_named() {
     run("set billing -H @missing").failed(2, "read missing");
     run("set billing --concurrency 0").failed(4, "concurrency");
     run("create other not-a-url -t orders").failed(4, "url is not valid");
-    run(&format!("set biling --endpoint {url} -t orders")).failed(3, "subscription list");
+    run(&format!("set biling --endpoint {url}")).failed(3, "subscription list");
     assert_eq!(run("list -o ndjson").text().lines().count(), 1);
 }
 
@@ -212,4 +212,15 @@ async fn a_subscription_is_tested_paused_redriven_and_deleted() {
     ] {
         run(&format!("{action} billing")).failed(3, "`pilgrimage subscription list`");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn set_creates_a_missing_subscription_that_sends_no_history() {
+    let (shell, endpoint) = (Shell::start(&[]).await, Endpoint::start());
+    shell.run(&["produce", "orders", "old"]).ok();
+    let set = format!("set billing --endpoint {} -t orders", endpoint.url);
+    assert!(subscription(&shell, &set).text().starts_with("whsec_"));
+    assert!(!subscription(&shell, &set).text().contains("whsec_"));
+    shell.run(&["produce", "orders", "new"]).ok();
+    assert_eq!(endpoint.request(1).await.body, b"new"[..]);
 }

@@ -46,7 +46,9 @@ enum Action {
         #[command(flatten)]
         settings: Settings,
     },
-    /// Change settings of a subscription.
+    /// Change settings of a subscription. With --endpoint and --topic, a missing one is created.
+    ///
+    /// A new one starts at the latest record unless --start says otherwise, and its signing secret is printed.
     Set {
         /// The subscription's name.
         name: GroupName,
@@ -202,8 +204,16 @@ pub(crate) async fn run(
             let mut patch = settings.patch(endpoint, topics)?;
             patch.filter = patch.filter.or(no_filter.then(Default::default));
             patch.headers = patch.headers.or(no_headers.then(Default::default));
-            // The PUT alone would create a subscription under a mistyped name.
-            client.subscription(&name).await.map_err(failure)?;
+            let is_whole = patch.url.is_some() && patch.topics.is_some();
+            match client.subscription(&name).await {
+                Err(error) if is_whole && error.code() == Some(Code::GroupNotFound) => {
+                    // Under a mistyped name, it must not send the stored records again.
+                    patch.start.get_or_insert_with(|| "latest".into());
+                    let created = client.create_subscription(&name, &patch).await?;
+                    return print_secret(&created, &format!("Subscription {name} created"), output);
+                }
+                found => found.map_err(failure)?,
+            };
             let changed = client.put_subscription(&name, &patch).await?;
             output.one(&changed, || tables::describe(&changed))
         }
