@@ -85,12 +85,14 @@ def test_the_package_is_installed_outside_the_checkout_and_marked_as_typed():
 
 
 def test_the_examples_of_the_readme_run(pilgrimage_node, tmp_path):
-    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "sdk/python/README.md").read_text(), re.DOTALL)
+    readme = (ROOT / "sdk/python/README.md").read_text()
+    blocks = re.findall(r"```python\n(.*?)```", readme, re.DOTALL)
+    (tmp_path / "pilgrimage.yaml").write_text(re.search(r"```yaml\n(.*?)```", readme, re.DOTALL)[1])
     (tmp_path / "test_readme.py").write_text("\n".join(blocks).replace("http://localhost:8080", pilgrimage_node.url))
-    # Importing the file runs the examples, and pytest then runs the one that is a test.
+    # Importing the file runs the examples, and pytest then runs those that are tests.
     ended = subprocess.run([sys.executable, "-m", "pytest", "-qs"], cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT)
     assert ended.returncode == 0, ended.stdout + ended.stderr
-    for expected in ("ada {'id': 17}", "mail to ada@example.com attempt 1", "{'id': 19}", "1 passed"):
+    for expected in ("ada {'id': 17}", "mail to ada@example.com attempt 1", "{'id': 19}", "2 passed"):
         assert expected in ended.stdout
 
 

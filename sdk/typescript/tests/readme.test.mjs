@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { createHmac } from "node:crypto";
-import { readFileSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { resolve } from "node:path";
 import { describe, test } from "node:test";
 import { format, promisify } from "node:util";
 import { Client, SignatureError, verifyPush } from "pilgrimage-client";
@@ -33,6 +34,17 @@ describe("the README and push deliveries", () => {
     await client.publish("pushed", "Łucja");
     await until("a delivery", () => printed.length > 0);
     assert.match(printed[0], /^msg_\S+ Łucja$/);
+  });
+
+  test("the example of a test gets a ready node", async () => {
+    const readme = readFileSync("node_modules/pilgrimage-client/README.md", "utf8");
+    mkdirSync("suite");
+    symlinkSync(process.env.BINARY, "suite/pilgrimage");
+    writeFileSync("suite/pilgrimage.yaml", readme.match(/^```yaml\n(.*?)^```/ms)[1]);
+    writeFileSync("suite/orders.test.mjs", readme.match(/^```js\n(.*?)^```/ms)[1]);
+    const options = { cwd: "suite", env: { PATH: resolve("suite"), TMPDIR: resolve("suite") } };
+    const { stdout } = await promisify(execFile)(process.execPath, ["--test", "--test-reporter=tap"], options).catch((error) => assert.fail(error.stdout));
+    assert.match(stdout, /^# pass 1$/m);
   });
 
   test("only an authentic and recent delivery is accepted", async () => {
