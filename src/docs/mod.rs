@@ -13,6 +13,9 @@ pub mod tour {}
 
 // Guides
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("shop.md"))]
+pub mod shop {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("producing.md"))]
 pub mod producing {}
 
@@ -65,6 +68,9 @@ pub mod deployment {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("kubernetes.md"))]
 pub mod kubernetes {}
+
+#[cfg_attr(any(doc, doctest), doc = include_str!("definitions.md"))]
+pub mod definitions {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("security.md"))]
 pub mod security {}

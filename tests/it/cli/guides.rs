@@ -5,8 +5,19 @@ use std::process::Command;
 
 use crate::support::BINARY;
 
+fn run(arguments: &[&str]) {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/guides/run");
+    let status = Command::new(script).arg(BINARY).args(arguments).status();
+    assert!(status.unwrap().success());
+}
+
 #[test]
 fn the_examples_of_the_manual_run_without_the_data_of_other_pages() {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/guides/run");
-    assert!(Command::new(script).arg(BINARY).status().unwrap().success());
+    run(&[]);
+}
+
+/// Its ports are outside the default range, because the test above may run at the same time.
+#[test]
+fn the_shop_goes_from_its_first_order_to_staging() {
+    run(&["--ports", "30000-31999", "shop.md"]);
 }

@@ -301,6 +301,23 @@ fn the_readmes_client_examples_are_excerpts_of_tested_ones() {
     }
 }
 
+#[test]
+fn the_shops_guide_quotes_its_program() {
+    let files = ["pilgrimage.yaml", "shop.py", "test_shop.py"];
+    let program = files.map(|name| read(format!("examples/shop/{name}")));
+    let guide = read("src/docs/shop.md");
+    let blocks = guide.split("```").skip(1).step_by(2);
+    let excerpts: Vec<&str> = blocks
+        .filter_map(|block| block.split_once('\n'))
+        .filter(|(language, _)| ["python", "yaml"].contains(language))
+        .map(|(_, code)| code)
+        .collect();
+    assert!(!excerpts.is_empty());
+    for code in excerpts {
+        assert!(program.iter().any(|file| file.contains(code)), "{code}");
+    }
+}
+
 /// The name `pilgrimage` on crates.io belongs to another project.
 #[test]
 fn the_readme_installs_from_git_and_never_from_crates_io() {
