@@ -215,12 +215,11 @@ async fn a_subscription_is_tested_paused_redriven_and_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn set_creates_a_missing_subscription_that_sends_no_history() {
+async fn set_creates_a_missing_subscription_that_gets_the_stored_records() {
     let (shell, endpoint) = (Shell::start(&[]).await, Endpoint::start());
     shell.run(&["produce", "orders", "old"]).ok();
     let set = format!("set billing --endpoint {} -t orders", endpoint.url);
     assert!(subscription(&shell, &set).text().starts_with("whsec_"));
     assert!(!subscription(&shell, &set).text().contains("whsec_"));
-    shell.run(&["produce", "orders", "new"]).ok();
-    assert_eq!(endpoint.request(1).await.body, b"new"[..]);
+    assert_eq!(endpoint.request(1).await.body, b"old"[..]);
 }

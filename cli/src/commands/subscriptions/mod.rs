@@ -48,7 +48,7 @@ enum Action {
     },
     /// Change settings of a subscription. With --endpoint and --topic, a missing one is created.
     ///
-    /// A new one starts at the latest record unless --start says otherwise, and its signing secret is printed.
+    /// As with `create`, a new one gets the stored records too unless --start says otherwise, and its signing secret is printed.
     Set {
         /// The subscription's name.
         name: GroupName,
@@ -207,8 +207,6 @@ pub(crate) async fn run(
             let is_whole = patch.url.is_some() && patch.topics.is_some();
             match client.subscription(&name).await {
                 Err(error) if is_whole && error.code() == Some(Code::GroupNotFound) => {
-                    // Under a mistyped name, it must not send the stored records again.
-                    patch.start.get_or_insert_with(|| "latest".into());
                     let created = client.create_subscription(&name, &patch).await?;
                     return print_secret(&created, &format!("Subscription {name} created"), output);
                 }
