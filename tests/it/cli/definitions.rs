@@ -163,6 +163,26 @@ async fn applying_twice_changes_nothing_and_an_export_recreates_the_cluster() {
     run("apply -f exported.yaml --secrets-out secrets").failed(2, "shipping.secret exists");
     run("apply -f exported.yaml --secrets-out others").ok();
     assert_eq!(run("export").text(), exported);
+
+    let text = "topics: {wide: {replication_factor: 5}}
+acls:
+  - {principal: shop, effect: allow, operations: [all], resource: topic, name: wide}
+  - {principal: shop, effect: deny, operations: [write], resource: topic, name: wide}";
+    shop.site.write("wide.yaml", text);
+    let applied = run("apply -f wide.yaml");
+    assert!(
+        applied
+            .text()
+            .contains("deny shop to write topic wide\ncreate acl allow")
+    );
+    shop.site
+        .write("wide.yaml", "topics: {wide: {auto_replication: true}}");
+    run("apply -f wide.yaml").failed(2, "keeps fewer copies");
+
+    // The caller's new password ends its session, so it is sent last.
+    let text = "users: {admin: {password: {env: SHOP_PASSWORD}}}\nqueues: {late: {}}";
+    shop.site.write("own.yaml", text);
+    run("apply -f own.yaml --update-secrets").ok();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -202,6 +222,19 @@ async fn a_mistake_is_named_with_its_line_before_anything_changes() {
             "schedules: {s: {topic: a, cron: 61 * * * *, record: {value: 1}}}",
             "minute",
         ),
+        (
+            "subscriptions: {shipping: {topics: [orders, prices]}}",
+            "start is needed",
+        ),
+        ("queues: {packing: {max_deliveries: 1}}", "--allow-loss"),
+        (
+            "subscriptions: {shipping: {pause_after: 1h}}",
+            "--allow-loss",
+        ),
+        (
+            "schedules: {nightly: {topic: reports, missed: skip, record: {value: 1}}}",
+            "--allow-loss",
+        ),
         ("users: {u: {password: in-the-file}}", "is a secret"),
         (incompatible, "not compatible"),
     ] {
@@ -212,6 +245,12 @@ async fn a_mistake_is_named_with_its_line_before_anything_changes() {
         ran.failed(2, says);
     }
     assert_eq!(run("export").text(), before);
+
+    let text = "subscriptions: {shipping: {url: 'http://u:planted@127.0.0.1:1/a?planted', headers: {A: planted}}}";
+    shop.site.write("literal.yaml", text);
+    let diff = run("diff -f literal.yaml");
+    assert!(diff.text().contains("-> http://127.0.0.1:1/a\n"));
+    assert!(!diff.text().contains("planted"), "{}", diff.text());
 
     let text = "topics: {orders: {retention_ms: 1d}}\nsubscriptions: {shipping: {concurrency: 2}}";
     shop.site.write("less.yaml", text);
@@ -253,6 +292,9 @@ async fn a_secured_node_starts_with_its_definitions_and_a_restart_undoes_no_chan
     run(r#"produce orders --format json {"id":2}"#).ok();
     shop.endpoint.request(1).await;
     run("queue set packing --lock 2m").ok();
+    let delete = format!("--user admin:{password} -X DELETE");
+    let user = format!("{}/v1/users/shop", node.url());
+    assert!(shop.site.curl(&user, &delete).status < 300);
     let change = format!(r#"--user admin:{password} -X PUT --json {{"password":"{PASSWORD}"}}"#);
     let changed = shop
         .site
@@ -266,9 +308,12 @@ async fn a_secured_node_starts_with_its_definitions_and_a_restart_undoes_no_chan
     );
     let node = shop.start(&flags).await;
     let at = shop.log_in(&node, PASSWORD, "--ca-file tls/ca.pem");
-    assert_eq!(
-        shop.run(&format!("diff -f shop.yaml {at}")).text(),
-        "change queue packing\n  lock: 2m -> 1m\n1 change to apply."
+    let diff = shop.run(&format!("diff -f shop.yaml {at}"));
+    let diff = diff.text();
+    assert!(diff.starts_with("create user shop\n"), "{diff}");
+    assert!(
+        diff.ends_with("change queue packing\n  lock: 2m -> 1m\n3 changes to apply."),
+        "{diff}"
     );
     assert_eq!(shop.site.read("secrets/shipping.secret"), secret);
 }

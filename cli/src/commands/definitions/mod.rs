@@ -12,6 +12,7 @@ mod secrets;
 mod tests;
 mod yaml;
 
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -24,7 +25,7 @@ use crate::connection::target::Target;
 use crate::failure::{Exit, Failure};
 use crate::output::{self, Output};
 use format::Format;
-use model::{Definitions, Exact, Kind, Mistake, State};
+use model::{Definitions, Exact, Id, Kind, Mistake, State, Wanted};
 use plan::{Options, Step};
 
 pub(crate) use rehearsal::admin_client;
@@ -114,6 +115,24 @@ impl File {
         })
     }
 
+    /// Leaves out users and ACLs, for a node without authentication.
+    pub(crate) fn skip_access(&mut self) {
+        if self.definitions.keys().any(is_access) {
+            output::warn("users and acls are skipped, because the node runs without --auth");
+            self.definitions.retain(|id, _| !is_access(id));
+        }
+    }
+
+    /// Leaves out the objects whose marks are `applied`, and returns the marks of the others.
+    pub(crate) fn skip_applied(&mut self, applied: &BTreeSet<String>) -> Vec<String> {
+        self.definitions
+            .retain(|id, it| !applied.contains(&mark(id, it)));
+        self.definitions
+            .iter()
+            .map(|(id, it)| mark(id, it))
+            .collect()
+    }
+
     /// The plan that creates what the cluster lacks.
     pub(crate) async fn plan_missing(&mut self, client: &Client) -> Result<Plan, Failure> {
         let options = Options {
@@ -124,10 +143,8 @@ impl File {
     }
 
     async fn plan(&mut self, client: &Client, options: Options) -> Result<Plan, Failure> {
-        let is_access = |kind: Kind| matches!(kind, Kind::User | Kind::Acl);
-        if self.definitions.keys().any(|id| is_access(id.0)) && cluster::is_open(client).await? {
-            output::warn("users and acls are skipped, because the node runs without --auth");
-            self.definitions.retain(|id, _| !is_access(id.0));
+        if self.definitions.keys().any(is_access) && cluster::is_open(client).await? {
+            self.skip_access();
         }
         let bound = self.definitions.values();
         let bound = bound.flat_map(|it| plan::bound_subjects(&it.settings));
@@ -135,7 +152,12 @@ impl File {
         let mut state = cluster::observe(client, &self.format, ids).await?;
         cluster::recognize_versions(client, &self.definitions, &mut state).await?;
         let steps = plan::plan(&self.definitions, &state, options);
-        let steps = steps.map_err(|all| refusal(&self.path, all))?;
+        let mut steps = steps.map_err(|all| refusal(&self.path, all))?;
+        if steps.iter().any(|it| it.kind == Kind::User && !it.create) {
+            // A change of the caller's own password or roles can end its access.
+            let caller = client.whoami().await?.name;
+            steps.sort_by_key(|it| it.kind == Kind::User && it.name == caller);
+        }
         Ok(Plan { state, steps })
     }
 
@@ -191,6 +213,24 @@ impl File {
         }
         Ok(())
     }
+}
+
+fn is_access(id: &Id) -> bool {
+    matches!(id.0, Kind::User | Kind::Acl)
+}
+
+/// Identifies an object across starts. A subject's mark changes with its versions, so that new ones are registered.
+fn mark((kind, name): &Id, wanted: &Wanted) -> String {
+    let Some(versions) = wanted.settings.get("versions") else {
+        return format!("{kind} {name}");
+    };
+    // FNV-1a, since the standard library's hash may change between releases.
+    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    let hash = versions
+        .to_string()
+        .bytes()
+        .fold(0xcbf2_9ce4_8422_2325, mix);
+    format!("{kind} {name} {hash:016x}")
 }
 
 fn refusal(path: &Path, mut mistakes: Vec<Mistake>) -> Failure {

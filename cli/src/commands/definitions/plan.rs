@@ -12,6 +12,9 @@ use super::model::{
 use super::secrets::public_part;
 use crate::input;
 
+/// The most replicas that `auto_replication` gives a partition.
+const AUTOMATIC_REPLICAS: u64 = 3;
+
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Options {
     /// Leave existing objects as they are, except that subjects get their missing versions.
@@ -40,7 +43,7 @@ impl Step {
     }
 }
 
-/// One field's change, as it is shown. A secret appears as it does in the file.
+/// One field's change, as it is shown. Of a secret, it has only the reference or the public part.
 #[derive(Debug, Serialize)]
 pub(super) struct Change {
     pub(super) field: String,
@@ -74,6 +77,8 @@ pub(super) fn plan(
             Err((field, why)) => mistakes.push(wanted.mistake(id, &field, &why)),
         }
     }
+    // An allow rule must not be in force without the deny rule that narrows it.
+    steps.sort_by_key(|it| (it.kind, *field(&it.body, "effect") == "allow"));
     put_referenced_subjects_first(&mut steps);
     match mistakes.is_empty() {
         true => Ok(steps),
@@ -119,7 +124,7 @@ fn step(
             },
         };
         if differs {
-            changes.push(change(name, found.map(|_| before), &new));
+            changes.push(change(name, found.map(|_| old), &new));
             body.insert(name.clone(), new);
         }
     }
@@ -177,7 +182,20 @@ fn secret_differs(name: &str, secret: &Result<Value, String>, found: &Found) -> 
     }
 }
 
-fn change(name: &str, old: Option<&Value>, new: &Value) -> Change {
+/// A secret field without what the file spells out of it.
+fn masked(name: &str, given: &Value) -> Value {
+    let is_reference = given["env"].is_string() || given["file"].is_string();
+    match given {
+        Value::Object(all) if is_reference && all.len() == 1 => given.clone(),
+        Value::Object(all) => all.iter().map(|(at, it)| (at, masked("", it))).collect(),
+        Value::String(url) if name == "url" => public_part(url).unwrap_or_default().into(),
+        _ => "(secret)".into(),
+    }
+}
+
+/// `settings` are those of the existing object.
+fn change(name: &str, settings: Option<&Settings>, new: &Value) -> Change {
+    let old = settings.map(|it| field(it, name));
     let shown = |value: &Value| match readable(name, value) {
         Value::Array(all) if name == "versions" => all.len().to_string(),
         Value::String(text) if !text.is_empty() => text,
@@ -185,19 +203,20 @@ fn change(name: &str, old: Option<&Value>, new: &Value) -> Change {
     };
     let (old_text, new_text) = match (name, old) {
         ("versions", _) => (None, format!("{} more", shown(new))),
-        (_, Some(_)) if SECRETS.contains(&name) => (Some("(secret)".into()), shown(new)),
+        _ if SECRETS.contains(&name) => (old.map(|_| "(secret)".into()), shown(&masked(name, new))),
         _ => (old.map(shown), shown(new)),
     };
     Change {
         field: name.to_owned(),
         old: old_text,
         new: new_text,
-        loss: old.and_then(|old| loss(name, old, new)),
+        loss: settings.and_then(|it| loss(name, it, new)),
     }
 }
 
 /// How a change of this setting can lose or reorder data.
-fn loss(name: &str, old: &Value, new: &Value) -> Option<&'static str> {
+fn loss(name: &str, settings: &Settings, new: &Value) -> Option<&'static str> {
+    let old = field(settings, name);
     // `null` and `never` are no limit.
     let size = |value: &Value| {
         let span = || input::span_ms(value.as_str()?).ok();
@@ -216,6 +235,11 @@ fn loss(name: &str, old: &Value, new: &Value) -> Option<&'static str> {
             "lets keys move to other partitions",
         ),
         "replication_factor" | "min_insync_replicas" => (shrinks, "keeps fewer copies"),
+        "auto_replication" => (
+            *new == true
+                && Some(AUTOMATIC_REPLICAS) < field(settings, "replication_factor").as_u64(),
+            "keeps fewer copies",
+        ),
         "tiered" => (*new == false, "keeps no copy in the object store"),
         "durability" => (
             *new != "fsync",
@@ -232,7 +256,10 @@ fn loss(name: &str, old: &Value, new: &Value) -> Option<&'static str> {
         "keep_unfinished" => (*new == false, "lets retention delete unfinished messages"),
         "dead_letter" => (*new == "", "discards failed messages"),
         "latest_per_key" => (true, "skips replaced messages"),
-        "give_up_after" => (shrinks, "gives up on records sooner"),
+        "give_up_after" | "max_deliveries" => (shrinks, "gives up on records sooner"),
+        // Retention waits for an outage of any length, but for a pause only for a week.
+        "pause_after" => (shrinks, "lets retention delete records after a long pause"),
+        "missed" => (*old == "all" || *new == "skip", "skips more missed times"),
         "filter" => (
             new.as_object().is_some_and(|it| !it.is_empty()),
             "may skip records that were delivered until now",
@@ -305,6 +332,10 @@ fn complete_consumer(
         }
     }
     let has_headers = found.description["header_count"] != 0;
+    let topics = items(field(&found.settings, "topics"));
+    let gains_topic = items(field(body, "topics"))
+        .iter()
+        .any(|it| !topics.contains(it));
     for (changed, needed) in [("topics", "start"), ("url", "headers")] {
         if !is_push || !body.contains_key(changed) {
             continue;
@@ -315,6 +346,12 @@ fn complete_consumer(
                 return refuse(
                     "url",
                     "is sent only together with the headers: add them, or headers: {}",
+                );
+            }
+            None if needed == "start" && gains_topic => {
+                return refuse(
+                    "topics",
+                    "has a new topic, so start is needed: latest, or earliest to send its stored records too",
                 );
             }
             None => {}

@@ -143,6 +143,15 @@ async fn try_step(
         // The node would write them to its directory.
         headers.values_mut().for_each(|value| *value = "x".into());
     }
+    if let Some(Value::String(password)) = body.get_mut("password") {
+        // Its hash would be written there too. A random one lets nobody log in.
+        let random = uuid::Uuid::new_v4().simple().to_string();
+        *password = random
+            .chars()
+            .cycle()
+            .take(password.chars().count())
+            .collect();
+    }
     // These depend on the real topic.
     body.remove("encode");
     if let Some(Value::Object(record)) = body.get_mut("record") {

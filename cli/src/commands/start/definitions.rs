@@ -1,7 +1,8 @@
 //! `start --apply`: the node first runs on a port that nobody knows, and gets the file's objects there. Its real
 //! listeners open afterwards, so no client or probe of any protocol can find it without them.
 
-use std::io::ErrorKind;
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
@@ -16,6 +17,9 @@ use crate::failure::Failure;
 
 /// How far a node's default peer port is above its HTTP port.
 const PEER_PORT_OFFSET: u16 = 1000;
+/// The file in the data directory that lists what earlier starts have applied. Without it, a restart would bring back
+/// deleted users, ACLs and subscriptions.
+const APPLIED: &str = "applied-definitions.json";
 
 #[derive(Debug, Args)]
 pub(super) struct DefinitionsArgs {
@@ -51,24 +55,53 @@ impl DefinitionsArgs {
         self.apply.as_deref().map(File::read).transpose()
     }
 
-    /// Starts the node, applies the file, and stops it. Returns the admin's password file if this has generated it.
+    /// If the file has new objects, starts the node, creates them, and stops it. Returns the admin's password file if
+    /// this has generated it.
     pub(super) async fn apply(
         &self,
-        file: File,
+        mut file: File,
         config: &NodeConfig,
     ) -> Result<Option<PathBuf>, Failure> {
+        if config.auth.is_none() {
+            file.skip_access();
+        }
+        let list = config.base.storage.join(APPLIED);
+        let of_list = |error: io::Error| Failure::failed(format!("{}: {error}", list.display()));
+        let mut marks = read_marks(&list).map_err(of_list)?;
+        let new = file.skip_applied(&marks);
+        if new.is_empty() {
+            return Ok(None);
+        }
+        marks.extend(new);
         let listen = config.base.listen;
         if TcpListener::bind(listen).is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
             return Err(ServerError::AddressInUse(listen).into());
         }
         let running = Running::start_with(unlisted(config)).await?;
         let applied = create_missing(file, config, &running, self.secrets_out.as_deref()).await;
+        let applied =
+            applied.and_then(|()| write_marks(&config.base.storage, &marks).map_err(of_list));
         let password_file = running.admin_password_file().map(Path::to_owned);
         let stopped = running.shutdown().await;
         applied?;
         stopped?;
         Ok(password_file)
     }
+}
+
+fn read_marks(list: &Path) -> io::Result<BTreeSet<String>> {
+    match std::fs::read(list) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(BTreeSet::new()),
+        read => Ok(serde_json::from_slice(&read?)?),
+    }
+}
+
+fn write_marks(storage: &Path, marks: &BTreeSet<String>) -> io::Result<()> {
+    let mut file = tempfile::NamedTempFile::new_in(storage)?;
+    file.write_all(&serde_json::to_vec_pretty(marks)?)?;
+    file.as_file().sync_all()?;
+    file.persist(storage.join(APPLIED))?;
+    std::fs::File::open(storage)?.sync_all()
 }
 
 /// The same node on a free port, without TLS and Kafka's listeners.
