@@ -87,6 +87,12 @@ pub(super) const PURE: &[&str] = &[
     "crates/metadata/src/state/",
     "crates/metadata/src/view.rs",
     "crates/metadata/src/wal.rs",
+    "cli/src/commands/definitions/export.rs",
+    "cli/src/commands/definitions/file.rs",
+    "cli/src/commands/definitions/format.rs",
+    "cli/src/commands/definitions/model.rs",
+    "cli/src/commands/definitions/plan.rs",
+    "cli/src/commands/definitions/yaml.rs",
 ];
 
 /// What pure code may not name.
