@@ -1,3 +1,5 @@
+//! Reading and planning definitions, without a node.
+
 use serde_json::{Value, json};
 
 use super::format::Format;
