@@ -76,6 +76,13 @@ impl Contents {
         receiver.wait("/hook", 3).await;
         node.shows("/v1/subscriptions/hook", "/backlog", json!(0))
             .await;
+        // The node creates this topic in the background, for the first attempt.
+        eventually("the topic of attempts", async || {
+            let topics = topics(node).await;
+            let exists = topics.iter().any(|it| it[0] == "__pilgrimage_attempts");
+            require(exists, json!(topics))
+        })
+        .await;
 
         let mut shop = None;
         if site.auth {
