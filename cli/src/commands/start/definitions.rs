@@ -108,14 +108,10 @@ fn write_marks(storage: &Path, marks: &BTreeSet<String>) -> io::Result<()> {
 fn unlisted(config: &NodeConfig) -> NodeConfig {
     let mut first = config.clone();
     let (listen, loopback) = (config.base.listen, Ipv4Addr::LOCALHOST.into());
-    // An open node on loopback may push to loopback, which one on all addresses may not.
+    // An open node on loopback may push to loopback, which one on another address may not.
     let is_open = config.auth.is_none() && config.tls.is_none();
     let is_everywhere = listen.ip().is_unspecified();
-    let ip = if is_open && is_everywhere {
-        listen.ip()
-    } else {
-        loopback
-    };
+    let ip = if is_open { listen.ip() } else { loopback };
     first.base.listen = SocketAddr::new(ip, 0);
     // Nodes that have joined this one know its peer address.
     let peer_ip = if is_everywhere { loopback } else { listen.ip() };
