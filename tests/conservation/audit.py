@@ -11,7 +11,7 @@ from operations.groups import poll
 from operations.letters import discard_letters, finish_move, read_letters, redrive
 from operations.members import GROUP, MEMBERS, leave_group, poll_as_member
 from operations.reads import READERS, look_up, read
-from operations.subscriptions import alter_subscription
+from operations.subscriptions import alter_subscription, replay
 from operations.transactions import end_transaction
 from traces import check_traces
 from world import PERCENTS, SUBSCRIPTIONS, World
@@ -36,6 +36,10 @@ def audit(world: World) -> None:
     eventually(lambda: finish_work(world))
     check_logs(world)
     check_traces(world)
+    if world.level() >= 6:
+        for queue in world.queues.keys() & SUBSCRIPTIONS:
+            replay(world, queue)
+        eventually(lambda: finish_work(world))
     for log in world.logs.values():
         require(not log.changed_timestamps, "timestamps changed", log.changed_timestamps)
 
@@ -84,7 +88,7 @@ def discard_orphans(world: World, queue: Queue) -> None:
 
 def check_exits(world: World, queue: Queue) -> None:
     """The counts also include offsets that held no message, so the model knows only a lower bound."""
-    if queue.name not in SUBSCRIPTIONS and world.http.get("/v1/cluster/level")["level"] >= 5:
+    if queue.name not in SUBSCRIPTIONS and world.level() >= 5:
         exits, left = world.http.get(world.path(queue.name))["exits"], queue.entered - queue.accepted
         expect(sum(exits.values()) >= len(left), "messages left a queue uncounted", queue.name, exits, len(left), left)
 

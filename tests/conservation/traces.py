@@ -14,7 +14,7 @@ KEYS = 12
 
 
 def check_traces(world: World) -> None:
-    if world.http.get("/v1/cluster/level")["level"] >= 6:
+    if world.level() >= 6:
         for topic in world.logs:
             for key in sorted(filter(None, world.logs[topic].by_key))[:KEYS]:
                 check_trace(world, topic, key)

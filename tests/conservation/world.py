@@ -89,6 +89,9 @@ class World:
             raise Skip
         return self.queues[name]
 
+    def level(self) -> int:
+        return self.http.get("/v1/cluster/level")["level"]
+
     def consumers(self) -> list[Consumer]:
         return [*self.groups.values(), *self.queues.values()]
 

@@ -32,10 +32,19 @@ class Subscription(Queue):
 
     def follow(self, topics: Iterable[str], start: Start, now: float) -> None:
         """The filter of the moment judges the history of a topic that is added."""
-        history = {record for topic in set(topics) - self.topics for record in self.logs[topic]}
+        self.judge_again(set(topics) - self.topics)
+        super().follow(topics, start, now)
+
+    def replay(self, now: float) -> None:
+        """It owes every record again that its present filter admits, except for the cancelled ones."""
+        self.judge_again(self.topics)
+        for topic in self.topics:
+            self.start_at(topic, "earliest", now)
+
+    def judge_again(self, topics: set[str]) -> None:
+        history = {record for topic in topics for record in self.logs[topic]}
         self.judged -= history
         self.excluded -= history
-        super().follow(topics, start, now)
 
     def apply_rules(self) -> None:
         super().apply_rules()

@@ -69,4 +69,15 @@ def control_subscription(world: World, queue: str, action: str) -> None:
 
 @operation(3, queue=SUBSCRIPTIONS, status=[204, 204, 400, 410, 500, 503])
 def respond_with(world: World, queue: str, status: int) -> None:
+    """When an endpoint recovers, its owner ends the backoffs. That must bring no delayed message forward."""
     world.endpoint.statuses[queue] = status
+    if status == 204 and queue in world.queues and world.level() >= 6:
+        world.http.call("POST", f"{world.path(queue)}/retry")
+
+
+def replay(world: World, queue: str) -> None:
+    """The audit calls this, when nothing is pending under an earlier filter."""
+    world.update_model()
+    world.http.call("POST", f"{world.path(queue)}/replay", {"since": "earliest"})
+    world.queue(queue).replay(time.time())
+    world.update_model()
