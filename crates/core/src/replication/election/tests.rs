@@ -260,7 +260,7 @@ impl World {
 }
 
 #[test]
-fn an_election_ends_whatever_the_disks_and_whoever_has_the_longest_log() {
+fn an_election_ends_on_any_disks_and_with_any_logs() {
     let ends = |seed, without| {
         let mut world = World::new(seed, 20_000, without);
         for voter in &mut world.voters {
