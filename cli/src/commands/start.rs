@@ -123,7 +123,7 @@ pub(crate) struct StartArgs {
         hide_env_values = true
     )]
     cluster_secret_file: Option<PathBuf>,
-    /// The node's rack or zone: replicas and voters are spread over different ones.
+    /// The node's rack or zone: replicas and voters are spread over them.
     #[arg(
         long,
         value_name = "NAME",

@@ -32,7 +32,7 @@ pub(super) struct Settings {
     #[arg(long, value_name = "NAME=VALUE", value_parser = input::pair)]
     filter_any_header: Vec<(String, String)>,
     /// Only records whose JSON value matches at least one of these; repeat it for each.
-    #[arg(long, value_name = "/POINTER=VALUE", value_parser = json_filter::parse)]
+    #[arg(long, value_name = "/PATH=VALUE", value_parser = json_filter::parse)]
     filter_any_json: Vec<JsonFilter>,
     /// Maximum requests in flight. Default: 16.
     #[arg(long, value_name = "N")]
