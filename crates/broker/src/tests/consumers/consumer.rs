@@ -125,12 +125,19 @@ async fn nobody_is_told_that_a_queue_is_empty_while_others_are_just_taking_of_it
     };
     let takers = (0..8).map(|_| async {
         let mut taken = 0;
-        while !broker.acquire(&queue, &ask).await.unwrap().is_empty() {
+        loop {
+            let asked = std::time::Instant::now();
+            if broker.acquire(&queue, &ask).await.unwrap().is_empty() {
+                return (taken, asked.elapsed());
+            }
             taken += 1;
         }
-        taken
     });
-    let taken = futures_util::future::join_all(takers).await;
-    assert_eq!(taken.iter().sum::<usize>(), messages);
-    assert!(taken.iter().all(|taken| 1 < *taken), "{taken:?}");
+    let ends = futures_util::future::join_all(takers).await;
+    assert_eq!(ends.iter().map(|it| it.0).sum::<usize>(), messages);
+    // A request waits only this long for the others, which a single slow flush can exceed.
+    let patience = Duration::from_millis(250);
+    for (taken, waited) in &ends {
+        assert!(1 < *taken || patience <= *waited, "{ends:?}");
+    }
 }
