@@ -22,6 +22,8 @@ fn the_chart_lists_exactly_the_settings_of_the_binary() {
         .collect();
     // These have no flag. Commands that are run in a pod read them.
     settings.extend(["config_dir", "state_dir", "token"].map(String::from));
+    // These are for a single node, and the chart's nodes join each other.
+    settings.retain(|name| name != "apply" && name != "secrets_out");
 
     let schema = fs::read(packaging("helm/pilgrimage/values.schema.json")).unwrap();
     let schema: Value = serde_json::from_slice(&schema).unwrap();
