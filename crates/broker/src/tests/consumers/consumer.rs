@@ -123,13 +123,15 @@ async fn nobody_is_told_that_a_queue_is_empty_while_others_are_just_taking_of_it
         wait: Duration::ZERO,
         make: None,
     };
+    let left = std::cell::Cell::new(messages);
     let takers = (0..8).map(|_| async {
         let mut taken = 0;
         loop {
             let asked = std::time::Instant::now();
             if broker.acquire(&queue, &ask).await.unwrap().is_empty() {
-                return (taken, asked.elapsed());
+                return (taken, left.get(), asked.elapsed());
             }
+            left.set(left.get() - 1);
             taken += 1;
         }
     });
@@ -137,7 +139,9 @@ async fn nobody_is_told_that_a_queue_is_empty_while_others_are_just_taking_of_it
     assert_eq!(ends.iter().map(|it| it.0).sum::<usize>(), messages);
     // A request waits only this long for the others, which a single slow flush can exceed.
     let patience = Duration::from_millis(250);
-    for (taken, waited) in &ends {
-        assert!(1 < *taken || patience <= *waited, "{ends:?}");
+    for (taken, left, waited) in &ends {
+        // The others may take everything. Each of them may then hold one message that is not counted yet.
+        let was_empty = *left < ends.len();
+        assert!(1 < *taken || was_empty || patience <= *waited, "{ends:?}");
     }
 }
