@@ -138,10 +138,10 @@ async fn nobody_is_told_that_a_queue_is_empty_while_others_are_just_taking_of_it
     let ends = futures_util::future::join_all(takers).await;
     assert_eq!(ends.iter().map(|it| it.0).sum::<usize>(), messages);
     // A request waits only this long for the others, which a single slow flush can exceed.
-    let patience = Duration::from_millis(250);
+    let timeout = Duration::from_millis(250);
     for (taken, left, waited) in &ends {
         // The others may take everything. Each of them may then hold one message that is not counted yet.
         let was_empty = *left < ends.len();
-        assert!(1 < *taken || was_empty || patience <= *waited, "{ends:?}");
+        assert!(1 < *taken || was_empty || timeout <= *waited, "{ends:?}");
     }
 }
