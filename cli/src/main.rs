@@ -20,7 +20,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use commands::{
     acls, api_keys, autoscaler, backup, bench, brokers, cluster, completions, consume, context,
     definitions, get, groups, keys, log, login, node, produce, queues, schedules, schemas, start,
-    subscriptions, tls, topics, trace, transactions, users, variables,
+    subscriptions, tls, tokens, topics, trace, transactions, users, variables,
 };
 use connection::target::Target;
 use failure::{EXIT_CODES, Exit, Failure};
@@ -89,6 +89,7 @@ enum Command {
     Passwd(login::PasswdArgs),
     User(users::UserArgs),
     ApiKey(api_keys::ApiKeyArgs),
+    Token(tokens::TokenArgs),
     Acl(acls::AclArgs),
     Tls(tls::TlsArgs),
     Keys(keys::KeysArgs),
@@ -144,6 +145,7 @@ impl Cli {
             Command::Passwd(args) => login::passwd(args, &target, output).await,
             Command::User(args) => users::run(args, &target, output).await,
             Command::ApiKey(args) => api_keys::run(args, &target, output).await,
+            Command::Token(args) => tokens::run(args, &target, output).await,
             Command::Acl(args) => acls::run(args, &target, output).await,
             Command::Tls(args) => tls::run(args),
             Command::Keys(args) => keys::run(args, &target, output).await,

@@ -371,6 +371,11 @@ export async function apiKeys(signal) {
   return (await json("GET", "/v1/api-keys", { signal })).body.api_keys;
 }
 
+/** Issues a browser token. */
+export async function createToken(token) {
+  return (await json("POST", "/v1/tokens", { body: JSON.stringify(token) })).body;
+}
+
 /** Creates an API key. Only this response has its secret. */
 export async function createApiKey(key) {
   return (await json("POST", "/v1/api-keys", { body: JSON.stringify(key) })).body;

@@ -1,6 +1,7 @@
 // One topic: its figures, and the tabs with messages, partitions, schema and settings.
 
 import * as api from "./api.js";
+import { browserLinkDialog } from "./browser_link.js";
 import { compactionTab } from "./compaction.js";
 import { damageCard } from "./damage.js";
 import { messages } from "./messages.js";
@@ -13,7 +14,7 @@ import { isDenied } from "./monitor.js";
 import { offloadButton } from "./object_store.js";
 import { leaderDialog, reassignDialog, replicaBadges } from "./placement.js";
 import { recordPage } from "./record_page.js";
-import { isAdmin, may } from "./session.js";
+import { isAdmin, may, user } from "./session.js";
 import { compacts, settingsForm, settingsList } from "./settings.js";
 import { consumersTab } from "./topic_consumers.js";
 import { schemaTab } from "./topic_schema.js";
@@ -145,6 +146,7 @@ export async function topic(root, signal, name, tab, position = []) {
   const transactions = transactionsSection(signal, name);
   const offload = offloadButton(name, refresh);
   head.append(h("div", { class: "row" },
+    user() !== null && may("read", "topic", name) && button("Browser link", { icon: "key", title: "Copy a link that reads without a login", onclick: () => browserLinkDialog(name) }),
     found.tiered && may("alter", "topic", name) && offload.control,
     may("delete", "topic", name) && button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this topic", onclick: () => deleteDialog(name, visible(), partitions.every(isOnline)) })));
   body.replaceChildren(

@@ -31,6 +31,7 @@ pub(crate) mod schemas;
 pub(crate) mod start;
 pub(crate) mod subscriptions;
 pub(crate) mod tls;
+pub(crate) mod tokens;
 pub(crate) mod topic_growth;
 pub(crate) mod topics;
 pub(crate) mod trace;

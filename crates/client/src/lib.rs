@@ -64,6 +64,7 @@ mod schemas;
 mod security;
 mod stream;
 mod subscriptions;
+mod tokens;
 mod topic_schemas;
 mod topics;
 mod trace;

@@ -21,7 +21,7 @@ use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 
 use super::App;
 use super::auth::gate;
-use super::conn::holding::{ParsedBody, claim, keep_while_streamed, take_stream};
+use super::conn::holding::{ParsedBody, claim, claim_for_token, keep_while_streamed, take_stream};
 use super::conn::middleware::Peer;
 use super::error::ApiError;
 use super::extract::{cut, group_name, is_charged, path_param, path_topic};
@@ -47,6 +47,8 @@ pub(super) struct Access {
 pub(super) enum On {
     /// By `{topic}` in the path.
     Topic,
+    /// The same, and a browser token for that topic is accepted. The handler must limit the read to the token's key.
+    Records,
     /// By `{group}` in the path.
     Group,
     /// It is the node as a whole.
@@ -61,7 +63,7 @@ impl Access {
     /// States in the OpenAPI document who may call an operation.
     fn document(self, operation: &mut path::Operation) {
         let resource = match self.resource {
-            On::Topic => "topic",
+            On::Topic | On::Records => "topic",
             On::Group => "group",
             On::Node => "cluster",
             On::Any => "any",
@@ -388,6 +390,9 @@ impl GateInner {
         user: Option<&Authenticated>,
         parts: &Parts,
     ) -> Result<(Holder, Share), Box<Response<Body>>> {
+        if let Some((peer, token)) = peer.zip(user.and_then(Authenticated::browser_token)) {
+            return claim_for_token(admission.budgets(), peer, token, parts.version);
+        }
         let holder = match (peer, self.access.resource) {
             (None, _) => return Ok((Holder::current(), Share::default())),
             (_, On::Public) if matches!(parts.uri.path(), "/healthz" | "/readyz") => {
@@ -419,7 +424,7 @@ impl GateInner {
         Ok(match self.access.resource {
             On::Public => Resource::Public,
             On::Node | On::Any => Resource::Cluster,
-            On::Topic => Resource::Topic(path_topic(parts)?),
+            On::Topic | On::Records => Resource::Topic(path_topic(parts)?),
             On::Group => {
                 let name = path_param(parts, "group").await?.unwrap_or_default();
                 Resource::Group(group_name(name)?)

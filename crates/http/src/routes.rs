@@ -14,7 +14,7 @@ use super::admin::{
     memory, node, object_storage, overview, time, topic_schemas, topics,
 };
 use super::auth::credentials::COOKIE;
-use super::auth::{accounts, session};
+use super::auth::{accounts, session, tokens};
 use super::consume::{group_sse, groups, messages, offsets, queues, trace, transactions};
 use super::fetch::{self, key, raw};
 use super::produce::{self, idempotency, publish};
@@ -95,8 +95,11 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
         .on(on(Write, On::Topic), routes!(produce::records::produce))
         .on(on(Write, On::Any), routes!(idempotency::new_producer))
         .on(on(Write, On::Any), routes!(transactions::transact))
-        .on_list(on(Read, On::Topic), routes!(fetch::records::read_topic))
-        .on_list(on(Read, On::Topic), routes!(fetch::records::read_partition))
+        .on_list(on(Read, On::Records), routes!(fetch::records::read_topic))
+        .on_list(
+            on(Read, On::Records),
+            routes!(fetch::records::read_partition),
+        )
         .on(on(Alter, On::Topic), routes!(topics::trim_partition))
         .on(on(Read, On::Topic), routes!(raw::get_record))
         .on(on(Read, On::Topic), routes!(key::get_key))
@@ -284,6 +287,7 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
         .on(on(Describe, On::Any), routes!(session::whoami))
         .on(on(Describe, On::Any), routes!(session::get_permissions))
         .on(on(Describe, On::Any), routes!(session::change_password))
+        .on(on(Read, On::Any), routes!(tokens::create_token))
         .on_list(on(Admin, On::Node), routes!(accounts::list_users))
         .on(on(Admin, On::Node), routes!(accounts::get_user))
         .on(on(Admin, On::Node), routes!(accounts::put_user))

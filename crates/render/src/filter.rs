@@ -22,6 +22,8 @@ type HeaderCondition = (Vec<u8>, Vec<u8>);
 #[derive(Debug, Default)]
 pub struct Filter {
     key: Option<Bytes>,
+    /// Whether `key` matches only the stored bytes, and no decoded key.
+    is_key_exact: bool,
     headers: Vec<HeaderCondition>,
     /// Pointers, each with the JSON text of its value.
     json: Vec<(String, String)>,
@@ -83,6 +85,24 @@ impl Filter {
         Self { text, ..self }
     }
 
+    /// Replaces the key by one that must match byte for byte, if there is one. Different keys can decode to the same text.
+    pub fn only_key(mut self, key: Option<Bytes>) -> Self {
+        if key.is_some() {
+            (self.key, self.is_key_exact) = (key, true);
+        }
+        self
+    }
+
+    /// The key that it asks for.
+    pub fn key(&self) -> Option<&[u8]> {
+        self.key.as_deref()
+    }
+
+    /// Whether its key matches only the stored bytes.
+    pub fn is_key_exact(&self) -> bool {
+        self.is_key_exact
+    }
+
     /// Whether it lets everything through.
     pub fn is_open(&self) -> bool {
         self.key.is_none()
@@ -117,7 +137,7 @@ impl Filter {
         };
         if let Some(key) = &self.key
             && record.key() != Some(&key[..])
-            && !is_decoded(key)
+            && (self.is_key_exact || !is_decoded(key))
         {
             return false;
         }
@@ -223,6 +243,22 @@ mod tests {
         let unpacked = batch.unpack().unwrap();
         let record = unpacked.records().next().unwrap().unwrap();
         filter.lets_through(&record, &Decoded::default())
+    }
+
+    #[test]
+    fn an_exact_key_does_not_match_a_decoded_one() {
+        let record = Record::text("v").with_key(&b"\0\0\0\0\x01\x06ada"[..]);
+        let decoded = Decoded {
+            key: Some((1, "\"ada\"".into())),
+            value: None,
+        };
+        for key in ["ada", "\"ada\""].map(|key| Some(Bytes::from(key))) {
+            let filter = Filter::parse(key.clone(), None, None).unwrap();
+            assert!(filter.lets_through(&record, &decoded));
+            assert!(!filter.only_key(key).lets_through(&record, &decoded));
+        }
+        let exact = Filter::default().only_key(record.key.clone());
+        assert!(exact.lets_through(&record, &decoded));
     }
 
     #[test]

@@ -223,6 +223,10 @@ async fn users_keys_and_acls_are_managed() {
     assert_eq!(robot.run("logout -o json").json()["revoked"], false);
     let script = admin.with("PILGRIMAGE_TOKEN", &key);
     assert_eq!(script.name(""), "ada");
+    let token = admin.run("token create --topic orders-eu --key /w== --base64 --expires-in 1h");
+    assert!(token.text().starts_with("pgt_"));
+    let page = admin.with("PILGRIMAGE_TOKEN", token.text());
+    page.run("whoami").failed(4, "a browser token works only");
     let keys = admin.run("api-key list --user ada -o json").json();
     assert!(keys[0]["expires_at"].is_string() && keys[0]["key"].is_null());
     admin

@@ -165,6 +165,18 @@ async fn an_admin_logs_in_and_manages_users_keys_and_acls() {
         .find(".tail-scroll .record-value", Some("allowed"))
         .await;
 
+    browser.click("main button", Some("Browser link")).await;
+    submit(&browser, &[("key", "nobody")]).await;
+    let link = "return document.querySelector('dialog[open] pre')?.textContent";
+    let link = browser.until(link).await;
+    let page = secured.http.get(link.as_str().unwrap()).send().await;
+    let page: Value = page.unwrap().json().await.unwrap();
+    assert_eq!(
+        json!([page["records"], page["high_watermark"]]),
+        json!([[], 1])
+    );
+    browser.click("dialog[open] button", Some("Done")).await;
+
     browser.click("nav a", Some("Security")).await;
     browser.click(".tabs a", Some("API keys")).await;
     browser.click("td button[title^=Revoke]", None).await;

@@ -206,7 +206,7 @@ async fn a_viewer_gets_the_warnings_of_an_admin_and_only_buttons_that_work() {
     browser.find(".table a", None).await;
     site.visit(&browser, "topics/orders/settings", ".settings")
         .await;
-    assert_eq!(buttons(&browser).await, ["Change"]);
+    assert_eq!(buttons(&browser).await, ["Browser link", "Change"]);
     site.visit(&browser, "topics/prices/settings", ".settings")
         .await;
     assert_eq!(buttons(&browser).await, [""; 0]);

@@ -5,7 +5,7 @@ use crate::{
     Message, Once, Place, Placed, Poll, Polled, Produce, ProduceError, Produced, TopicDescription,
     TopicError,
 };
-use pilgrimage_api::v1::{Identity, PasswordChange};
+use pilgrimage_api::v1::{Identity, IssuedToken, NewToken, PasswordChange};
 use pilgrimage_core::auth::{AuthError, Operation, Resource, Scope};
 use pilgrimage_core::record::{Record, StoredRecord};
 use pilgrimage_core::types::{FetchPosition, GroupName, Partition, TopicName};
@@ -37,6 +37,14 @@ impl UserBroker {
     /// Who the caller was when it was authenticated.
     pub fn identity(&self) -> Identity {
         self.user.identity()
+    }
+
+    /// Issues a token with which a web page reads one key of a topic, or the whole topic, over HTTP.
+    ///
+    /// # Errors
+    /// As [`authorize`](Self::authorize) for `read`; [`AuthError::Failed`] if the topic does not exist or a field is not valid.
+    pub async fn create_token(&self, new: &NewToken) -> Result<IssuedToken, AuthError> {
+        self.user.create_token(new).await
     }
 
     /// Checks that the caller may do `operation` on `resource` now.

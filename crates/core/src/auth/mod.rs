@@ -2,6 +2,7 @@
 //! and the guard against web pages that reach for a node on the reader's own machine.
 
 mod acl;
+pub mod browser_token;
 mod claims;
 mod credential;
 mod decision;
@@ -20,6 +21,7 @@ pub mod sign_on;
 pub mod token;
 
 pub use acl::{AclOperation, AclResource, AclRule, Effect};
+pub use browser_token::BrowserToken;
 pub use credential::Proof;
 pub use credential::{AuthMethod, Credentials};
 pub use decision::{

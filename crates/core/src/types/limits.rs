@@ -55,6 +55,10 @@ pub const ZSTD_WINDOW_LOG: u32 = 25;
 pub const BATCH_RECORDS: usize = 1_000_000;
 /// Greatest key, in bytes.
 pub const KEY_BYTES: usize = 64 * 1024;
+/// Greatest key of a browser token, in bytes. The token carries it, and travels in URLs.
+pub const BROWSER_TOKEN_KEY_BYTES: usize = 1024;
+/// Longest lifetime of a browser token.
+pub const BROWSER_TOKEN_LIFETIME: std::time::Duration = std::time::Duration::from_secs(24 * 3600);
 /// Most headers of one record.
 pub const HEADERS: usize = 64;
 /// Greatest sum of header names and values of one record, in bytes.

@@ -30,7 +30,7 @@ impl<'a> Presented<'a> {
         session_cookie(headers).map(Self::Token).or(certificate)
     }
 
-    fn parse(value: &'a HeaderValue) -> Option<Self> {
+    pub(super) fn parse(value: &'a HeaderValue) -> Option<Self> {
         let (scheme, rest) = value.to_str().ok()?.split_once(' ')?;
         if scheme.eq_ignore_ascii_case("bearer") {
             return Some(Self::Token(rest.trim()));

@@ -10,15 +10,15 @@ use axum::response::IntoResponse;
 
 use super::caller::{PRINCIPAL, check_anonymous};
 use super::credentials::{Presented, offers_basic, prefers_session, session_cookie};
-use super::watched;
+use super::{tokens, watched};
 use crate::admin::backup;
 use crate::conn::middleware::Peer;
 use crate::conn::proxy_hints::explain_authorization;
 use crate::error::ApiError;
 use crate::router::{Access, On};
 use pilgrimage_broker::gate::{Ending, Gate, Metering, Need};
-use pilgrimage_broker::{Admission, Admitted, Authenticated};
-use pilgrimage_core::auth::{AuthError, Resource};
+use pilgrimage_broker::{Admission, Admitted, Authenticated, Logins};
+use pilgrimage_core::auth::{AuthError, Resource, browser_token};
 
 /// What the audit log says about a response, besides its request and its status.
 #[derive(Debug, Clone)]
@@ -57,6 +57,10 @@ pub(crate) async fn authenticate(
         return Ok(None);
     }
     let logins = admission.logins(peer.ends.1);
+    if !is_public && let Some(page) = authenticate_page(logins, access, parts).await.transpose() {
+        // Without a challenge for Basic: a page's visitor has no password.
+        return (page.map(Some)).map_err(|error| ApiError::from(error).into_response());
+    }
     let headers = &parts.headers;
     let has_header = || headers.contains_key(header::AUTHORIZATION);
     if prefers_session(headers)
@@ -96,6 +100,29 @@ pub(crate) async fn authenticate(
             .append(header::WWW_AUTHENTICATE, basic);
     }
     Err(response)
+}
+
+/// The caller of a request that has a browser token. Only the routes that read records accept one.
+async fn authenticate_page(
+    logins: Logins<'_>,
+    access: Access,
+    parts: &Parts,
+) -> Result<Option<Authenticated>, AuthError> {
+    let verified = match (tokens::find(parts), access.resource) {
+        (token, On::Records) => match (tokens::refuse_other_in_url(parts), token) {
+            (Ok(()), Some(token)) => Box::pin(logins.browser_token(&token)).await.map(Some),
+            (checked, _) => checked.map(|()| None),
+        },
+        (Some(_), _) => Err(browser_token::misplaced()),
+        (None, _) => Ok(None),
+    };
+    // Every page that stays open meets the expiry, which would flood the audit log.
+    if let Err(error) = &verified
+        && *error != browser_token::expired()
+    {
+        logins.audit_rejection(None, action(&parts.method, parts.uri.path()), error);
+    }
+    verified
 }
 
 fn action(method: &Method, path: &str) -> String {

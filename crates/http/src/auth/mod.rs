@@ -5,4 +5,5 @@ pub(super) mod caller;
 pub(super) mod credentials;
 pub(super) mod gate;
 pub(super) mod session;
+pub(super) mod tokens;
 mod watched;

@@ -20,10 +20,12 @@ use super::formats::Renderer;
 use super::position::Start;
 use super::raw;
 use super::scan::{Bounds, Scan, Step};
+use crate::auth::tokens;
 use crate::codec::accept::preference;
 use crate::codec::body::flowing;
 use crate::codec::decoded::batches_are_not_decoded;
 use crate::codec::query;
+use crate::conn::holding::keep_while_streamed;
 use crate::conn::response_budget::{Desk, Room};
 use crate::error::ApiError;
 use crate::extract::{PathPartition, Topic, wait, within};
@@ -33,7 +35,8 @@ use crate::{AdmittedApp, App};
 use pilgrimage_api::v1::{
     BATCHES, HEADER_HIGH_WATERMARK, HEADER_NEXT, NDJSON, Problem, Record, RecordPage, SSE, compact,
 };
-use pilgrimage_core::types::{Code, Partition, ReadReplica, Timestamp, TopicName, limits};
+use pilgrimage_broker::budget::Share;
+use pilgrimage_core::types::{Code, Partition, ReadReplica, Secret, Timestamp, TopicName, limits};
 use pilgrimage_render::filter::Filter;
 use pilgrimage_render::json_out::Layout;
 
@@ -76,6 +79,11 @@ pub(crate) struct ReadParams {
     #[serde(default)]
     #[param(required = false)]
     pub(crate) decode: bool,
+    /// A browser token from `POST /v1/tokens`, in place of other credentials. If it is for one key, only that
+    /// key's records are read. No other credential is accepted here.
+    #[param(value_type = Option<String>)]
+    #[expect(dead_code, reason = "the gate has read it")]
+    access_token: Option<Secret>,
 }
 
 /// What to read, checked.
@@ -95,13 +103,16 @@ impl FromRequestParts<Arc<App>> for Wanted {
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, ApiError> {
         let app = &AdmittedApp::from_request_parts(parts, app).await?;
         let now = app.admin.time().now();
-        Self::new(query::parse(&parts.uri)?, &parts.uri, &parts.headers, now)
+        let params = query::parse(&parts.uri)?;
+        let only_key = tokens::only_key(app.user.as_deref(), parts)?;
+        Self::new(params, only_key, &parts.uri, &parts.headers, now)
     }
 }
 
 impl Wanted {
     fn new(
         params: ReadParams,
+        only_key: Option<Bytes>,
         uri: &Uri,
         headers: &HeaderMap,
         now: Timestamp,
@@ -114,7 +125,7 @@ impl Wanted {
         let header = params.header.and_then(|_| query::bytes(uri, "header"));
         let filter = Filter::parse(key, header.as_deref(), params.json.as_deref())
             .map_err(ApiError::invalid)?;
-        let filter = filter.containing(params.text.as_deref());
+        let filter = filter.containing(params.text.as_deref()).only_key(only_key);
         let max_bytes = params.max_bytes.unwrap_or(if filter.is_open() {
             limits::READ_BYTES_DEFAULT
         } else {
@@ -267,7 +278,11 @@ async fn read(
     headers: &HeaderMap,
 ) -> Result<Response, ApiError> {
     let shape = shape(headers, wanted.follow)?;
-    match (shape, partition) {
+    let cursors = match partition {
+        None => charge_cursors(&app, &topic)?,
+        Some(_) => Share::default(),
+    };
+    let response = match (shape, partition) {
         (Shape::Batches, _) if !wanted.filter.is_open() => Err(ApiError::invalid(
             "batches are returned as stored and cannot be filtered; remove the filter, or request JSON",
         )),
@@ -284,7 +299,23 @@ async fn read(
             let layout = Layout::of_page(headers);
             rendered(app, topic, partition, wanted, shape, layout, desk).await
         }
-    }
+    };
+    Ok(keep_while_streamed(response?, cursors))
+}
+
+/// The memory of a reader for each partition.
+const CURSOR_BYTES: usize = 160;
+/// The partitions that the fixed cost of a request covers.
+const PREPAID_CURSORS: u32 = 16;
+
+/// Charges a reader with a browser token for its places in a topic of many partitions.
+fn charge_cursors(app: &AdmittedApp, topic: &TopicName) -> Result<Share, ApiError> {
+    let Some(token) = app.user.as_ref().and_then(|user| user.browser_token()) else {
+        return Ok(Share::default());
+    };
+    let partitions = app.reader.partition_count(topic).unwrap_or(0);
+    let bytes = partitions.saturating_sub(PREPAID_CURSORS) as usize * CURSOR_BYTES;
+    Ok(app.budgets.token_readers.take(token, bytes)?)
 }
 
 /// Bytes of records that are gathered before they are sent on in a stream.
@@ -293,7 +324,8 @@ const CHUNK: usize = 64 * 1024;
 const WHOLE: usize = 1024 * 1024;
 /// How often an event stream with nothing to say says so.
 const HEARTBEAT: Duration = Duration::from_secs(15);
-/// Partitions up to which every event carries its position; beyond that it would outweigh the event.
+/// Partitions up to which every event carries its position; beyond that it would outweigh the event. The
+/// events of one key are few, and always carry it.
 const POSITION_PER_EVENT: usize = 16;
 
 async fn rendered(
@@ -315,6 +347,7 @@ async fn rendered(
         )
     };
     let bounds = Bounds { records, bytes };
+    let has_key = wanted.filter.key().is_some();
     let scan = Scan::begin(
         app.features.clone(),
         topic,
@@ -324,8 +357,9 @@ async fn rendered(
         bounds,
     )
     .await?
-    .decoding(wanted.decode);
-    let every_position = scan.partitions() <= POSITION_PER_EVENT;
+    .decoding(wanted.decode)
+    .waiting(follow || !wanted.wait.is_zero())?;
+    let every_position = has_key || scan.partitions() <= POSITION_PER_EVENT;
     let mut flow = Flow {
         scan,
         renderer: Renderer {
@@ -472,6 +506,7 @@ impl Flow {
                     if self.renderer.count != 0 {
                         self.end();
                     } else if !self.wait_for_first().await {
+                        self.scan.pass_other_keys();
                         self.scan.check_end()?;
                         self.end();
                     }
@@ -509,8 +544,14 @@ impl Flow {
     async fn wait_for_more(&mut self) {
         tokio::select! {
             more = self.scan.wait() => self.ended = !more,
-            () = self.stop.cancelled() => self.ended = true,
+            () = self.stop.cancelled() => {
+                self.ended = true;
+                if self.scan.pass_other_keys() && self.renderer.shape == Shape::Events {
+                    self.renderer.show_life(&self.scan);
+                }
+            }
             () = tokio::time::sleep_until(self.spoke + HEARTBEAT), if self.renderer.shape == Shape::Events => {
+                self.scan.pass_other_keys();
                 self.renderer.show_life(&self.scan);
             }
         }

@@ -12,7 +12,9 @@ use super::oidc::Provider;
 use super::{Access, AuditEvent, Authenticated, SingleSignOn};
 use pilgrimage_api::v1::{PasswordChange, Session, SessionFields};
 use pilgrimage_core::auth::directory::{KEY_PREFIX, UserChange};
-use pilgrimage_core::auth::{AuthError, AuthMethod, Directory, Proof, Subject, token};
+use pilgrimage_core::auth::{
+    AuthError, AuthMethod, Directory, Proof, Subject, browser_token, token,
+};
 use pilgrimage_core::types::{Secret, Timestamp};
 
 const SESSION_TTL: Duration = Duration::from_secs(12 * 3600);
@@ -99,6 +101,9 @@ impl Access {
         token: &str,
         from: Option<SocketAddr>,
     ) -> Result<Authenticated, AuthError> {
+        if token.starts_with(browser_token::PREFIX) {
+            return Err(browser_token::misplaced());
+        }
         let header = match token.starts_with(KEY_PREFIX) {
             true => None,
             false => Some(token::header(token)?),
@@ -114,15 +119,29 @@ impl Access {
             None => directory.verify_key(token),
         };
         let proof = Arc::new(self.with_directory(verify).await?);
-        if matches!(*proof, Proof::Oidc { .. }) {
-            let sign_on = SingleSignOn::of(self).and(self.oidc_provider());
-            let provider = sign_on.ok_or_else(|| {
-                AuthError::unauthenticated("this node does not use single sign-on")
-            })?;
-            provider.look_for_key(&proof).await;
-        }
+        self.look_for_oidc_key(&proof).await?;
         self.with_directory(|directory| Authenticated::new(self, directory, proof.clone(), from))
             .await
+    }
+
+    /// For an OIDC identity in one of our own tokens, which another node may have issued.
+    pub(super) async fn look_for_oidc_key(
+        self: &Arc<Self>,
+        proof: &Proof,
+    ) -> Result<(), AuthError> {
+        let (provider, otherwise) = match proof {
+            Proof::Oidc { session: None, .. } => {
+                (self.oidc_provider(), "this node does not use OIDC")
+            }
+            Proof::Oidc { .. } => (
+                SingleSignOn::of(self).and(self.oidc_provider()),
+                "this node does not use single sign-on",
+            ),
+            _ => return Ok(()),
+        };
+        let provider = provider.ok_or_else(|| AuthError::unauthenticated(otherwise))?;
+        provider.look_for_key(proof).await;
+        Ok(())
     }
 
     /// The caller whose verified client certificate has this common name.

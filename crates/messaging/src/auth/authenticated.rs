@@ -13,7 +13,8 @@ use super::{Access, AuditEvent};
 use crate::topics::Topics;
 use pilgrimage_api::v1::{Identity, IdentityFields};
 use pilgrimage_core::auth::{
-    AclRule, AuthError, Directory, KafkaOperation, Operation, Proof, Resource, Subject,
+    AclRule, AuthError, BrowserToken, Directory, KafkaOperation, Operation, Proof, Resource,
+    Subject,
 };
 use pilgrimage_core::types::{Timestamp, TopicName};
 use pilgrimage_schema::SubjectName;
@@ -51,6 +52,8 @@ pub struct Authenticated {
     proof: Arc<Proof>,
     /// The caller at the time of authentication. Decisions use the current roles instead.
     subject: Arc<Subject>,
+    /// Present if the caller is a web page. `proof` and `subject` are then those of the token's issuer.
+    browser_token: Option<Box<BrowserToken>>,
     address: Option<SocketAddr>,
     pub(super) audit_detail: OnceLock<String>,
     /// Bytes of a body that were counted, and that no written record has used up.
@@ -76,11 +79,22 @@ impl Authenticated {
             subject: access.resolve_proof(directory, &proof)?.clone(),
             access: access.clone(),
             proof,
+            browser_token: None,
             address,
             audit_detail: OnceLock::new(),
             granted: None,
             prepaid: AtomicU64::new(0),
         })
+    }
+
+    pub(super) fn limited_to(mut self, token: BrowserToken) -> Self {
+        self.browser_token = Some(token.into());
+        self
+    }
+
+    /// The browser token that the request came with, if it did.
+    pub fn browser_token(&self) -> Option<&BrowserToken> {
+        self.browser_token.as_deref()
     }
 
     pub(super) fn proof(&self) -> &Arc<Proof> {
@@ -142,6 +156,9 @@ impl Authenticated {
         directory: &'a Directory,
     ) -> Result<&'a Arc<Subject>, AuthError> {
         self.access.refuse_if_behind()?;
+        if let Some(token) = &self.browser_token {
+            self.access.check_browser_token(token)?;
+        }
         self.access.resolve_proof(directory, &self.proof)
     }
 
@@ -151,6 +168,9 @@ impl Authenticated {
         operation: Operation,
         resource: &Resource,
     ) -> Result<(), AuthError> {
+        if let Some(token) = &self.browser_token {
+            token.check(operation, resource)?;
+        }
         let check = |directory: &Directory| {
             directory
                 .rights

@@ -45,6 +45,13 @@ impl<'a> Logins<'a> {
         self.access.authenticate_token(token, Some(self.from)).await
     }
 
+    /// With a browser token, which every other method refuses. The protocol must limit the read to the token's key.
+    pub async fn browser_token(self, token: &str) -> Result<Authenticated, AuthError> {
+        self.access
+            .authenticate_browser_token(token, self.from)
+            .await
+    }
+
     /// With a name and a password.
     pub async fn password(self, name: &str, password: &Secret) -> Result<Authenticated, AuthError> {
         self.access

@@ -5,6 +5,7 @@ mod accounts;
 mod audit;
 mod authenticate;
 mod authenticated;
+mod browser_tokens;
 mod consuming;
 pub mod gate;
 mod kafka_quotas;

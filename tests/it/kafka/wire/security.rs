@@ -110,9 +110,19 @@ async fn a_connection_needs_a_password_or_its_own_users_api_key() {
 }
 
 #[tokio::test]
-async fn a_malformed_token_gets_a_reason_and_scram_also_works_in_bare_frames() {
+async fn a_malformed_or_browser_token_gets_a_reason_and_scram_also_works_in_bare_frames() {
     let (server, address) = start().await;
+    let issued = server.admin.post("/v1/tokens", json!({"topic": "t"})).await;
+    let browser_token = issued.field("token");
+    let as_bearer = format!("n,,\x01auth=Bearer {browser_token}\x01\x01");
+    let as_password = format!("\0admin\0{browser_token}");
     for (mechanism, text, reason) in [
+        (
+            "OAUTHBEARER",
+            as_bearer.as_str(),
+            "a browser token works only",
+        ),
+        ("PLAIN", as_password.as_str(), "password is wrong"),
         ("SCRAM-SHA-256", "n,,n=,r=a", "not the id of an API key"),
         ("SCRAM-SHA-256", "n,,r=a", "malformed"),
         ("SCRAM-SHA-512", "p=tls-unique,,n=a,r=a", "channel binding"),

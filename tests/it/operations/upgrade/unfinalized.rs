@@ -8,6 +8,7 @@ use super::{extract, reserve_peers};
 use crate::support::api::Api;
 use crate::support::caller::Caller;
 use crate::support::receiver::Receiver;
+use crate::support::server::ADMIN_PASSWORD;
 use crate::support::{Node, command, free_port};
 
 pub struct Unfinalized {
@@ -29,9 +30,14 @@ impl Unfinalized {
     }
 
     async fn start_node(&self, index: usize) -> Node {
+        self.start_node_with(index, &[]).await
+    }
+
+    async fn start_node_with(&self, index: usize, flags: &[&str]) -> Node {
         let (name, join) = (format!("n{}", index + 1), self.peers.join(","));
         let peer = &self.peers[index];
         let arguments = ["--id", &name, "--peer-listen", peer, "--join", &join];
+        let arguments = [&arguments, flags].concat();
         Node::start_in(&self.dir.path().join("cluster").join(&name), &arguments).await
     }
 
@@ -54,6 +60,31 @@ async fn register_protobuf(api: &Caller, name: &str) -> String {
     let registered = api.post(&path, request).await.ok();
     let path = format!("/schemas/ids/{}", registered["id"]);
     api.get(&path).await.success().field("schema")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: starts a further cluster for one refusal"]
+async fn browser_tokens_wait_for_level_6() {
+    let mut cluster = Unfinalized::start("store-780262f").await;
+    Caller::anonymous(&cluster.nodes[0])
+        .topic("chats", &[])
+        .await;
+    let password = cluster.dir.path().join("password");
+    std::fs::write(&password, ADMIN_PASSWORD).unwrap();
+    let flags = [
+        "--auth",
+        "--reset-admin-password",
+        "--admin-password-file",
+        password.to_str().unwrap(),
+    ];
+    assert!(cluster.nodes[2].terminate().success());
+    cluster.nodes[2] = cluster.start_node_with(2, &flags).await;
+    Api::of(&cluster.nodes[0]).wait_in_sync(3).await;
+    let admin = Caller::anonymous(&cluster.nodes[2]).basic("admin", ADMIN_PASSWORD);
+    let issue = || admin.post("/v1/tokens", json!({"topic": "chats"}));
+    issue().await.failed(409, "level 6");
+    cluster.finalize();
+    issue().await.expect(201);
 }
 
 #[tokio::test(flavor = "multi_thread")]

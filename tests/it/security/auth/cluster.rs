@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use super::browser_tokens::browser_token;
 use super::idempotency::{Format, new_producer};
 use crate::support::caller::{Caller, Reply, STREAM_REVOCATION, Stream};
 use crate::support::cluster::{Cluster, NAMES, Seat};
@@ -51,6 +52,13 @@ async fn new_credentials_work_everywhere_at_once(nodes: &[Node], admin: &Caller)
         everywhere(admin.basic(name, PASSWORD)).await;
         everywhere(admin.session(name, PASSWORD).await).await;
         everywhere(admin.api_key(name).await.1).await;
+
+        let (_, issuer) = admin.api_key(name).await;
+        admin.topic(name, &["first"]).await;
+        let page = browser_token(&issuer, json!({"topic": name})).await;
+        for node in nodes {
+            assert_eq!(page.at(node).read(name).await.values(), ["first"]);
+        }
     }
 }
 

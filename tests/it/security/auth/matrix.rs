@@ -22,6 +22,12 @@ const PUBLIC: [&str; 7] = [
     "POST /v1/login/oidc/callback",
 ];
 
+/// The only operations that accept a browser token.
+const BROWSER: [&str; 2] = [
+    "GET /v1/topics/{topic}/records",
+    "GET /v1/topics/{topic}/partitions/{partition}/records",
+];
+
 /// Public files, which the document does not list.
 const PAGES: [&str; 4] = ["/", "/js/main.js", "/docs", "/docs/problems"];
 
@@ -77,6 +83,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("GET /v1/topics/{topic}/keys", &["read topic"], 400),
     ("GET /v1/topics/{topic}/trace", &["read topic"], OK),
     ("DELETE /v1/topics/{topic}/partitions/{partition}/records", &["alter topic"], 404),
+    ("POST /v1/tokens", &["read topic"], OK),
     ("POST /v1/transactions", &["write topic"], OK),
     ("POST /send", &["write topic"], OK),
     ("POST /consume", &["read topic"], OK),
@@ -359,6 +366,7 @@ fn body(route: &str) -> Value {
         (_, "leader") => json!({"node": NODE_ID}),
         (_, "replicas") => json!({"nodes": [NODE_ID]}),
         (_, "recover") => json!({"accept_data_loss": true}),
+        (_, "tokens") => json!({"topic": "orders"}),
         (_, "api-keys") => json!({"user": "no-role", "name": "matrix"}),
         (_, "acls") => crate::support::caller::acl_rule("other allow read topic other"),
         _ => json!({}),
@@ -400,6 +408,37 @@ fn documented_routes(document: &Value) -> BTreeSet<String> {
         }
     }
     routes
+}
+
+/// Calls every route with the widest token that there is: an admin's, for a whole topic.
+async fn browser_token_mismatches(admin: &Caller, guid: &str) -> Vec<String> {
+    let issued = admin.post("/v1/tokens", body("POST /v1/tokens")).await;
+    let token = issued.expect(201).field("token");
+    let cookie = admin.with_header("cookie", &format!("pilgrimage_session={token}"));
+    let mut mismatches = Vec::new();
+    for &(route, _, status) in ROUTES.iter().filter(|it| !PUBLIC.contains(&it.0)) {
+        let (method, path, body) = request(route, status, "page", guid);
+        let separator = if path.contains('?') { '&' } else { '?' };
+        let in_url = format!("{path}{separator}access_token={token}");
+        let is_open = BROWSER.contains(&route);
+        for (place, caller, path, is_accepted) in [
+            ("URL", &admin.without_credential(), &in_url, is_open),
+            ("header", &admin.bearer(&token), &path, is_open),
+            ("cookie", &cookie, &path, false),
+        ] {
+            let reply = call(caller, method.clone(), path, &body).await;
+            if !(if is_accepted {
+                reply.is_success()
+            } else {
+                reply.is_unauthorized()
+            }) {
+                mismatches.push(format!(
+                    "{route}, a browser token in the {place}: {reply:?}"
+                ));
+            }
+        }
+    }
+    mismatches
 }
 
 #[tokio::test]
@@ -451,6 +490,7 @@ async fn every_documented_route_admits_exactly_the_principals_with_its_rights() 
             }
         }
     }
+    mismatches.extend(browser_token_mismatches(admin, &guid).await);
     assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 
     for page in PAGES {

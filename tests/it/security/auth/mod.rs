@@ -4,6 +4,7 @@ mod accounts;
 mod acls;
 pub mod audit;
 mod bodies;
+mod browser_tokens;
 mod cluster;
 mod idempotency;
 mod input;

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use super::browser_tokens::browser_token;
 use super::secrets::LoggedServer;
 use super::tokens::modified_tokens_are_refused;
 use crate::support::caller::{Caller, acl_rule};
@@ -103,7 +104,12 @@ async fn the_node_accepts_exactly_the_valid_tokens_of_its_provider() {
 
     claims_give_the_name_and_the_roles(&mut provider, admin).await;
     invalid_tokens(&mut provider, admin).await;
+    let reader = provider.token("rsa", json!({"roles": ["consumer"]}));
+    let page = browser_token(&admin.bearer(&reader), json!({"topic": "orders"})).await;
+    page.read("orders").await.expect(200);
     key_rotation(&mut provider, admin).await;
+    // The provider has withdrawn the key of its issuer's token.
+    page.read("orders").await.failed(401, "withdrawn");
 
     let valid = provider.token("next", json!({}));
     let invalid = provider.token("next", json!({"aud": "other"}));
