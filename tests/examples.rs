@@ -83,8 +83,8 @@ fn every_example_is_run_here() {
     let source = std::fs::read_to_string(dir.join("tests/examples.rs")).unwrap();
     for entry in std::fs::read_dir(dir.join("examples")).unwrap() {
         let path = entry.unwrap().path();
-        // The shop is a Python program, which `tests/it/cli/guides.rs` runs.
-        if path.ends_with("shop") {
+        // These are Python programs, which `tests/it/cli/guides.rs` and `tests/it/clients/browser.rs` run.
+        if path.ends_with("shop") || path.ends_with("live_page") {
             continue;
         }
         let name = path.file_stem().unwrap().to_str().unwrap();

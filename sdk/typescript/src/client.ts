@@ -1,8 +1,8 @@
-import { isBytes, randomId, toBytes, toText } from "./bytes.js";
+import { isBytes, randomId, toBase64, toBytes, toText } from "./bytes.js";
 import { hasCode } from "./errors.js";
 import { Group } from "./group.js";
 import { parse } from "./json.js";
-import { onlyOptions, pathOf } from "./options.js";
+import { type Camel, onlyOptions, pathOf, toCamel } from "./options.js";
 import { Producer, type ProducerOptions, type Producers } from "./producer.js";
 import { Queue } from "./queue.js";
 import { read, type ReadOptions } from "./reader.js";
@@ -10,6 +10,7 @@ import { type Position, RECORD_OPTIONS, type RecordOptions, serialise, type Stor
 import { Schedules } from "./schedules.js";
 import { Subscription } from "./subscription.js";
 import { appendCall } from "./sender.js";
+import { type Duration, durationText } from "./time.js";
 import { Topics } from "./topics.js";
 import { currentTrace } from "./trace.js";
 import { type ClientOptions, Transport } from "./transport.js";
@@ -30,6 +31,15 @@ export interface LookupOptions {
   /** Returns an Avro or Protobuf value as JSON. */
   decode?: boolean | undefined;
 }
+
+export interface TokenOptions {
+  /** The only key that the token reads. Leave it out for the whole topic: `undefined` is refused, because it may be a mistake. */
+  key?: string | Uint8Array;
+  /** From a second to a day. Default: 15 minutes. */
+  expiresIn?: Duration | undefined;
+}
+
+export type IssuedToken = Camel<wire.IssuedToken>;
 
 /** A client for one cluster. It holds no connection of its own, so only its producers need closing. */
 export class Client {
@@ -76,6 +86,16 @@ export class Client {
       if (hasCode(error, "record_not_found")) return undefined;
       throw error;
     }
+  }
+
+  /** Issues a token with which a web page reads one key of a topic, or the whole topic. See `LiveStream`. */
+  async createToken(topic: string, options: TokenOptions = {}): Promise<IssuedToken> {
+    onlyOptions(options, ["key", "expiresIn"]);
+    const { key, expiresIn } = options;
+    const body: wire.NewToken = { topic, expires_in: durationText("expiresIn", expiresIn) };
+    if (typeof key === "string" || isBytes(key)) body.key_base64 = toBase64(toBytes(key));
+    else if ("key" in options) throw new TypeError("the key must be a string or a Uint8Array; leave it out for a token that reads the whole topic");
+    return toCamel(await this.#transport.json<wire.IssuedToken>("POST", "/v1/tokens", { body }));
   }
 
   /** A queue. Unless it is configured otherwise, it consumes the topic of the same name. */

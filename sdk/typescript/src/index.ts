@@ -1,8 +1,10 @@
 export { Client } from "./client.js";
-export type { ClientOptions, LookupOptions, PublishOptions } from "./client.js";
+export type { ClientOptions, IssuedToken, LookupOptions, PublishOptions, TokenOptions } from "./client.js";
 export { AuthError, ConflictError, InvalidError, NotFoundError, PilgrimageError, SignatureError, UnavailableError } from "./errors.js";
 export type { ErrorCode } from "./errors.js";
 export type { ConsumeOptions, Group, ProcessOptions, Transaction } from "./group.js";
+export { LiveStream } from "./live.js";
+export type { LiveStreamOptions } from "./live.js";
 export type { DeadLetterOptions, DelayedMessage, Messages } from "./messages.js";
 export type { Delivery, Producer, ProducerOptions } from "./producer.js";
 export { verifyPush } from "./push.js";

@@ -70,7 +70,19 @@ function baseUrl(address: string): string {
   return url.origin + url.pathname.replace(/\/+$/, "");
 }
 
-function queryString(query: Call["query"] = {}): string {
+export function baseUrls(urls: string | readonly string[]): string[] {
+  if (!urls?.length) throw new TypeError("give the URL of at least one node");
+  return (typeof urls === "string" ? urls.split(",") : urls).map((url) => baseUrl(url.trim()));
+}
+
+export function bearer(token: string): Record<string, string> {
+  const secret = token.trim();
+  // The error of `fetch` would repeat the token.
+  if (!/^[!-~]+$/.test(secret)) throw new TypeError("the token is empty, or has characters other than visible ASCII");
+  return { authorization: `Bearer ${secret}` };
+}
+
+export function queryString(query: Call["query"] = {}): string {
   const parameters = Object.entries(query).flatMap(([name, value]) => {
     if (value === undefined || value === false) return [];
     // Positions stay short if their separators are not escaped.
@@ -96,11 +108,10 @@ export class Transport {
 
   constructor(urls: string | readonly string[], options: ClientOptions) {
     onlyOptions(options, ["token", "user", "password", "timeout", "retryFor", "compress", "onError", "fetch"]);
-    if (!urls?.length) throw new TypeError("give the URL of at least one node");
+    this.#urls = baseUrls(urls);
     if ((options.user === undefined) !== (options.password === undefined)) throw new TypeError("give user and password together");
     if (options.token !== undefined && options.user !== undefined) throw new TypeError("give either a token, or user and password");
     if (typeof crypto === "undefined") throw new TypeError("Web Crypto is missing; run Node.js 18 with --experimental-global-webcrypto");
-    this.#urls = (typeof urls === "string" ? urls.split(",") : urls).map((url) => baseUrl(url.trim()));
     this.#options = { ...options };
     this.#timeout = milliseconds("timeout", options.timeout ?? "30s");
     this.#retryFor = milliseconds("retryFor", options.retryFor ?? "60s");
@@ -198,11 +209,7 @@ export class Transport {
   async #credentials(): Promise<Record<string, string>> {
     const { token, user, password } = this.#options;
     if (user !== undefined) return { authorization: `Basic ${toBase64(toBytes(`${user}:${password}`))}` };
-    if (token === undefined) return {};
-    const secret = (typeof token === "function" ? await token() : token).trim();
-    // The error of `fetch` would repeat the token.
-    if (!/^[!-~]+$/.test(secret)) throw new TypeError("the token is empty, or has characters other than visible ASCII");
-    return { authorization: `Bearer ${secret}` };
+    return token === undefined ? {} : bearer(typeof token === "function" ? await token() : token);
   }
 
   async #attempt(what: string, url: string, init: RequestInit, call: Call): Promise<Reply | UnavailableError> {

@@ -271,6 +271,19 @@ export type DeliveryAttempts = {
   next_page_token?: string | null;
 };
 
+export type IssuedToken = {
+  expires_at: string;
+  token: Secret;
+};
+
+export type NewToken = {
+  allow?: Array<string> | null;
+  expires_in?: string | null;
+  key?: string;
+  key_base64?: string;
+  topic: string;
+};
+
 export type Reject = {
   reason?: string;
   token: string;

@@ -1,5 +1,6 @@
-//! The Python and TypeScript clients, programs that use the Rust crate, and third-party tools.
+//! The Python and TypeScript clients, web pages, programs that use the Rust crate, and third-party tools.
 
+mod browser;
 mod downstream;
 mod python;
 mod third_party;

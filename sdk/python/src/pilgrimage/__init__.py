@@ -24,6 +24,7 @@ from ._sync import Client, Group, Messages, Queue, Schedules, Subscription, Topi
 from ._time import Duration
 from ._wire import (
     DeliveryAttempt,
+    IssuedToken,
     QueuePatch,
     QueueSettings,
     Schedule,
@@ -53,6 +54,7 @@ __all__ = [
     "Duration",
     "Group",
     "InvalidError",
+    "IssuedToken",
     "Message",
     "Messages",
     "NotFoundError",

@@ -15,6 +15,7 @@ from ._records import Position, Record, RecordOptions
 from ._schedules import AsyncSchedules
 from ._subscription import AsyncSubscription
 from ._time import Duration, Start, duration_text
+from ._tokens import Key, create_token
 from ._transport import Transport, cluster_of, path
 
 
@@ -121,6 +122,10 @@ class AsyncClient:
         Its headers come as HTTP headers: names are in lower case, and those that HTTP cannot carry are left out.
         """
         return await _reading.lookup(self._transport, topic, key, partition, decode)
+
+    async def create_token(self, topic: str, *, key: Key = ..., expires_in: Duration = 900) -> _wire.IssuedToken:
+        """Issues a token with which a web page reads the records with `key`, or without it the whole topic. It lasts up to a day."""
+        return await create_token(self._transport, topic, key, expires_in)
 
     def queue(self, name: str) -> AsyncQueue:
         """A queue. Unless it is configured otherwise, it consumes the topic of the same name."""

@@ -17,6 +17,7 @@ from ._schedules import AsyncSchedules
 from ._subscription import AsyncSubscription
 from ._threads import finish
 from ._time import Duration, Start
+from ._tokens import Key, create_token
 from ._transport import Transport, cluster_of, path
 
 
@@ -258,6 +259,10 @@ class Client:
         Its headers come as HTTP headers: names are in lower case, and those that HTTP cannot carry are left out.
         """
         return finish(_reading.lookup(self._transport, topic, key, partition, decode))
+
+    def create_token(self, topic: str, *, key: Key = ..., expires_in: Duration = 900) -> _wire.IssuedToken:
+        """Issues a token with which a web page reads the records with `key`, or without it the whole topic. It lasts up to a day."""
+        return finish(create_token(self._transport, topic, key, expires_in))
 
     def queue(self, name: str) -> Queue:
         """A queue. Unless it is configured otherwise, it consumes the topic of the same name."""

@@ -399,6 +399,11 @@ class Schedule(TypedDict):
     may_delete: bool
 
 
+class IssuedToken(TypedDict):
+    token: str
+    expires_at: str
+
+
 class ScheduleList(TypedDict):
     schedules: list[Schedule]
     next_page_token: NotRequired[str | None]
