@@ -22,6 +22,9 @@ pub mod producing {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("reading.md"))]
 pub mod reading {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("browsers.md"))]
+pub mod browsers {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("delivery.md"))]
 pub mod delivery {}
 
