@@ -67,14 +67,7 @@ impl Messaging {
         let schemas = Schemas::new(node);
         let topics = Topics::new(node, tiering, coordinators);
         replicas.spare_letters(topics.first_uncopied());
-        let reader = Reader::new(
-            node,
-            replicas,
-            coordinators,
-            watches,
-            positions,
-            &budgets.reads,
-        );
+        let reader = Reader::new(node, replicas, coordinators, watches, positions, &budgets);
         let enforcement = Enforcement::new(node, &schemas, &reader);
         let writer = Writer::new(node, replicas, &topics, &enforcement, &budgets.reads);
         let local = LocalTopics::new(node, replicas, &topics, &reader, &enforcement, &writer);

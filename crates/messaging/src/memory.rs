@@ -48,8 +48,9 @@ impl Messaging {
         self.budgets.account.set_pressure(pressure);
     }
 
-    /// Frees everything that can be read or computed again.
+    /// Frees everything that can be read or computed again, and disconnects some readers with browser tokens.
     pub async fn drop_caches(&self) {
+        self.budgets.token_readers.shed();
         self.schemas.drop_cache();
         self.budgets.converted.clear();
         self.reader.key_indexes.clear();

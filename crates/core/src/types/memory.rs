@@ -187,6 +187,12 @@ impl MemoryPlan {
         self.part_up_to(64 * 1024, limits::CONNECTIONS)
     }
 
+    /// For the connections and requests of readers with browser tokens. It overlaps the other parts, so they give some
+    /// of it up under [`Pressure`].
+    pub fn token_readers(self) -> usize {
+        2 * self.part_up_to(3, 1024 * MIB)
+    }
+
     /// For a buffer of each connection that has `most` bytes without a limit.
     pub fn connection_buffer(self, most: usize) -> usize {
         self.part_up_to(2560, most).max(64 * 1024)

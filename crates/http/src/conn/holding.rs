@@ -10,12 +10,25 @@ use hyper::body::Body as _;
 
 use super::middleware::Peer;
 use crate::error::ApiError;
-use pilgrimage_broker::budget::{Budgets, Holder, Share, TooManyConnections};
+use pilgrimage_broker::budget::{
+    Budgets, Holder, Share, TooManyConnections, TooManyReaders, Transport,
+};
+use pilgrimage_core::auth::BrowserToken;
 use pilgrimage_core::types::Code;
 
 impl From<TooManyConnections> for ApiError {
     fn from(error: TooManyConnections) -> Self {
         Self::new(Code::NotReady, error.to_string())
+    }
+}
+
+impl From<TooManyReaders> for ApiError {
+    fn from(error: TooManyReaders) -> Self {
+        let code = match error {
+            TooManyReaders::OfAllTokens => Code::NotReady,
+            TooManyReaders::OfOneToken => Code::Overloaded,
+        };
+        Self::new(code, error.to_string())
     }
 }
 
@@ -25,14 +38,32 @@ pub(crate) fn claim(
     user: Option<&str>,
     version: Version,
 ) -> Result<Holder, Box<Response<Body>>> {
-    peer.connection.claim(user).map_err(|error| {
-        let mut response = ApiError::from(error).into_response();
-        if version < Version::HTTP_2 {
-            let close = HeaderValue::from_static("close");
-            response.headers_mut().insert(header::CONNECTION, close);
-        }
-        Box::new(response)
-    })
+    let claimed = peer.connection.claim(user);
+    claimed.map_err(|error| closing(error.into(), version))
+}
+
+/// Charges a request with a browser token, and its connection, to the share of tokens. The error is the response.
+pub(crate) fn claim_for_token(
+    budgets: &Budgets,
+    peer: &Peer,
+    token: &BrowserToken,
+    version: Version,
+) -> Result<(Holder, Share), Box<Response<Body>>> {
+    let transport = Transport {
+        is_tls: peer.is_tls,
+        is_http2: Version::HTTP_2 <= version,
+    };
+    let admitted = (budgets.token_readers).admit(token, &peer.connection, transport);
+    admitted.map_err(|error| closing(error.into(), version))
+}
+
+fn closing(error: ApiError, version: Version) -> Box<Response<Body>> {
+    let mut response = error.into_response();
+    if version < Version::HTTP_2 {
+        let close = HeaderValue::from_static("close");
+        response.headers_mut().insert(header::CONNECTION, close);
+    }
+    Box::new(response)
 }
 
 /// Counts a request of HTTP/2, of which one connection can have hundreds in progress.

@@ -167,7 +167,8 @@ pub(crate) async fn one_record(
         bounds,
     )
     .await?
-    .decoding(wanted.decode);
+    .decoding(wanted.decode)
+    .waiting(!wanted.wait.is_zero())?;
     let mut first = First::default();
     loop {
         let room = desk.take(scan.step_bytes()).await?;
@@ -194,6 +195,7 @@ pub(crate) async fn one_record(
             },
         };
         if !more {
+            scan.pass_other_keys();
             scan.check_end()?;
             if scan.is_early() {
                 return Ok(too_early(&scan.next(), scan.high_watermark()));

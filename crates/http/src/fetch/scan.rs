@@ -6,7 +6,7 @@ use tokio::sync::watch;
 use super::position::{Cursor, From, Start};
 use crate::codec::decoded::{decode_portions, json_bytes};
 use crate::error::ApiError;
-use pilgrimage_broker::{Admitted, FetchError, Portion};
+use pilgrimage_broker::{Admitted, FetchError, KeyWait, NextRead, Portion};
 use pilgrimage_core::record::{Batch, RecordRef};
 use pilgrimage_core::types::{
     Code, FetchPosition, Offset, Partition, ReadReplica, TopicName, TopicPartition,
@@ -61,6 +61,8 @@ pub(crate) struct Scan {
     decodes: bool,
     left: Bounds,
     progress: watch::Receiver<u64>,
+    /// Present if it waits for the records of one key.
+    by_key: Option<KeyWait>,
     /// Why there may be more than the last step has found.
     open_end: Option<FetchError>,
 }
@@ -134,6 +136,7 @@ impl Scan {
             decodes: false,
             left,
             progress,
+            by_key: None,
             open_end: None,
         })
     }
@@ -141,6 +144,44 @@ impl Scan {
     /// Has the filter and the sink see decoded records, if `decodes`.
     pub(crate) fn decoding(self, decodes: bool) -> Self {
         Self { decodes, ..self }
+    }
+
+    /// If it `waits` and filters by key, lets it pass the new records of other keys without reading them. Call it after
+    /// [`decoding`](Self::decoding).
+    pub(crate) fn waiting(mut self, waits: bool) -> Result<Self, ApiError> {
+        if let Some(key) = self.filter.key().filter(|_| waits) {
+            let decodes = self.decodes && !self.filter.is_key_exact();
+            let reader = &self.features.reader;
+            self.by_key = Some(reader.wait_for_key((&self.topic, self.replica), key, decodes)?);
+        }
+        Ok(self)
+    }
+
+    /// Moves its position past the records of other keys that came while it waited. Returns whether it has moved.
+    pub(crate) fn pass_other_keys(&mut self) -> bool {
+        let mut has_moved = false;
+        for turn in 0..self.cursors.len() {
+            let before = self.cursors[turn].at;
+            self.next_read(turn);
+            has_moved |= self.cursors[turn].at != before;
+        }
+        has_moved
+    }
+
+    fn next_read(&mut self, turn: usize) -> NextRead {
+        let Some(by_key) = &self.by_key else {
+            return NextRead::Scan;
+        };
+        let cursor = &mut self.cursors[turn];
+        let (partition, before) = (cursor.source.partition(), cursor.at);
+        let mut next = by_key.next(partition, &mut cursor.at, &mut cursor.high_watermark);
+        if cursor.at != before {
+            (cursor.floating, self.stands) = (false, false);
+        }
+        if let NextRead::Nothing(open_end @ Some(_)) = &mut next {
+            self.open_end = open_end.take();
+        }
+        next
     }
 
     /// Reads on in the next partition that has something.
@@ -197,7 +238,14 @@ impl Scan {
 
     /// Waits until there may be more; false when the topic is gone.
     pub(crate) async fn wait(&mut self) -> bool {
-        self.progress.changed().await.is_ok()
+        let Some(by_key) = &self.by_key else {
+            return self.progress.changed().await.is_ok();
+        };
+        let needs_progress = !by_key.covers(self.cursors.len());
+        tokio::select! {
+            () = by_key.woken() => true,
+            changed = self.progress.changed(), if needs_progress => changed.is_ok(),
+        }
     }
 
     /// Number of partitions that are read.
@@ -245,7 +293,12 @@ impl Scan {
     }
 
     async fn fetch(&mut self, turn: usize) -> Result<Bytes, ApiError> {
-        let want = self.step_bytes();
+        let want = match self.next_read(turn) {
+            NextRead::Nothing(_) => return Ok(Bytes::new()),
+            NextRead::Copy(batch) => return Ok(batch),
+            NextRead::Batch => 1,
+            NextRead::Scan => self.step_bytes(),
+        };
         let cursor = &mut self.cursors[turn];
         let fetched = match cursor.source.fetch_records(cursor.at, want).await {
             Err(FetchError::Trimmed { start, .. }) if cursor.floating => {
@@ -264,6 +317,9 @@ impl Scan {
         };
         let cursor = &mut self.cursors[turn];
         cursor.high_watermark = fetched.high_watermark;
+        if let Some(by_key) = &self.by_key {
+            by_key.on_fetched(cursor.source.partition(), &fetched);
+        }
         // Compaction has removed the last records of the partition.
         if fetched.batches.is_empty() && cursor.at.offset < fetched.next.offset {
             (cursor.at, cursor.floating) = (fetched.next, false);

@@ -4,6 +4,9 @@
 //! a user, and only claims are limited. Once they are all taken, a claim closes the newest connection of the user who
 //! has the most, or is refused. A few more connections may be open than can be claimed, so a new one always finds an
 //! arrival to close: the oldest of the address that has the most.
+//!
+//! Readers with browser tokens have further places of their own. Beyond those they claim free ones as one user, who
+//! leaves a reserve and displaces nobody.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use futures_util::future::{AbortHandle, AbortRegistration};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::token_readers::TOKENS;
 use super::{Account, Budget, Holder, Share, count};
 use pilgrimage_core::types::memory::MemoryPlan;
 use pilgrimage_storage::descriptors::Descriptors;
@@ -56,11 +60,23 @@ impl<K: Ord + Clone, V> Groups<K, V> {
     }
 }
 
+/// A connection that a request with a browser token has claimed.
+#[derive(Debug)]
+struct OfToken {
+    abort: AbortHandle,
+    /// Otherwise it is among the claimed ones.
+    has_own_place: bool,
+    _memory: Share,
+}
+
 #[derive(Debug)]
 struct Lists {
     next_id: u64,
     arrivals: Groups<IpAddr, AbortHandle>,
     claimed: Groups<Holder, (AbortHandle, Share)>,
+    of_tokens: BTreeMap<u64, OfToken>,
+    /// How many of those have a place of their own. Each of them adds a permit to the sockets.
+    own_places: usize,
 }
 
 #[derive(Debug)]
@@ -69,6 +85,7 @@ struct Shared {
     /// A permit for each connection that may be open.
     sockets: Arc<Semaphore>,
     most_open: usize,
+    most_own_places: usize,
     lists: Mutex<Lists>,
 }
 
@@ -83,24 +100,28 @@ impl Shared {
 pub struct Connections(Arc<Shared>);
 
 impl Connections {
-    /// Of the process's file descriptors, segments take up to half, clients three eighths and webhooks a sixteenth.
-    /// The rest is for arrivals, directories, indexes, SQLite and other nodes.
+    /// Tokens also get the descriptors of clients that the memory limit leaves unused, because they count their own memory.
     pub(super) fn new(account: &Account, plan: MemoryPlan) -> Self {
-        let clients = Descriptors::of_process().clients;
+        let descriptors = Descriptors::of_process();
+        let (clients, of_tokens) = (descriptors.clients, descriptors.token_readers);
         // The spare ones take an eighth of the descriptors that stay free.
         let spare = (clients / 24).clamp(4, 256);
-        Self::with(account, plan.connections().min(clients), spare)
+        let claims = plan.connections().min(clients);
+        Self::with(account, claims, spare, of_tokens + clients - claims)
     }
 
-    fn with(account: &Account, claims: usize, spare: usize) -> Self {
+    fn with(account: &Account, claims: usize, spare: usize, most_own_places: usize) -> Self {
         Self(Arc::new(Shared {
             claims: account.open(count("connections"), claims),
             sockets: Arc::new(Semaphore::new(claims + spare)),
             most_open: claims + spare,
+            most_own_places,
             lists: Mutex::new(Lists {
                 next_id: 0,
                 arrivals: Groups(BTreeMap::new()),
                 claimed: Groups(BTreeMap::new()),
+                of_tokens: BTreeMap::new(),
+                own_places: 0,
             }),
         }))
     }
@@ -125,10 +146,7 @@ impl Connections {
             from,
             claim: OnceLock::new(),
         });
-        let slot = Slot {
-            connection,
-            _socket: socket,
-        };
+        let slot = Slot { connection, socket };
         (slot, registration)
     }
 
@@ -145,7 +163,20 @@ impl Connections {
 
     /// How many are open.
     pub fn open(&self) -> usize {
-        self.0.most_open - self.0.sockets.available_permits()
+        let lists = self.0.lists();
+        self.0.most_open + lists.own_places - self.0.sockets.available_permits()
+    }
+
+    /// How many there can be of readers with browser tokens, if nobody else needs any.
+    pub(super) fn most_of_tokens(&self) -> usize {
+        self.0.most_own_places + self.0.claims.size()
+    }
+
+    /// Closes a quarter of the connections of readers with browser tokens.
+    pub(super) fn close_newest_of_tokens(&self) {
+        let all = &self.0.lists().of_tokens;
+        let newest = all.values().rev().take(all.len().div_ceil(4));
+        newest.for_each(|connection| connection.abort.abort());
     }
 }
 
@@ -153,7 +184,7 @@ impl Connections {
 #[derive(Debug)]
 pub struct Slot {
     connection: Arc<Connection>,
-    _socket: Option<OwnedSemaphorePermit>,
+    socket: Option<OwnedSemaphorePermit>,
 }
 
 impl Slot {
@@ -167,6 +198,12 @@ impl Drop for Slot {
     fn drop(&mut self) {
         let connection = &self.connection;
         let mut lists = connection.shared.lists();
+        if let Some(of_token) = lists.of_tokens.remove(&connection.id)
+            && let Some(socket) = self.socket.take_if(|_| of_token.has_own_place)
+        {
+            lists.own_places -= 1;
+            socket.forget();
+        }
         match connection.claim.get() {
             Some((_, holder)) => drop(lists.claimed.remove(holder, connection.id)),
             None => drop(lists.arrivals.remove(&connection.from, connection.id)),
@@ -229,6 +266,38 @@ impl Connection {
         Ok(holder)
     }
 
+    pub(super) fn is_claimed(&self) -> bool {
+        self.claim.get().is_some()
+    }
+
+    /// Claims it for a reader with a browser token, and keeps `memory` until it closes. None if there is no place.
+    pub(super) fn claim_for_token(&self, memory: Share) -> Option<()> {
+        let (shared, mut lists) = (&self.shared, self.shared.lists());
+        if self.is_claimed() {
+            return Some(());
+        }
+        let has_own_place = lists.own_places < shared.most_own_places;
+        let claim = match has_own_place {
+            true => None,
+            false => Some(shared.claims.of(&TOKENS).try_take(1).ok()?),
+        };
+        let abort = lists.arrivals.remove(&self.from, self.id)?;
+        if let Some(claim) = claim {
+            (lists.claimed).insert(TOKENS.clone(), self.id, (abort.clone(), claim));
+        } else {
+            lists.own_places += 1;
+            shared.sockets.add_permits(1);
+        }
+        let of_token = OfToken {
+            abort,
+            has_own_place,
+            _memory: memory,
+        };
+        lists.of_tokens.insert(self.id, of_token);
+        let name = TOKENS.user_name().map(|name| name.to_string());
+        self.claim.set((name, TOKENS.clone())).ok()
+    }
+
     /// Who has claimed it; nobody in particular until then.
     pub fn holder(&self) -> Holder {
         let claim = self.claim.get();
@@ -245,7 +314,7 @@ mod tests {
     type Arrived = (Slot, AbortRegistration);
 
     fn connections(claims: usize, spare: usize) -> Connections {
-        Connections::with(&Account::new(MemoryPlan::default()), claims, spare)
+        Connections::with(&Account::new(MemoryPlan::default()), claims, spare, 3)
     }
 
     fn arrive(connections: &Connections, host: u8) -> Arrived {
@@ -270,6 +339,29 @@ mod tests {
         assert_eq!(closed(&all), [2, 3]);
         drop(all);
         assert_eq!((connections.open(), connections.0.claims.used()), (0, 0));
+    }
+
+    #[test]
+    fn tokens_fill_their_own_places_and_free_ones_and_displace_nobody() {
+        let connections = connections(8, 4);
+        let mut all = Vec::new();
+        let mut claim = |user: Option<&str>| {
+            let arrived = arrive(&connections, 1);
+            let connection = arrived.0.connection();
+            let is_claimed = match user {
+                Some(_) => connection.claim(user).is_ok(),
+                None => connection.claim_for_token(Share::default()).is_some(),
+            };
+            is_claimed.then(|| all.push(arrived)).is_some()
+        };
+        assert_eq!((0..20).filter(|_| claim(None)).count(), 3 + 7);
+        assert!(claim(Some("ada")) && claim(Some("ada")) && !claim(None));
+        assert_eq!((closed(&all), connections.open()), (vec![9], 12));
+        connections.close_newest_of_tokens();
+        assert_eq!(closed(&all), [7, 8, 9]);
+        drop(all);
+        let sockets = connections.0.sockets.available_permits();
+        assert_eq!((connections.open(), sockets), (0, 12));
     }
 
     #[test]

@@ -220,7 +220,7 @@ impl<W> Ledger<W> {
     }
 
     /// What the holder's user holds, and what its task holds.
-    fn holdings(&self, holder: &Holder) -> (usize, usize) {
+    pub(super) fn holdings(&self, holder: &Holder) -> (usize, usize) {
         (self.users.of(&holder.user), self.tasks.of(holder))
     }
 

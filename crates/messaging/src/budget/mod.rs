@@ -12,6 +12,7 @@ mod decompression;
 mod ledger;
 mod reads;
 mod share;
+mod token_readers;
 
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ pub use ledger::Holder;
 pub(crate) use reads::READ_COPIES;
 pub use reads::ReadBudget;
 pub use share::{Budget, Exhausted, Share};
+pub use token_readers::{TokenReaders, TooManyReaders, Transport};
 
 /// All budgets. Clones share them. A request charges a plain [`Budget`] through [`Budget::of_caller`].
 #[derive(Debug, Clone)]
@@ -37,6 +39,10 @@ pub struct Budgets {
     pub account: Account,
     /// For the connections of clients.
     pub connections: Connections,
+    /// For the connections and requests of readers with browser tokens.
+    pub token_readers: TokenReaders,
+    /// For the recent keys and records that are kept for the readers that wait for one key.
+    pub key_readers: Budget,
     /// For the requests of HTTP/2 that are in progress. Not counted without a memory limit.
     pub streams: Option<Budget>,
     /// For request bodies that wait to be appended.
@@ -60,9 +66,16 @@ impl Budgets {
         let decompression = Decompression::new(&account, plan);
         // A memory limit has nothing to spare, so the cache then takes from the responses that it is for.
         let spared = plan.limit().map(|_| plan.responses() / 16);
+        let connections = Connections::new(&account, plan);
         Self {
             plan,
-            connections: Connections::new(&account, plan),
+            token_readers: TokenReaders::new(&account, plan, &connections),
+            key_readers: open(
+                "key_readers",
+                Exhausted::Responses,
+                plan.cache(KEY_READERS_BYTES),
+            ),
+            connections,
             streams: plan
                 .limit()
                 .map(|_| account.open(count("streams"), plan.connections())),
@@ -96,6 +109,8 @@ fn count(name: &'static str) -> Part {
 
 /// The size of [`ConvertedBatches`] without a memory limit.
 const CONVERTED_BYTES: usize = 64 * 1024 * 1024;
+/// The size of the budget for readers of keys without a memory limit.
+const KEY_READERS_BYTES: usize = 64 * 1024 * 1024;
 /// How long a read waits for its share of the response budget.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Under a memory limit, how long a small request waits behind large ones.

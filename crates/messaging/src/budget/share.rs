@@ -254,6 +254,11 @@ impl Budget {
         self.pool.ledger().used()
     }
 
+    /// How much this handle's task has taken.
+    pub(super) fn held_by_task(&self) -> usize {
+        self.pool.ledger().holdings(&self.holder).1
+    }
+
     /// How much each named user has taken.
     pub(super) fn users(&self) -> Vec<(Arc<str>, usize)> {
         self.pool.ledger().users().collect()

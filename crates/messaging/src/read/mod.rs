@@ -1,5 +1,6 @@
 //! The read path: resolves offsets and fetches batches from the leader of a partition.
 
+mod by_key;
 mod follower;
 pub(super) mod gaps;
 pub(super) mod keys;
@@ -9,6 +10,7 @@ mod records;
 pub(super) mod remote_watch;
 mod trimmed;
 
+pub use by_key::{KeyWait, NextRead};
 pub use follower::Source;
 pub use keys::LookupError;
 pub use positions::ConsumeError;
@@ -22,6 +24,7 @@ use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use self::by_key::KeyTables;
 use self::keys::KeyIndexes;
 use self::peer::{Bounds, Fetch, FetchedAt, Resolve};
 use self::positions::Desks;
@@ -29,7 +32,7 @@ use self::remote_watch::Watches;
 use self::trimmed::CatchUps;
 use super::FetchError;
 use super::topics::SETTLING;
-use crate::budget::{Decompression, ReadBudget};
+use crate::budget::{Budgets, Decompression, ReadBudget};
 use crate::coordinators::Coordinators;
 use pilgrimage_core::record::Header;
 use pilgrimage_core::types::{
@@ -77,6 +80,7 @@ pub struct Reader {
     watches: Watches,
     positions: Desks,
     pub(crate) key_indexes: KeyIndexes,
+    key_tables: KeyTables,
     catch_ups: CatchUps,
     pub(crate) budget: ReadBudget,
 }
@@ -88,8 +92,9 @@ impl Reader {
         coordinators: &Arc<Coordinators>,
         watches: Watches,
         positions: Desks,
-        budget: &ReadBudget,
+        budgets: &Budgets,
     ) -> Arc<Self> {
+        let budget = &budgets.reads;
         Arc::new(Self {
             node: node.clone(),
             replicas: replicas.clone(),
@@ -97,6 +102,7 @@ impl Reader {
             watches,
             positions,
             key_indexes: KeyIndexes::new(node.memory(), budget.decompression.clone()),
+            key_tables: KeyTables::new(&budgets.key_readers),
             catch_ups: CatchUps::default(),
             budget: budget.clone(),
         })

@@ -195,6 +195,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/messaging/src/queues/read_cache.rs", 1),
     // The key index of a partition: each lookup extends it, on a blocking thread.
     ("crates/messaging/src/read/keys/mod.rs", 1),
+    // The readers of keys: each asks what to read next, while the partitions' tasks give them records.
+    ("crates/messaging/src/read/by_key/mod.rs", 3),
     // When a read last waited in vain for the metadata: each read of a stale node looks, and may set it.
     ("crates/messaging/src/read/trimmed.rs", 1),
     // What a long request was allowed: its handler adds to it while its response is checked again.
