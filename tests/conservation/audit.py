@@ -13,6 +13,7 @@ from operations.members import GROUP, MEMBERS, leave_group, poll_as_member
 from operations.reads import READERS, look_up, read
 from operations.subscriptions import alter_subscription, replay
 from operations.transactions import end_transaction
+from tokens import check_tokens
 from traces import check_traces
 from world import PERCENTS, SUBSCRIPTIONS, World
 
@@ -42,6 +43,8 @@ def audit(world: World) -> None:
         eventually(lambda: finish_work(world))
     for log in world.logs.values():
         require(not log.changed_timestamps, "timestamps changed", log.changed_timestamps)
+    if world.level() >= 6:
+        check_tokens(world)
 
 
 def check_logs(world: World) -> None:

@@ -7,6 +7,7 @@ import threading
 from pathlib import Path
 from random import Random
 
+import urllib3
 from harness import BINARY, ENVIRONMENT, TIMEOUT, Process, free_address, run
 from model.rules import require
 
@@ -16,6 +17,7 @@ from drivers.waiting import eventually, expect
 
 # Each start of a node draws one. Under a limit, every request is charged, and queues park other messages.
 MEMORY_LIMITS = [[], ["--memory-limit", "192MiB"], ["--memory-limit", "1GiB"]]
+ADMIN_PASSWORD = "password of admin"
 
 
 class Node:
@@ -35,6 +37,7 @@ class Cluster:
         self.key_flags = ["--master-key-file", "master.key"] if is_encrypted else []
         if is_encrypted:
             run([BINARY, "keys", "generate", "master.key"])
+        self.auth_flags: list[str] = []
         self.starver: tuple[threading.Thread, threading.Event] | None = None
         self.starvations = 0
         self.random = Random(tuning)
@@ -44,7 +47,7 @@ class Cluster:
         return [node.url for node in self.nodes if node.running] or [self.nodes[0].url]
 
     def start(self, node: Node, *extra: str) -> None:
-        flags = ["--listen", node.listen, "--peer-listen", node.peers, *self.key_flags, *extra]
+        flags = ["--listen", node.listen, "--peer-listen", node.peers, *self.key_flags, *self.auth_flags, *extra]
         flags += ["--kafka-listen", node.kafka, "--kafka-advertise", node.advertised_kafka]
         flags += self.random.choice(MEMORY_LIMITS)
         if self.has_store:
@@ -71,6 +74,15 @@ class Cluster:
             if not node.running:
                 self.start(node)
         eventually(self.expect_whole)
+
+    def require_credentials(self, client: Http) -> None:
+        """Restarts the nodes with authentication, and makes `client` the admin."""
+        Path("password").write_text(ADMIN_PASSWORD)
+        self.auth_flags = ["--auth", "--admin-password-file", "password"]
+        self.stop([node for node in self.nodes if node.running], gracefully=False)
+        for http in [client, *(node.http for node in self.nodes)]:
+            http.credentials = urllib3.make_headers(basic_auth=f"admin:{ADMIN_PASSWORD}")
+        self.heal()
 
     def expect_whole(self) -> None:
         self.check_alive()

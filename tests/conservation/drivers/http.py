@@ -39,6 +39,7 @@ class Http:
         self.urls, self.turns = urls, count()
         # Of the bodies that it sends and asks for.
         self.encoding = encoding
+        self.credentials: dict[str, str] = {}
         self.pool = urllib3.PoolManager(retries=False, timeout=TIMEOUT)
         # Counts the attempts that failed, but may have had their effect.
         self.unknown_outcomes = 0
@@ -49,6 +50,7 @@ class Http:
 
     def once(self, method: str, path: str, body: object = None, key: str | None = None, accept: str = "*/*") -> Any:
         headers, content = {"accept": accept, "accept-encoding": self.encoding} | ({"idempotency-key": key} if key else {}), None
+        headers |= self.credentials
         if body is not None:
             headers |= {"content-type": "application/json", "content-encoding": self.encoding}
             content = COMPRESSORS[self.encoding](json.dumps(body, ensure_ascii=False).encode())
