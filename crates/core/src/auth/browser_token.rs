@@ -122,7 +122,7 @@ fn sealing_key(signing_key: &Secret, salt: &[u8; 16]) -> SealingKey {
     SealingKey::from_bytes(*derive(&secret, &[b"browser token", salt]))
 }
 
-/// When a token ends that `issuer` asks for now.
+/// The expiry of a token that `issuer` requests at the time `now`.
 pub fn expiry(
     issuer: &Proof,
     expires_in: Option<&str>,
