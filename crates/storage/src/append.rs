@@ -250,7 +250,8 @@ impl PartitionLog {
                 .open(self.place())
                 .map_err(Failure::Refused)?,
         };
-        reserve(file.as_ref(), &mut active, self.options.segment_bytes);
+        let end = active.len;
+        reserve(file.as_ref(), &mut active, end, self.options.segment_bytes);
         self.stage_write(slices);
         if !self.defer_write(&active.segment, slices, position) {
             let deferred = active.segment.deferred();
@@ -466,16 +467,14 @@ fn check_form(bytes: &[u8]) -> Result<Option<Mark>, BatchError> {
     Ok(Mark::of(&header, bytes)?)
 }
 
-/// Reserves space for what `active` will hold, and some more. Only makes writing faster, so a
+/// Reserves the space of `active` up to `end`, and some more. Only makes writing faster, so a
 /// full disk is left for the write itself to find.
-fn reserve(file: &dyn DiskFile, active: &mut Active, segment_bytes: u64) {
-    if active.len <= active.allocated {
+pub(super) fn reserve(file: &dyn DiskFile, active: &mut Active, end: u64, segment_bytes: u64) {
+    if end <= active.allocated {
         return;
     }
     active.step = (active.step * 2).clamp(ALLOCATE_MIN, ALLOCATE_MAX);
-    let want = (active.allocated.max(active.len) + active.step)
-        .min(segment_bytes)
-        .max(active.len);
+    let want = (end + active.step).min(segment_bytes).max(end);
     if file.allocate(want).is_ok() {
         active.allocated = want;
     }

@@ -58,6 +58,7 @@ capabilities! {
     5 UncleanEpochs     "A transactional id stores the unclean elections of its partitions."
 
     6 BrowserTokens     "Tokens with which web pages read. An older node would refuse them."
+    6 CompactFetches    "Fetches of followers, and their responses, without the names of fields."
     6 DeliveryHistory   "The topic of delivery attempts, and the requests that send again and end backoffs."
     6 DetachedTopics    "The cancellations of topics that were removed from a queue, and their requests."
     6 DiskFaults        "Holds for full and stuttering disks, and new partitions that start without the nodes that are held out."

@@ -1,20 +1,21 @@
 //! Group commit across partitions: one thread runs the small appends of all logs of a node, and makes them durable
 //! with one flush of the journal.
 //!
-//! Whatever may take long stays on the partition's own blocking thread: large appends, new segments, and the flush
-//! of a log that the journal could not take.
+//! Whatever may take long stays on the partition's own blocking thread: large appends, new segments, reserving
+//! space, and the flush of a log that the journal could not take.
 
+mod flusher;
 mod lone;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak, mpsc};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
 
-use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 
+use self::flusher::Flusher;
 use self::lone::SharedWriter;
 use super::job::{self, Done, Job, Outcome, Surroundings, Waiting};
 use super::{AppendError, chain, once};
@@ -75,8 +76,7 @@ impl GroupCommit {
             state: State::Running,
             defers_until: Instant::now(),
             retire_at: None,
-            discarding: None,
-            runtime: Handle::try_current().ok(),
+            flusher: Flusher::new(),
         };
         let thread = thread::Builder::new().name("journal".into());
         let shared = Arc::new(SharedWriter::new(writer));
@@ -93,15 +93,11 @@ impl GroupCommit {
     }
 
     /// Has the journal take an append, whose outcome goes to `reply`. Gives the work back if the thread is gone.
-    async fn append(
-        &self,
-        work: Box<Work>,
-        reply: oneshot::Sender<Box<Unflushed>>,
-    ) -> Option<Box<Work>> {
+    fn append(&self, work: Box<Work>, reply: oneshot::Sender<Box<Unflushed>>) -> Option<Box<Work>> {
         let writer = work.is_single().then(|| self.writer.upgrade()).flatten();
         let mut request = Request::Append(work, reply);
         if let Some(writer) = writer {
-            request = writer.serve_if_lone(request).await?;
+            request = writer.serve_if_lone(request, &self.requests)?;
         }
         match self.requests.send(request) {
             Err(mpsc::SendError(Request::Append(work, _))) => Some(work),
@@ -132,29 +128,30 @@ impl Work {
         group: Option<GroupCommit>,
         writers: Arc<Semaphore>,
     ) -> Option<Done> {
-        let mut join = None;
-        match group.filter(|_| self.suits_journal()) {
-            Some(group) if self.log.has_joined_journal() => {
+        if let (Some(group), Some(bytes)) = (group, self.journal_bytes()) {
+            if !self.log.is_ready_for_journal(bytes) {
+                let run = group.replayed.run();
+                let prepare = move || {
+                    if let Err(error) = self.log.prepare_for_journal(bytes, run) {
+                        tracing::debug!(error = chain(&error), "cannot join the journal");
+                    }
+                    self
+                };
+                self = blocking(writers.clone(), prepare).await?;
+            }
+            if self.log.is_ready_for_journal(bytes) {
                 let (reply, done) = oneshot::channel();
-                match group.append(self, reply).await {
+                match group.append(self, reply) {
                     Some(work) => self = work,
                     None => return done.await.ok()?.finish(writers).await,
                 }
             }
-            Some(group) => join = Some(group.replayed.run()),
-            None => {}
         }
-        blocking(writers, move || {
-            if let Some(Err(error)) = join.map(|run| self.log.join_journal(run)) {
-                tracing::debug!(error = chain(&error), "cannot join the journal");
-            }
-            self.job.run(self.log, self.around)
-        })
-        .await
+        blocking(writers, move || self.job.run(self.log, self.around)).await
     }
 
-    /// Whether the job is a small append that needs a flush and nothing else.
-    fn suits_journal(&self) -> bool {
+    /// The job's size, if it is a small append that needs a flush and nothing else.
+    fn journal_bytes(&self) -> Option<usize> {
         let Self { job, log, around } = self;
         let (bytes, marked) = match job {
             Job::Commit(commit) => (
@@ -169,12 +166,13 @@ impl Work {
             {
                 (batches.batches.len(), record::is_marked(&batches.batches))
             }
-            _ => return false,
+            _ => return None,
         };
-        around.durability == Durability::Fsync
+        let suits = around.durability == Durability::Fsync
             && log.suits_journal(bytes, around.now)
             // Loading producer state reads up to a segment.
-            && (!marked || log.has_producers_loaded())
+            && (!marked || log.has_producers_loaded());
+        suits.then_some(bytes)
     }
 
     /// Runs the job up to its flush. Blocking.
@@ -234,10 +232,10 @@ impl Unflushed {
     }
 }
 
-async fn blocking(
+async fn blocking<T: Send + 'static>(
     writers: Arc<Semaphore>,
-    work: impl FnOnce() -> Done + Send + 'static,
-) -> Option<Done> {
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
     let permit = writers.acquire_owned().await.ok();
     let done = tokio::task::spawn_blocking(move || {
         let _permit = permit;
@@ -263,9 +261,7 @@ struct Writer {
     state: State,
     defers_until: Instant,
     retire_at: Option<Instant>,
-    /// The thread that flushes the segments of the previous file. It returns the file if that is to be reused.
-    discarding: Option<JoinHandle<Result<Option<JournalFile>, StorageError>>>,
-    runtime: Option<Handle>,
+    flusher: Flusher,
 }
 
 impl Writer {
@@ -298,17 +294,9 @@ impl Writer {
             let logs = group.iter_mut().map(|(it, _)| &mut *it.done.log);
             self.commit(&mut logs.collect::<Vec<_>>(), bytes);
         }
-        let runtime = self.runtime.as_ref().filter(|_| 1 < group.len());
-        let respond = move || {
-            for (appended, reply) in group {
-                // The task is gone only if the runtime is.
-                let _ = reply.send(appended);
-            }
-        };
-        match runtime {
-            // From this thread, each response could take a system call to wake a worker.
-            Some(runtime) => drop(runtime.spawn(async move { respond() })),
-            None => respond(),
+        for (appended, reply) in group {
+            // The task is gone only if the runtime is.
+            let _ = reply.send(appended);
         }
         if let Some(reply) = close {
             let _ = reply.send(self.close());
@@ -322,6 +310,7 @@ impl Writer {
         }
         let begun = &self.stats.fsyncs_begun;
         begun.fetch_add(u64::from(flushes), Ordering::Relaxed);
+        let early = self.flusher.next_early(logs);
         if let Err(error) = self.journal.commit(logs) {
             let error = chain(&error);
             tracing::warn!(error, "the journal pauses; every log is flushed separately");
@@ -331,11 +320,16 @@ impl Writer {
             self.stats.fsynced(began.elapsed());
             self.retire_at.get_or_insert(began + FILE_AGE);
         }
+        // Only now, or this group would wait for it.
+        if let Some(segment) = early {
+            self.flusher.flush_early(segment);
+        }
     }
 
     /// Has the current file discarded or recycled in the background, once the previous one is.
     fn retire(&mut self) {
-        if self.discarding.as_ref().is_some_and(|it| !it.is_finished()) {
+        if self.flusher.is_discarding() {
+            self.flusher.hurry();
             self.retire_at = Some(Instant::now() + DISCARD_POLL);
             return;
         }
@@ -354,26 +348,15 @@ impl Writer {
         let Some(file) = retired else {
             return;
         };
-        let thread = thread::Builder::new().name("journal-flush".into());
-        let flush = move || {
-            match recycles {
-                true => file.recycle(),
-                false => file.discard().map(|()| None),
-            }
-            .inspect_err(log_kept_file)
-        };
-        match thread.spawn(flush) {
-            Ok(thread) => self.discarding = Some(thread),
-            Err(error) => {
-                tracing::error!(%error, "cannot start a thread; the journal stops until the next start");
-                self.state = State::Failed;
-            }
+        if let Err(error) = self.flusher.discard(file, recycles) {
+            tracing::error!(%error, "cannot start a thread; the journal stops until the next start");
+            self.state = State::Failed;
         }
     }
 
     /// Returns the previous file if it was recycled.
     fn await_discarded(&mut self) -> Option<JournalFile> {
-        let Ok(Ok(recycled)) = self.discarding.take()?.join() else {
+        let Ok(Ok(recycled)) = self.flusher.await_discarded()? else {
             self.state = State::Failed;
             return None;
         };
@@ -382,6 +365,7 @@ impl Writer {
 
     /// Returns whether no file is left.
     fn close(&mut self) -> bool {
+        self.flusher.await_early();
         for file in [self.await_discarded(), self.journal.retire()]
             .into_iter()
             .flatten()

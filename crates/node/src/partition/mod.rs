@@ -13,6 +13,7 @@
 mod append;
 mod cold;
 mod encrypt;
+mod executor;
 mod follow;
 mod group_commit;
 mod handle;
@@ -34,6 +35,7 @@ mod uncommitted;
 
 pub use append::{Enqueued, Reservation};
 pub use cold::{ColdError, ColdStore};
+pub(crate) use executor::Executor;
 pub(crate) use follow::Heard;
 pub(crate) use group_commit::GroupCommit;
 pub use handle::{

@@ -7,7 +7,7 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::repair::{DamageState, Discovery};
 use crate::node::{OpenError, Topic};
-use crate::partition::{self, ColdStore, GroupCommit, Hosted, PartitionHandle, Proposal};
+use crate::partition::{self, ColdStore, Executor, GroupCommit, Hosted, PartitionHandle, Proposal};
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::telemetry::Stats;
 use pilgrimage_core::types::{
@@ -39,6 +39,7 @@ pub(super) struct Host {
     pub(super) key_source: Option<Arc<dyn KeySource>>,
     pub(super) cold_store: Option<Arc<ColdStore>>,
     pub(super) group_commit: Option<GroupCommit>,
+    pub(super) executor: Executor,
     pub(super) hosting: Hosting,
 }
 
@@ -126,8 +127,8 @@ impl Host {
             compressors: self.hosting.compressors.clone(),
             proposals: self.hosting.proposals.clone(),
         };
-        let group_commit = self.group_commit.clone();
-        let handle = partition::spawn_with(topic.name_of(partition), log, hosted, group_commit);
+        let (name, group_commit) = (topic.name_of(partition), self.group_commit.clone());
+        let handle = partition::spawn_with(name, log, hosted, group_commit, &self.executor);
         if let Some(store) = &self.cold_store {
             handle.set_cold_store(store.clone());
         }
@@ -247,6 +248,7 @@ mod tests {
             key_source: None,
             cold_store: None,
             group_commit: None,
+            executor: Executor::default(),
             hosting: Hosting {
                 tasks: Tasks::new(),
                 clock: Arc::new(SystemClock),

@@ -3,6 +3,7 @@
 
 mod assignments;
 mod compaction;
+mod fetch_messages;
 mod log_dirs;
 mod log_ends;
 mod nonempty_marker;
@@ -46,7 +47,7 @@ use self::repair::{Damaged, Discovery};
 use self::replication_stream::{Following, Live};
 use self::retention::Known;
 use crate::node::{Node, OpenError, blocking, topics_dir};
-use crate::partition::{self, GroupCommit, Proposal};
+use crate::partition::{self, Executor, GroupCommit, Proposal};
 use pilgrimage_core::types::{Partition, Timestamp, TopicId};
 use pilgrimage_metadata::View;
 use pilgrimage_storage::{Journal, KnownKeys, Replayed, StdDisk};
@@ -129,6 +130,7 @@ impl Replicas {
             key_source: Some(node.keyring().clone()),
             cold_store: node.cold_store().cloned(),
             group_commit: Some(replicas.group_commit.clone()),
+            executor: Executor::default(),
             hosting: Hosting {
                 tasks: node.tasks().clone(),
                 clock: node.clock().clone(),

@@ -12,20 +12,20 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use hyper::body::Incoming;
-use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::Replicas;
+use super::fetch_messages::{FetchRequest, FetchResponse};
 use super::pipelines::{Pipelines, records_of};
-use crate::node::rpc::{Messages, PartitionKey, body, frame, put_message};
+use crate::node::rpc::{Messages, PartitionKey, body, frame};
 use crate::node::{Node, Space};
 use crate::partition::{Heard, PartitionHandle, Ready, Request, Upstream};
 use pilgrimage_cluster::{Body, Lane, WireError};
 use pilgrimage_core::replication::pipeline::{Link, Response};
 use pilgrimage_core::replication::{Fetch, FetchAnswer};
 use pilgrimage_core::types::{Capability, NodeId};
-use pilgrimage_storage::{Gap, Horizon, ReadError, ReplicaBatches};
+use pilgrimage_storage::{ReadError, ReplicaBatches};
 
 /// Bytes of records in one answer.
 const ANSWER_BYTES: usize = 1024 * 1024;
@@ -41,42 +41,6 @@ const RETRY: Duration = Duration::from_millis(50);
 const ROOM: Duration = Duration::from_millis(250);
 /// A follower's requests flow one way and the leader's answers the other.
 pub const REPLICATE: &str = "/partition/replicate";
-
-/// One follower's request in the stream.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-struct FetchRequest {
-    key: PartitionKey,
-    fetch: Fetch,
-    /// Whether an answer is wanted.
-    wants: bool,
-    /// Whether the follower takes several responses to a fetch (F7).
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pipelined: bool,
-}
-
-/// One answer in the stream; batches follow.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-struct FetchResponse {
-    key: PartitionKey,
-    fetch: Fetch,
-    answer: FetchAnswer,
-    /// Whether the first batch is not chained to the one before it.
-    begins_chain: bool,
-    /// Bytes before the batches that tell what is remembered of producers.
-    producers: u32,
-    /// In the place of batches.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    gap: Option<Gap>,
-    /// Present if compaction may have changed the batches.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    horizon: Option<Horizon>,
-    /// Whether `fetch` is the leader's continuation of an earlier response.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    ahead: bool,
-    /// Whether another response follows without a fetch.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    continues: bool,
-}
 
 /// Which partitions follow a leader on which node. Published by the task that owns the topics.
 pub(super) type Following = BTreeMap<NodeId, BTreeMap<PartitionKey, PartitionHandle>>;
@@ -231,7 +195,7 @@ async fn send_requests(
     outgoing: mpsc::Sender<Bytes>,
     node: &Node,
 ) -> Result<(), WireError> {
-    let (disk, mut pipelined) = (node.space(), false);
+    let (disk, mut form) = (node.space(), Form::default());
     // D3: the last room on the disk is for what the cluster itself must remember. A copy that asks for
     // nothing falls out of the in-sync set.
     let mut held = VecDeque::<Request>::new();
@@ -241,15 +205,14 @@ async fn send_requests(
         let mut out = BytesMut::new();
         tokio::select! {
             Some(first) = asked.recv() => {
-                // The level never falls.
-                pipelined = pipelined || node.allows(Capability::PipelinedFetches);
+                form.raise(node);
                 // Partitions that shared the flush join the frame.
                 tokio::task::yield_now().await;
                 let mut next = Some(first);
                 while let Some(request) = next {
                     let is_held = request.wants && is_kept_out(disk, &request.from);
                     // F4: the position goes out in any case, because a commit may wait for it.
-                    put(&mut out, &request, request.wants && !is_held, pipelined)?;
+                    put(&mut out, &request, request.wants && !is_held, form)?;
                     if request.wants {
                         // Sent after this one, an older fetch would replace it on the leader.
                         held.retain(|other| !other.from.is_same(&request.from));
@@ -264,7 +227,7 @@ async fn send_requests(
                 // One goes all the same: what the leader has deleted is deleted here, too.
                 let due = if disk.is_used_up() { 1 } else { held.len() };
                 for request in held.drain(..due) {
-                    put(&mut out, &request, true, pipelined)?;
+                    put(&mut out, &request, true, form)?;
                 }
             }
             else => return Ok(()),
@@ -275,19 +238,29 @@ async fn send_requests(
     }
 }
 
-fn put(
-    out: &mut BytesMut,
-    request: &Request,
-    wants: bool,
-    pipelined: bool,
-) -> Result<(), WireError> {
+/// What the cluster's level allows on a stream.
+#[derive(Default, Clone, Copy)]
+struct Form {
+    is_pipelined: bool,
+    is_compact: bool,
+}
+
+impl Form {
+    /// The level never falls, so the metadata is consulted only until it allows everything.
+    fn raise(&mut self, node: &Node) {
+        self.is_pipelined = self.is_pipelined || node.allows(Capability::PipelinedFetches);
+        self.is_compact = self.is_compact || node.allows(Capability::CompactFetches);
+    }
+}
+
+fn put(out: &mut BytesMut, request: &Request, wants: bool, form: Form) -> Result<(), WireError> {
     let message = FetchRequest {
         key: PartitionKey::of(&request.from),
         fetch: request.fetch,
         wants,
-        pipelined,
+        pipelined: form.is_pipelined,
     };
-    put_message(out, &message, &[])
+    message.put(out, form.is_compact)
 }
 
 async fn hear(
@@ -349,7 +322,7 @@ async fn tell(
     outgoing: mpsc::Sender<Bytes>,
 ) {
     let stop = replicas.node.tasks().stopping();
-    let mut turns = Turns::default();
+    let (mut turns, mut form) = (Turns::default(), Form::default());
     loop {
         let mut next = tokio::select! {
             () = stop.cancelled() => return,
@@ -363,10 +336,11 @@ async fn tell(
             // Partitions that share the flush join the frame.
             tokio::task::yield_now().await;
         }
+        form.raise(&replicas.node);
         let mut out = BytesMut::new();
         while let Some(answer) = next.take() {
             if replicas
-                .put_answer(&mut out, answer, &pipelines)
+                .put_answer(&mut out, answer, &pipelines, form)
                 .await
                 .is_err()
             {
@@ -392,6 +366,7 @@ impl Replicas {
         out: &mut BytesMut,
         ready: Ready,
         pipelines: &Pipelines,
+        form: Form,
     ) -> Result<(), WireError> {
         let Ready {
             from,
@@ -434,14 +409,11 @@ impl Replicas {
         if in_sync && !batches.batches.is_empty() {
             self.live.note();
         }
-        match batches.producers.is_empty() {
-            true => put_message(out, &response, &batches.batches),
-            false => put_message(
-                out,
-                &response,
-                &[batches.producers, batches.batches].concat(),
-            ),
-        }
+        let bytes = match batches.producers.is_empty() {
+            true => batches.batches,
+            false => [batches.producers, batches.batches].concat().into(),
+        };
+        response.put(out, &bytes, form.is_compact)
     }
 
     /// What goes to a follower with its answer; another answer if that cannot be read.

@@ -16,6 +16,7 @@ pub async fn reconcile_once(local: &Node, view: View) {
         key_source: None,
         cold_store: None,
         group_commit: None,
+        executor: Default::default(),
         hosting: Hosting {
             tasks: tasks.clone(),
             clock: local.clock().clone(),

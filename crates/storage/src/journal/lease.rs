@@ -12,10 +12,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use uuid::Uuid;
 
 use super::entry::{self, Target};
+use crate::append::reserve;
 use crate::deferred::Deferred;
 use crate::disk::{DiskFile, OpenMode};
 use crate::error::{Attempt, StorageError};
-use crate::log::{PartitionLog, remove_if_there};
+use crate::log::{Active, PartitionLog, remove_if_there};
 use crate::segment::{FIRST, Segment};
 use pilgrimage_core::types::Timestamp;
 
@@ -23,8 +24,11 @@ use pilgrimage_core::types::Timestamp;
 const MARKER: &str = ".journaled";
 /// The largest append that is journaled. A larger one gains less from a shared flush than it costs to write it twice.
 const APPEND_BYTES: usize = entry::MAX_BATCH_BYTES;
-/// Milliseconds between the checkpoints of journaled appends. They are written while other logs wait.
-const CHECKPOINT_MS: i64 = 1_000;
+/// Milliseconds between the checkpoints of journaled appends. They are written while other logs wait, so periodic
+/// maintenance should usually come first.
+const CHECKPOINT_MS: i64 = 10_000;
+/// A segment is flushed in the background whenever it has grown by so much. The journal's flushes wait for that one.
+const EARLY_FLUSH_BYTES: u64 = 1024 * 1024;
 
 pub(super) fn marker_path(dir: &Path, token: Uuid) -> PathBuf {
     dir.join(format!("{}{MARKER}", token.simple()))
@@ -59,13 +63,17 @@ impl Lease {
 }
 
 /// A segment with journaled records. It stays open, so that a write error is not lost with its descriptor.
-pub(super) struct Unflushed {
+pub struct Unflushed {
     lease: Arc<Lease>,
     file: Arc<dyn DiskFile>,
 }
 
 impl Unflushed {
-    pub(super) fn flush(self) -> Result<(), StorageError> {
+    /// Flushes the segment. Blocking.
+    ///
+    /// # Errors
+    /// If it cannot be flushed. Every later flush of the segment then fails too.
+    pub fn flush(self) -> Result<(), StorageError> {
         if self.lease.ended.load(Ordering::Acquire) {
             return Ok(());
         }
@@ -80,6 +88,8 @@ pub(crate) struct Joined {
     lease: Arc<Lease>,
     /// The last journal file that lists the segment as unflushed.
     listed_in: u64,
+    /// The segment's length at its last early flush.
+    flushed_len: u64,
     /// The batches of the running append, if it is to be journaled.
     staged: Option<Vec<u8>>,
     /// Whether the staged append may reach its segment later.
@@ -87,7 +97,7 @@ pub(crate) struct Joined {
 }
 
 impl PartitionLog {
-    /// Whether appending about `bytes` is a single small write into reserved space, behind durable records. Anything
+    /// Whether appending about `bytes` is a single small write to the active segment, behind durable records. Anything
     /// else may take long, and must not hold up the logs that share the flush.
     #[doc(hidden)]
     pub fn suits_journal(&self, bytes: usize, now: Timestamp) -> bool {
@@ -97,23 +107,35 @@ impl PartitionLog {
         let failed = |joined: &Joined| joined.lease.failed.load(Ordering::Acquire);
         bytes <= APPEND_BYTES
             && FIRST < active.len
-            && active.len + bytes as u64 <= active.allocated.min(self.options.segment_bytes)
+            && active.len + bytes as u64 <= self.options.segment_bytes
             && !self.is_due(active, now)
             && self.durable_end() == self.log_end()
             && !(active.new || self.poisoned || self.joined.as_deref().is_some_and(failed))
     }
 
+    /// Whether the log has joined the journal, and has reserved space for `bytes`.
     #[doc(hidden)]
-    pub fn has_joined_journal(&self) -> bool {
-        self.joined.is_some()
+    pub fn is_ready_for_journal(&self, bytes: usize) -> bool {
+        let has_room = |active: &Active| active.len + bytes as u64 <= active.allocated;
+        self.joined.is_some() && self.active.as_ref().is_some_and(has_room)
     }
 
-    /// Lets appends to the active segment be journaled. `run` is [`Replayed::run`](super::Replayed::run).
+    /// Tries to make the log [ready](Self::is_ready_for_journal), without a flush of its segment: replay extends a
+    /// file that has lost its reserved space. `run` is [`Replayed::run`](super::Replayed::run).
     ///
     /// # Errors
-    /// When the marker cannot be made durable. The log is as it was.
+    /// When the segment cannot be opened, or the marker cannot be made durable. The log can still be used.
     #[doc(hidden)]
-    pub fn join_journal(&mut self, run: u64) -> Result<(), StorageError> {
+    pub fn prepare_for_journal(&mut self, bytes: usize, run: u64) -> Result<(), StorageError> {
+        if let Some(active) = &mut self.active {
+            let file = active.segment.open_bare(&self.shared.place)?;
+            let end = active.len + bytes as u64;
+            reserve(file.as_ref(), active, end, self.options.segment_bytes);
+        }
+        self.join_journal(run)
+    }
+
+    fn join_journal(&mut self, run: u64) -> Result<(), StorageError> {
         let (Some(active), None) = (&self.active, &self.joined) else {
             return Ok(());
         };
@@ -140,6 +162,7 @@ impl PartitionLog {
                 deferred: active.segment.deferred().cloned().unwrap_or_default(),
             }),
             listed_in: 0,
+            flushed_len: active.len,
             staged: None,
             defers: false,
         }));
@@ -153,6 +176,17 @@ impl PartitionLog {
         if let Some(joined) = &mut self.joined {
             (joined.staged, joined.defers) = (Some(Vec::new()), defers);
         }
+    }
+
+    /// Between a staged append and its commit: the active segment, if it is time to flush it in the background.
+    #[doc(hidden)]
+    pub fn take_early_flush(&mut self) -> Option<Unflushed> {
+        let (joined, active) = (self.joined.as_mut()?, self.active.as_ref()?);
+        let is_due = joined.flushed_len + EARLY_FLUSH_BYTES <= active.len;
+        let file = active.file.as_ref().filter(|_| is_due)?.clone();
+        joined.flushed_len = active.len;
+        let lease = joined.lease.clone();
+        Some(Unflushed { lease, file })
     }
 
     /// Defers a write of the staged append, if it may. Returns whether it has.

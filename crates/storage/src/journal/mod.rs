@@ -24,7 +24,7 @@ use uuid::Uuid;
 use super::disk::{Disk, DiskFile, OpenMode, create_dirs};
 use super::error::{Attempt, StorageError};
 use super::log::{PartitionLog, remove_if_there};
-use lease::Unflushed;
+pub use lease::Unflushed;
 pub(super) use lease::{Joined, marker_token};
 pub use overlay::JournalView;
 pub use replay::Replayed;
@@ -184,7 +184,7 @@ impl JournalFile {
     /// # Errors
     /// When a segment cannot be flushed. The file then stays, for the next start to replay.
     pub fn discard(mut self) -> Result<(), StorageError> {
-        self.flush_segments()?;
+        self.flush_segments(|_| ())?;
         // Not synced: replaying the file again would do no harm.
         remove_if_there(self.disk.as_ref(), &self.path)
     }
@@ -197,10 +197,12 @@ impl JournalFile {
     /// As [`discard`](Self::discard), but keeps a sound file for [`Journal::reuse`]: overwriting its blocks makes a flush
     /// about twice as fast. Its old entries do no harm, because replay is idempotent.
     ///
+    /// `pace` is called before each segment, with the share of them that come before it, and may wait.
+    ///
     /// # Errors
     /// If a segment cannot be flushed. The file then stays for the next start.
-    pub fn recycle(mut self) -> Result<Option<Self>, StorageError> {
-        self.flush_segments()?;
+    pub fn recycle(mut self, pace: impl FnMut(f32) + Send) -> Result<Option<Self>, StorageError> {
+        self.flush_segments(pace)?;
         // Entries of earlier uses go, or deleted records could stay in the file for ever.
         if self.failed || self.file.set_len(self.end).is_err() {
             return self.discard().map(|()| None);
@@ -209,10 +211,15 @@ impl JournalFile {
         Ok(Some(self))
     }
 
-    /// Flushes several segments at once, so that the file system can serve them with one commit.
-    fn flush_segments(&mut self) -> Result<(), StorageError> {
+    /// Flushes several segments at once if `pace` allows, so that the file system can serve them with one commit.
+    fn flush_segments(&mut self, mut pace: impl FnMut(f32) + Send) -> Result<(), StorageError> {
         let threads = (self.segments.len() / SEGMENTS_PER_THREAD).min(FLUSH_THREADS);
-        let queue = Mutex::new(self.segments.drain(..));
+        let count = self.segments.len() as f32;
+        let paced = self.segments.drain(..).enumerate().map(|(index, segment)| {
+            pace(index as f32 / count);
+            segment
+        });
+        let queue = Mutex::new(paced);
         let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
         let flush_all = || {
             let mut flushed = Ok(());

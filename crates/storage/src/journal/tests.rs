@@ -110,6 +110,8 @@ struct Run {
     journaled: usize,
     /// Whether journaled appends reach their segments later.
     defers: bool,
+    /// The early flushes that have become due.
+    early: Vec<Unflushed>,
 }
 
 impl Run {
@@ -124,6 +126,7 @@ impl Run {
             rng: Rng(1),
             journaled: 0,
             defers: false,
+            early: Vec::new(),
         }
     }
 
@@ -169,10 +172,12 @@ impl Run {
         for index in 0..self.expected.len() {
             let log = &mut self.node.logs[index];
             // The estimate is too low on purpose: some appends start a segment after all.
-            if log.suits_journal(1, NOW) && log.join_journal(self.node.replayed.run()).is_ok() {
+            let run = self.node.replayed.run();
+            if log.suits_journal(1, NOW) && log.prepare_for_journal(1, run).is_ok() {
                 log.stage(self.defers);
             }
             appended.extend(self.append(index).then_some(index));
+            self.early.extend(self.node.logs[index].take_early_flush());
         }
         let mut logs: Vec<_> = self.node.logs.iter_mut().collect();
         let _ = self.node.journal.commit(&mut logs);
@@ -188,7 +193,7 @@ impl Run {
             Checkpoint(log) => node.logs[log].checkpoint(),
             Discard => node.journal.retire()?.discard().ok()?,
             Reuse => {
-                let file = node.journal.retire()?.recycle().ok()??;
+                let file = node.journal.retire()?.recycle(|_| ()).ok()??;
                 node.journal.reuse(file);
             }
             Truncate(log, records) => {
@@ -384,6 +389,92 @@ fn a_group_costs_one_write_for_each_log_and_one_write_and_flush_in_all() {
     let before = disk.changes();
     assert!(run.steps(&[Group]));
     assert_eq!(disk.changes() - before, LOGS as u64 + 2);
+}
+
+/// A node with one log, whose segment is large and has its first record.
+fn large_segment_run() -> (SimDisk, Run) {
+    let disk = SimDisk::default();
+    let mut run = Run::with_logs(&disk, 1);
+    run.node.logs[0].set_options(small_segments(64 << 20));
+    assert!(run.steps(&[Group]));
+    (disk, run)
+}
+
+fn segment_len(disk: &SimDisk) -> u64 {
+    let path = dir(0).join(crate::segment::file_name(Offset::ZERO));
+    disk.open(&path, OpenMode::Read).unwrap().len().unwrap()
+}
+
+#[test]
+fn records_survive_in_space_whose_reservation_was_never_flushed() {
+    for defers in [false, true] {
+        let (disk, mut run) = large_segment_run();
+        run.defers = defers;
+        let reserved = segment_len(&disk);
+        assert!(run.steps(&[Group; 300]));
+        assert_eq!(run.journaled, 300);
+        assert!(reserved < segment_len(&disk));
+        assert_eq!(segment_len(&disk.crash(Crash::DropAll)), reserved);
+        for crash in (0..3).flat_map(crashes) {
+            run.check(disk.crash(crash), &format!("defers {defers}, {crash:?}"));
+        }
+    }
+}
+
+/// Appends until an early flush is due, and returns it with the segment's records by then.
+fn append_until_early_flush(run: &mut Run) -> (Unflushed, usize) {
+    while run.early.is_empty() {
+        let log = &mut run.node.logs[0];
+        log.prepare_for_journal(100_000, run.node.replayed.run())
+            .unwrap();
+        log.stage(false);
+        let value = Bytes::from(vec![b'x'; 100_000]);
+        log.append(vec![batch(&[value.clone()])], EPOCH, NOW)
+            .unwrap();
+        run.expected[0].records.push(value);
+        run.early.extend(log.take_early_flush());
+        run.node.journal.commit(&mut [log]).unwrap();
+        run.acknowledge(0).unwrap();
+    }
+    (run.early.remove(0), run.expected[0].records.len())
+}
+
+#[test]
+fn a_segment_is_flushed_early_after_each_mebibyte() {
+    let (disk, mut run) = large_segment_run();
+    for expected in [12, 23] {
+        let (segment, records) = append_until_early_flush(&mut run);
+        assert_eq!(records, expected);
+        segment.flush().unwrap();
+        let without_journal = disk.crash(Crash::DropAll);
+        without_journal.replace_bytes(&journal_file(&disk), Vec::new());
+        run.check(without_journal, "flushed early");
+    }
+}
+
+#[test]
+fn a_failed_early_flush_keeps_the_journal() {
+    let (disk, mut run) = large_segment_run();
+    let (segment, _) = append_until_early_flush(&mut run);
+    disk.set_faults(Faults {
+        fail_sync_after: Some(0),
+        ..Faults::default()
+    });
+    assert!(segment.flush().is_err());
+    disk.set_faults(Faults::default());
+    assert!(!run.node.logs[0].suits_journal(1, NOW));
+    assert!(!run.steps(&[Discard]));
+    run.check(disk.crash(Crash::DropAll), "failed early");
+}
+
+#[test]
+fn a_recycled_file_flushes_each_segment_in_its_turn() {
+    let (disk, mut run) = journaled_run();
+    let (before, mut turns) = (disk.changes(), Vec::new());
+    let file = run.node.journal.retire().unwrap();
+    file.recycle(|share| turns.push((share, disk.changes() - before)))
+        .unwrap();
+    assert_eq!(turns, [(0.0, 0), (0.5, 1)]);
 }
 
 /// As [`journaled_run`], with two more records in each log that only the journal and the memory hold.

@@ -225,7 +225,8 @@ pub(super) const LOOSE_TASKS: &[(&str, usize)] = &[
     // The thread that writes the Raft log: it ends with the store, which waits for it.
     ("crates/metadata/src/raft/log.rs", 1),
     // The journal's writer and its background flush: closing the replicas waits for both.
-    ("crates/node/src/partition/group_commit.rs", 2),
+    ("crates/node/src/partition/group_commit.rs", 1),
+    ("crates/node/src/partition/group_commit/flusher.rs", 1),
     // Scoped threads of a replay, before any task runs.
     ("crates/storage/src/journal/replay.rs", 1),
     // Scoped threads of the journal's background flush.

@@ -1,10 +1,10 @@
-//! Lets a lone writer flush the journal on its own worker, which saves two hand-overs between threads.
+//! Lets a lone writer flush the journal on a worker of the runtime, which saves two hand-overs between threads.
 //!
 //! That blocks the worker, so it happens only while appends come one at a time, flushes are fast, and the runtime
 //! has another worker. The journal's thread watches meanwhile, because the disk may stall at any time.
 
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::sync::{Mutex, MutexGuard, TryLockError};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
+use std::sync::{Arc, Mutex, MutexGuard, TryLockError};
 use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
@@ -50,17 +50,23 @@ impl SharedWriter {
         }
     }
 
-    /// Serves a single append on this thread if its writer is lone. Otherwise gives it back.
-    pub(super) async fn serve_if_lone(&self, request: Request) -> Option<Request> {
-        if self.lone_turn().is_none() {
-            return Some(request);
-        }
-        // Tasks that this one has woken would wait for the flush.
-        tokio::task::yield_now().await;
-        let Some(mut turn) = self.lone_turn() else {
+    /// Has a worker serve a single append if its writer is lone. Otherwise gives it back.
+    pub(super) fn serve_if_lone(
+        self: Arc<Self>,
+        request: Request,
+        thread: &Sender<Request>,
+    ) -> Option<Request> {
+        let Some(runtime) = self.runtime.clone().filter(|_| self.lone_turn().is_some()) else {
             return Some(request);
         };
-        turn.serve(std::iter::once(request));
+        let thread = thread.clone();
+        // The caller shares its task with other partitions, which must not wait for the flush.
+        runtime.spawn(async move {
+            match self.lone_turn() {
+                Some(mut turn) => turn.serve(std::iter::once(request)),
+                None => drop(thread.send(request)),
+            }
+        });
         None
     }
 

@@ -8,7 +8,7 @@ mod upkeep;
 mod warmth;
 
 use std::collections::{BTreeSet, VecDeque};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -28,7 +28,7 @@ use crate::partition::job::{Commit, Done, Grown, Job, Outcome, Surroundings, Wai
 use crate::partition::lead::{Lead, Proposal};
 use crate::partition::once::Early;
 use crate::partition::sought::Sought;
-use crate::partition::{AppendError, MaintainError, chain};
+use crate::partition::{AppendError, Executor, MaintainError, chain};
 use pilgrimage_core::producer::Resumptions;
 use pilgrimage_core::replication::{
     EpochCache, FetchAnswer, Follower, Leader, LogPosition, Timing,
@@ -68,15 +68,16 @@ impl std::fmt::Debug for Hosted {
 /// Starts the task that owns `log`. It takes nothing before it is told what to do
 /// ([`PartitionHandle::assume`]), and ends when it is closed, destroyed, or all handles are gone.
 pub fn spawn(name: TopicPartition, log: PartitionLog, hosted: Hosted) -> PartitionHandle {
-    spawn_with(name, log, hosted, None)
+    spawn_with(name, log, hosted, None, &Executor::default())
 }
 
-/// As [`spawn`]; small appends share a flush with other partitions through `group_commit`.
+/// As [`spawn`]; it shares flushes with other partitions through `group_commit`, and wake-ups through `executor`.
 pub(crate) fn spawn_with(
     name: TopicPartition,
     log: PartitionLog,
     hosted: Hosted,
     group_commit: Option<GroupCommit>,
+    executor: &Executor,
 ) -> PartitionHandle {
     let (mailbox, messages) = mpsc::unbounded_channel();
     let (state, state_seen) = watch::channel(State::Online);
@@ -137,7 +138,7 @@ pub(crate) fn spawn_with(
         ending: None,
     };
     // Boxed, because the future stores each argument twice.
-    tasks.spawn("partition", Box::new(task).run(Box::new(log)));
+    executor.spawn(&tasks, Box::pin(Box::new(task).run(Box::new(log))));
     PartitionHandle { mailbox, shared }
 }
 
@@ -213,6 +214,7 @@ const RESIGN: Duration = Duration::from_secs(1);
 impl Task {
     async fn run(mut self: Box<Self>, log: Box<PartitionLog>) {
         let mut log = Some(log);
+        let mut timer = pin!(tokio::time::sleep_until(self.began));
         loop {
             if let Some(home) = log.take() {
                 log = self.proceed(home);
@@ -226,6 +228,10 @@ impl Task {
             }
             self.tell_caught_up();
             let wake = self.wake_at();
+            // A timer that fires too early does no harm, and costs less than setting it for every write.
+            if let Some(at) = wake.filter(|at| *at < timer.deadline() || timer.is_elapsed()) {
+                timer.as_mut().reset(at);
+            }
             tokio::select! {
                 done = running(&mut self.running) => {
                     self.running = None;
@@ -247,9 +253,7 @@ impl Task {
                 message = self.messages.recv(), if self.ending.is_none() => {
                     self.take_all(message.map(|message| *message));
                 }
-                () = tokio::time::sleep_until(wake.unwrap_or(self.began)), if wake.is_some() => {
-                    self.woken();
-                }
+                () = timer.as_mut(), if wake.is_some() => self.woken(),
             }
         }
         if let (Some(log), Some(end)) = (log, self.ending.take()) {

@@ -52,10 +52,11 @@ fn replica(disk: &SimDisk, group: &GroupCommit, partition: u32) -> PartitionHand
         topic: "t".parse().unwrap(),
         partition: Partition(partition),
     };
-    spawn_with(name, open(disk, partition), hosted, Some(group.clone()))
+    let (log, group) = (open(disk, partition), Some(group.clone()));
+    spawn_with(name, log, hosted, group, &Executor::default())
 }
 
-/// A leader with three records. The first starts the segment, the second joins the journal, and the third is in it.
+/// A leader with three records. The first starts the segment, and the others are in the journal.
 async fn leader(disk: &SimDisk, group: &GroupCommit, partition: u32) -> PartitionHandle {
     let handle = replica(disk, group, partition);
     handle.assume(assignment(&[OWN], OWN, Durability::Fsync));
@@ -63,7 +64,7 @@ async fn leader(disk: &SimDisk, group: &GroupCommit, partition: u32) -> Partitio
     for _ in 0..3 {
         append(&handle, "a").await.unwrap();
     }
-    assert_eq!(ends_after_power_loss(disk, partition), (2, 3));
+    assert_eq!(ends_after_power_loss(disk, partition), (1, 3));
     handle
 }
 
@@ -78,13 +79,34 @@ async fn small_appends_are_acknowledged_from_the_journal_and_large_ones_bypass_i
     let (one, two) = tokio::join!(leader(&disk, &group, 0), leader(&disk, &group, 1));
     let large = "x".repeat(200_000);
     tokio::try_join!(append(&one, "b"), append(&two, &large)).unwrap();
-    assert_eq!(ends_after_power_loss(&disk, 0), (2, 4));
+    assert_eq!(ends_after_power_loss(&disk, 0), (1, 4));
     assert_eq!(ends_after_power_loss(&disk, 1), (4, 4));
 
     assert!(group.close().await);
     assert_eq!(ends_after_power_loss(&disk, 0), (4, 4));
     append(&one, "after the journal was closed").await.unwrap();
     assert_eq!(ends_after_power_loss(&disk, 0), (5, 5));
+}
+
+#[tokio::test]
+async fn reserving_space_flushes_no_segment_and_a_mebibyte_of_appends_does() {
+    let disk = SimDisk::default();
+    let group = group_commit(&disk);
+    let handle = leader(&disk, &group, 0).await;
+    let value = "x".repeat(100_000);
+    for _ in 0..3 {
+        append(&handle, &value).await.unwrap();
+    }
+    assert_eq!(ends_after_power_loss(&disk, 0), (1, 6));
+    for _ in 0..8 {
+        append(&handle, &value).await.unwrap();
+    }
+    let flushed = async {
+        while ends_after_power_loss(&disk, 0) != (14, 14) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    soon(flushed).await;
 }
 
 #[tokio::test]
@@ -121,7 +143,7 @@ async fn nothing_is_acknowledged_when_neither_the_journal_nor_the_log_can_be_flu
     assert!(matches!(later, Err(AppendError::Offline { .. })));
     assert_eq!(handle.reader().high_watermark(), Offset(3));
     assert!(!group.close().await, "the journal is still needed");
-    assert_eq!(ends_after_power_loss(&disk, 0), (2, 3));
+    assert_eq!(ends_after_power_loss(&disk, 0), (1, 3));
 }
 
 #[tokio::test]
@@ -150,7 +172,7 @@ async fn a_follower_reports_records_as_durable_once_they_are_in_the_journal() {
             durable = durable.max(request.fetch.durable_offset);
             next = next.or(request.wants.then_some(request.fetch));
         }
-        assert_eq!(ends_after_power_loss(&disk, 0), (end.min(2), end));
+        assert_eq!(ends_after_power_loss(&disk, 0), (1, end));
     }
 }
 
