@@ -47,8 +47,8 @@ async fn an_unreadable_message_keeps_its_place_among_the_letters_and_makes_a_pol
     let state = eventually("a problem of the polled queue", async || {
         let poll = json!({"topics": ["orders"], "wait": "1s"});
         node.caller.post("/v1/queues/polled/acquire", poll).await;
-        let mut health = node.get("/v1/consumer-health?name=polled").await;
-        let state = health["consumers"][0]["state"].take();
+        let health = node.get("/v1/consumer-health?name=polled").await;
+        let state = health["consumers"][0]["state"].clone();
         require(state == "stuck" || state == "no_consumers", &state)?;
         Ok(state)
     });
