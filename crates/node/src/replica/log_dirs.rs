@@ -73,7 +73,7 @@ impl Host {
             topic: topic.name.clone(),
             partition,
         };
-        let (log, recovery) = opened.map_err(|error| OpenError::Log {
+        let (mut log, recovery) = opened.map_err(|error| OpenError::Log {
             partition: name.clone(),
             reason: partition::chain(&error),
         })?;
@@ -84,6 +84,10 @@ impl Host {
                 recovery.truncated_bytes,
                 std::sync::atomic::Ordering::Relaxed,
             );
+        }
+        if 1 < record.replicas.len() {
+            // The partition would read them itself, and hold up those that share its task. It reports a failure.
+            let _ = log.epochs();
         }
         Ok((log, recovery))
     }
@@ -232,16 +236,14 @@ pub(crate) fn log_options(settings: &TopicSettings, record: &PartitionRecord) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pilgrimage_core::types::SystemClock;
+    use pilgrimage_core::types::{LeaderEpoch, Offset, Replica, SystemClock, Timestamp};
     use pilgrimage_storage::testing::sim::{Faults, SimDisk};
+    use pilgrimage_storage::testing::{PARTITION, TOPIC, batch};
     use uuid::Uuid;
 
-    #[test]
-    fn a_deleted_topic_is_not_forgotten_before_its_files_are_gone_for_good() {
-        let dir = tempfile::tempdir().unwrap();
-        let disk = SimDisk::default();
-        let host = Host {
-            root: dir.path().join("topics"),
+    fn host(disk: &SimDisk, dir: &Path) -> Host {
+        Host {
+            root: dir.join("topics"),
             disk: Arc::new(disk.clone()),
             files: Arc::new(FileCache::new(1)),
             keys: Arc::default(),
@@ -258,7 +260,50 @@ mod tests {
                 proposals: mpsc::channel(1).0,
                 discoveries: mpsc::channel(1).0,
             },
+        }
+    }
+
+    #[test]
+    fn an_opened_replica_knows_its_epochs_without_reading() {
+        let disk = SimDisk::default();
+        let host = host(&disk, Path::new("/data"));
+        let topic = TopicEntry {
+            name: "t".parse().unwrap(),
+            id: TOPIC,
+            settings: TopicSettings::default(),
+            created_at: Timestamp(0),
+            changed_at: Timestamp(0),
         };
+        let replicas = [1, 2].map(|id| Replica {
+            node: NodeId(id),
+            generation: 1,
+        });
+        let record = PartitionRecord {
+            replicas: replicas.to_vec(),
+            ..PartitionRecord::default()
+        };
+        let open = || host.open_log(&topic, PARTITION, &record).unwrap().0;
+        let mut log = open();
+        for epoch in [1, 4] {
+            log.append(vec![batch(&["a"])], LeaderEpoch(epoch), Timestamp(1_000))
+                .unwrap();
+        }
+        log.close().unwrap();
+
+        let mut log = open();
+        let read = disk.bytes_read();
+        assert_eq!(
+            log.epochs().unwrap(),
+            [(LeaderEpoch(1), Offset(0)), (LeaderEpoch(4), Offset(1))]
+        );
+        assert_eq!(disk.bytes_read(), read);
+    }
+
+    #[test]
+    fn a_deleted_topic_is_not_forgotten_before_its_files_are_gone_for_good() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = SimDisk::default();
+        let host = host(&disk, dir.path());
         let id = TopicId(Uuid::from_u128(1));
         std::fs::create_dir_all(host.topic_dir(id).join("0")).unwrap();
         disk.set_faults(Faults {
