@@ -1,16 +1,19 @@
 //! How a process divides its limit of open files.
 //!
 //! Segments and clients get up to three eighths each. An eighth stays free for directories, the journal, SQLite, other
-//! nodes and probes. Webhooks get the rest, which is at least an eighth. Readers with browser tokens take up to a quarter
-//! of the limit from what exceeds that eighth.
+//! nodes and probes. Webhooks get the rest, which is at least an eighth. Readers with browser tokens get what
+//! webhooks cannot use.
 
 use rustix::process::{Resource, getrlimit};
 
 use pilgrimage_core::types::limits;
+use pilgrimage_core::types::memory::MemoryPlan;
 
 const SEGMENTS_MAX: usize = 4096;
 const TOKEN_READERS_MAX: usize = 65_536;
 const WEBHOOKS_MAX: usize = 65_536;
+/// The memory for deliveries allows at most one request in flight for so many bytes.
+const DELIVERY_BYTES: usize = 64 * 1024;
 
 /// The most file descriptors for each purpose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,23 +30,24 @@ pub struct Descriptors {
 
 impl Descriptors {
     /// The shares of this process's current limit.
-    pub fn of_process() -> Self {
+    pub fn of_process(plan: MemoryPlan) -> Self {
         let limit = getrlimit(Resource::Nofile).current;
         let limit = limit.and_then(|it| usize::try_from(it).ok());
-        Self::of(limit.unwrap_or(usize::MAX))
+        Self::of(limit.unwrap_or(usize::MAX), plan)
     }
 
-    fn of(limit: usize) -> Self {
+    fn of(limit: usize, plan: MemoryPlan) -> Self {
         let eighth = limit / 8;
         let segments = (3 * eighth).min(SEGMENTS_MAX);
         let clients = (3 * eighth).min(limits::CONNECTIONS);
         let rest = 7 * eighth - segments - clients;
-        let token_readers = (rest - eighth).min(2 * eighth).min(TOKEN_READERS_MAX);
+        let usable = plan.deliveries().map_or(rest, |it| it / DELIVERY_BYTES);
+        let webhooks = usable.clamp(eighth, rest).min(WEBHOOKS_MAX);
         Self {
             segments,
             clients,
-            token_readers,
-            webhooks: (rest - token_readers).min(WEBHOOKS_MAX),
+            token_readers: (rest - webhooks).min(TOKEN_READERS_MAX),
+            webhooks,
         }
     }
 }
@@ -53,16 +57,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn webhooks_get_what_the_others_leave_and_at_least_an_eighth() {
-        let shares = [1024, 20_000, 65_536, usize::MAX].map(Descriptors::of);
-        assert_eq!(
-            shares.map(|it| (it.segments, it.clients, it.token_readers, it.webhooks)),
-            [
-                (384, 384, 0, 128),
-                (4096, 7500, 3404, 2500),
-                (4096, 10_000, 16_384, 26_864),
-                (4096, 10_000, 65_536, 65_536)
-            ]
-        );
+    fn tokens_get_only_what_webhooks_cannot_use() {
+        for (limit, memory, expected) in [
+            (1024, None, (384, 384, 0, 128)),
+            (20_000, None, (4096, 7500, 0, 5904)),
+            (20_000, Some(512 << 20), (4096, 7500, 3404, 2500)),
+            (20_000, Some(8 << 30), (4096, 7500, 0, 5904)),
+            (65_536, None, (4096, 10_000, 0, 43_248)),
+            (usize::MAX, None, (4096, 10_000, 65_536, 65_536)),
+        ] {
+            let it = Descriptors::of(limit, MemoryPlan::new(memory).unwrap());
+            let shares = (it.segments, it.clients, it.token_readers, it.webhooks);
+            assert_eq!(shares, expected, "{limit} {memory:?}");
+        }
     }
 }

@@ -62,7 +62,7 @@ impl std::fmt::Debug for FileCache {
 impl FileCache {
     /// Keeps as many files open as the process's share for segments allows.
     pub fn for_process() -> Self {
-        Self::new(Descriptors::of_process().segments)
+        Self::new(Descriptors::of_process(MemoryPlan::default()).segments)
     }
 
     /// Keeps about `max_open` files open.

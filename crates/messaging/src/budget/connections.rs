@@ -102,7 +102,7 @@ pub struct Connections(Arc<Shared>);
 impl Connections {
     /// Tokens also get the descriptors of clients that the memory limit leaves unused, because they count their own memory.
     pub(super) fn new(account: &Account, plan: MemoryPlan) -> Self {
-        let descriptors = Descriptors::of_process();
+        let descriptors = Descriptors::of_process(plan);
         let (clients, of_tokens) = (descriptors.clients, descriptors.token_readers);
         // The spare ones take an eighth of the descriptors that stay free.
         let spare = (clients / 24).clamp(4, 256);

@@ -139,7 +139,7 @@ impl Capacity {
             part.unit = Unit::Count;
             budgets.account.open(part, size)
         };
-        let descriptors = Descriptors::of_process().webhooks.max(2);
+        let descriptors = Descriptors::of_process(budgets.plan).webhooks.max(2);
         let lookups = (descriptors / 8).clamp(1, LOOKUPS);
         let connections = counted("push_connections", descriptors - lookups);
         let largest = connections.size() * (TLS_BYTES + EXCHANGE_BYTES + UNSENT_BYTES);
