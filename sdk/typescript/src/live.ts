@@ -27,7 +27,7 @@ const SILENCE_TIMEOUT = 45_000;
 const BACKOFF_MIN = 100;
 const BACKOFF_MAX = 5000;
 
-/** The position after a record whose event has no id, as in a topic with many partitions. */
+/** The position after a record whose event has no id, as in a topic with many partitions that is read with an API key. */
 function advanced(position: string, { partition, offset }: wire.Record): string {
   const others = position.split(",").filter((part) => part.includes(":") && !part.startsWith(`${partition}:`));
   return [...others, `${partition}:${offset + 1}`].join(",");
@@ -88,7 +88,7 @@ export class LiveStream<T = unknown> implements AsyncIterable<StoredRecord<T>> {
   async *#reconnecting(): AsyncGenerator<StoredRecord<T>, void> {
     const { signal, onError = console.warn } = this.#options;
     let credentials: Record<string, string> | undefined;
-    /** The 401s since a node last accepted a token. */
+    /** The 401s in a row. During any other failure, a token may expire again. */
     let refusals = 0;
     for (let node = 0; !signal?.aborted; ) {
       try {
@@ -102,6 +102,7 @@ export class LiveStream<T = unknown> implements AsyncIterable<StoredRecord<T>> {
         // The first 401 is an expiry. After it, each node gets a new token: one that is cut off may not know its issuer.
         if (refusal && (refusal.status !== 401 || ++refusals > this.#urls.length)) throw error;
         if (refusal) credentials = undefined;
+        else refusals = 0;
         if (refusal && refusals === 1) continue;
         onError(error);
         node++;

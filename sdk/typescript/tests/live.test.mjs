@@ -1,4 +1,6 @@
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
 import { before, describe, test } from "node:test";
 import { AuthError, Client, LiveStream, NotFoundError } from "pilgrimage-client";
 import { range, sorted, start, stopNodesAfterwards } from "./support.mjs";
@@ -30,10 +32,25 @@ describe("browser tokens", () => {
     assert.deepEqual([record.key, record.value, calls, errors[0].message], [key, "own", 2, "the back end is down"]);
   });
 
+  test("a stream outlasts an outage during which its new token expires too", async (context) => {
+    const statuses = [401, 503, 401, 200];
+    const server = createServer((_, response) => {
+      response.writeHead(statuses.shift(), { "content-type": "text/event-stream", connection: "close" });
+      response.end('id: 0:1\ndata: {"partition":0,"offset":0,"timestamp":0,"value":"late"}\n\n');
+    });
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    context.after(() => server.close());
+    const stream = new LiveStream(`http://127.0.0.1:${server.address().port}`, "chats", { token: () => "pgt_any", onError() {} });
+    assert.equal((await first(stream)).value, "late");
+  });
+
   test("a position is exact also where events have no id", async () => {
     await client.topics.create("wide", { partitions: 20 });
     for (const value of range(8)) await client.publish("wide", value, { partition: value % 2 ? 1 : 11 });
-    const [token, values] = [await tokenFor("wide")(), []];
+    // With a browser token, every event has an id.
+    const login = { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify({ username: "admin", password }) };
+    const { token } = await (await fetch(`${node.url}/v1/login`, login)).json();
+    const values = [];
     for (let start; values.length < 8; ) {
       const stream = new LiveStream(node.url, "wide", { token: () => token, start });
       values.push((await first(stream)).value);
