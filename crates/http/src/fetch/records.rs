@@ -324,8 +324,8 @@ const CHUNK: usize = 64 * 1024;
 const WHOLE: usize = 1024 * 1024;
 /// How often an event stream with nothing to say says so.
 const HEARTBEAT: Duration = Duration::from_secs(15);
-/// Partitions up to which every event carries its position; beyond that it would outweigh the event. The
-/// events of one key are few, and always carry it.
+/// Partitions up to which every event carries its position; beyond that it would outweigh the event. With a
+/// browser token every event carries it, because a page that renews its token knows only the id of its last record.
 const POSITION_PER_EVENT: usize = 16;
 
 async fn rendered(
@@ -347,7 +347,7 @@ async fn rendered(
         )
     };
     let bounds = Bounds { records, bytes };
-    let has_key = wanted.filter.key().is_some();
+    let has_token = (app.user.as_ref()).is_some_and(|user| user.browser_token().is_some());
     let scan = Scan::begin(
         app.features.clone(),
         topic,
@@ -359,7 +359,7 @@ async fn rendered(
     .await?
     .decoding(wanted.decode)
     .waiting(follow || !wanted.wait.is_zero())?;
-    let every_position = has_key || scan.partitions() <= POSITION_PER_EVENT;
+    let every_position = has_token || scan.partitions() <= POSITION_PER_EVENT;
     let mut flow = Flow {
         scan,
         renderer: Renderer {
@@ -546,7 +546,8 @@ impl Flow {
             more = self.scan.wait() => self.ended = !more,
             () = self.stop.cancelled() => {
                 self.ended = true;
-                if self.scan.pass_other_keys() && self.renderer.shape == Shape::Events {
+                if self.scan.waits_for_key() && self.renderer.shape == Shape::Events {
+                    self.scan.pass_other_keys();
                     self.renderer.show_life(&self.scan);
                 }
             }

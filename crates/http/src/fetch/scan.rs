@@ -157,15 +157,15 @@ impl Scan {
         Ok(self)
     }
 
-    /// Moves its position past the records of other keys that came while it waited. Returns whether it has moved.
-    pub(crate) fn pass_other_keys(&mut self) -> bool {
-        let mut has_moved = false;
+    /// Moves its position past the records of other keys that came while it waited.
+    pub(crate) fn pass_other_keys(&mut self) {
         for turn in 0..self.cursors.len() {
-            let before = self.cursors[turn].at;
             self.next_read(turn);
-            has_moved |= self.cursors[turn].at != before;
         }
-        has_moved
+    }
+
+    pub(crate) fn waits_for_key(&self) -> bool {
+        self.by_key.is_some()
     }
 
     fn next_read(&mut self, turn: usize) -> NextRead {

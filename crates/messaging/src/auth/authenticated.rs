@@ -358,7 +358,8 @@ impl Authenticated {
     pub fn count_bytes(&self, bytes: u64) -> Option<Duration> {
         let directory = self.access.directory();
         let subject = self.subject_in(&directory).unwrap_or(&self.subject);
-        self.access.quotas.count_bytes(subject, bytes)
+        let caller = (&**subject, self.browser_token());
+        self.access.quotas.count_bytes(caller, bytes)
     }
 
     /// Whether a request with so many bytes of a group member's data may pass beyond the caller's quota. A consumer

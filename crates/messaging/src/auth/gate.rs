@@ -174,7 +174,9 @@ impl<'a, A: Fn() -> String> Gate<'a, A> {
             subject,
         ) = (self.access, &current.subject);
         let within_quota = || match self.requester {
-            Requester::User(_) => quotas.check(subject, BURST),
+            Requester::User(user) => {
+                quotas.check(subject, quotas.burst(subject, user.browser_token()))
+            }
             Requester::Owner(..) if reserved.check(subject, BURST).is_ok() => {
                 quotas.check(subject, RESERVED_BURST)
             }
@@ -250,8 +252,9 @@ impl<'a, A: Fn() -> String> Gate<'a, A> {
             _ => need.metering,
         };
         let current = self.check(operation, [], metering)?;
-        if metering == Metering::Enforced && matches!(self.requester, Requester::User(_)) {
-            self.access.quotas.take_request(&current.subject)?;
+        if let (Metering::Enforced, Requester::User(user)) = (metering, self.requester) {
+            let caller = (&*current.subject, user.browser_token());
+            self.access.quotas.take_request(caller)?;
         } else if metering != Metering::Exempt && self.overrun.is_none() {
             self.count(&current, 0);
         }

@@ -1,14 +1,15 @@
 //! Rate limits by key, in bounded memory, and the users' quotas.
 
-use std::hash::Hash;
+use std::hash::{BuildHasher, Hash};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use foldhash::quality::RandomState;
 use quick_cache::Equivalent;
 use quick_cache::sync::Cache;
 
-use pilgrimage_core::auth::{AuthError, Rate, Subject};
+use pilgrimage_core::auth::{AuthError, BrowserToken, Quota, Rate, Subject};
 
 /// Keys that a limiter remembers. Rarely used ones are forgotten first.
 const KEYS: usize = 20_000;
@@ -85,7 +86,13 @@ pub(super) struct Quotas {
     bytes: Limiter<(String, u64)>,
     member_data: Limiter<(String, u64)>,
     logins: Limiter<String>,
+    /// What each browser token has used of its part of its issuer's quota.
+    tokens: Limiter<u64>,
+    hasher: RandomState,
 }
+
+/// A user, and the browser token of theirs that a request came with.
+type Caller<'a> = (&'a Subject, Option<&'a BrowserToken>);
 
 /// Logins of one user. Each is an audit record, and a known password costs no hash.
 const LOGINS: Rate = Rate {
@@ -95,6 +102,9 @@ const LOGINS: Rate = Rate {
 
 /// How far a user may run ahead of a quota.
 pub(super) const BURST: Duration = Duration::from_secs(1);
+
+/// A browser token that uses more than one of this many parts of its issuer's quota yields to the other tokens.
+const TOKEN_PARTS: u64 = 8;
 
 /// The bytes of group members' data that a user may send whatever its other requests have used. The allowance
 /// refills at the rate of the user's quota.
@@ -121,6 +131,31 @@ impl Quotas {
         is_left
     }
 
+    /// How far a caller may run ahead of the user's quota. Whoever may run further goes first, so pages cannot use up
+    /// the quota of their back end, nor one page that of the others.
+    pub(super) fn burst(&self, subject: &Subject, token: Option<&BrowserToken>) -> Duration {
+        let Some(token) = token.filter(|_| subject.limits != Quota::default()) else {
+            return BURST;
+        };
+        let key = self.token_key(subject, token);
+        match self.tokens.wait(&key, token_rate(0)) {
+            None => BURST / 2,
+            Some(_) => BURST / 4,
+        }
+    }
+
+    fn token_key(&self, Subject { limits, .. }: &Subject, token: &BrowserToken) -> u64 {
+        let limits = (limits.requests_per_second, limits.bytes_per_second);
+        (self.hasher).hash_one((token.topic_id, &token.key, token.expires_at.0, limits))
+    }
+
+    fn count_for_token(&self, (subject, token): Caller<'_>, limit: u64, amount: u64) {
+        if let Some(token) = token {
+            let key = self.token_key(subject, token);
+            self.tokens.charge(&key, token_rate(limit), amount);
+        }
+    }
+
     /// Fails if the user is more than `burst` ahead of a limit.
     pub(super) fn check(&self, subject: &Subject, burst: Duration) -> Result<(), AuthError> {
         let Subject { name, limits, .. } = subject;
@@ -139,30 +174,42 @@ impl Quotas {
     }
 
     /// Counts a request, unless others have used up the user's quota since it was checked.
-    pub(super) fn take_request(&self, subject: &Subject) -> Result<(), AuthError> {
+    pub(super) fn take_request(
+        &self,
+        caller @ (subject, token): Caller<'_>,
+    ) -> Result<(), AuthError> {
         let Some(per_second) = subject.limits.requests_per_second else {
             return Ok(());
         };
-        let (key, burst) = ((subject.name.clone(), per_second), BURST);
-        match self.requests.take(&key, Rate { per_second, burst }) {
-            Some(wait) => Err(throttled(&subject.name, per_second, "requests", wait)),
-            None => Ok(()),
+        let key = (subject.name.clone(), per_second);
+        let burst = self.burst(subject, token);
+        if let Some(wait) = self.requests.take(&key, Rate { per_second, burst }) {
+            return Err(throttled(&subject.name, per_second, "requests", wait));
         }
+        self.count_for_token(caller, per_second, 1);
+        Ok(())
     }
 
     pub(super) fn count(&self, subject: &Subject, requests: u64, bytes: u64) {
-        count(
-            &self.requests,
-            subject,
-            subject.limits.requests_per_second,
-            requests,
-        );
-        self.count_bytes(subject, bytes);
+        if let Some(per_second) = subject.limits.requests_per_second {
+            let (key, burst) = ((subject.name.clone(), per_second), BURST);
+            (self.requests).charge(&key, Rate { per_second, burst }, requests);
+        }
+        self.count_bytes((subject, None), bytes);
     }
 
     /// Counts bytes, and says how long a stream should pause after them.
-    pub(super) fn count_bytes(&self, subject: &Subject, bytes: u64) -> Option<Duration> {
-        count(&self.bytes, subject, subject.limits.bytes_per_second, bytes)
+    pub(super) fn count_bytes(
+        &self,
+        caller @ (subject, token): Caller<'_>,
+        bytes: u64,
+    ) -> Option<Duration> {
+        let per_second = subject.limits.bytes_per_second?;
+        self.count_for_token(caller, per_second, bytes);
+        let key = (subject.name.clone(), per_second);
+        let burst = self.burst(subject, token);
+        self.bytes.charge(&key, Rate { per_second, burst }, bytes);
+        self.bytes.wait(&key, Rate { per_second, burst })
     }
 
     /// Counts a successful login, unless the user has had too many.
@@ -181,17 +228,9 @@ fn throttled(user: &str, per_second: u64, unit: &str, wait: Duration) -> AuthErr
     AuthError::Throttled(detail, wait)
 }
 
-fn count(
-    limiter: &Limiter<(String, u64)>,
-    subject: &Subject,
-    limit: Option<u64>,
-    amount: u64,
-) -> Option<Duration> {
-    let (per_second, burst) = (limit?, BURST);
-    let (key, rate) = (
-        (subject.name.clone(), per_second),
-        Rate { per_second, burst },
-    );
-    limiter.charge(&key, rate, amount);
-    limiter.wait(&key, rate)
+fn token_rate(limit: u64) -> Rate {
+    Rate {
+        per_second: limit.div_ceil(TOKEN_PARTS),
+        burst: BURST,
+    }
 }

@@ -268,6 +268,53 @@ async fn a_browser_token_ends_with_its_time_its_topic_and_its_issuers_right_or_c
 }
 
 #[tokio::test]
+async fn a_busy_page_leaves_quota_to_other_pages_and_to_its_back_end() {
+    let server = Server::start().await;
+    let admin = &server.admin;
+    admin.topic("chats", &[]).await;
+    let shop = admin.user("shop", &["consumer"]).await;
+    let (busy, other) = (for_key(&shop, "c1").await, for_key(&shop, "c2").await);
+    for limits in [
+        json!({"requests_per_second": 8}),
+        json!({"bytes_per_second": 400}),
+    ] {
+        let limited = admin.put("/v1/users/shop", json!({"limits": limits}));
+        limited.await.success();
+        while busy.read("chats").await.is_success() {}
+        other.read("chats").await.success();
+        for_key(&shop, "c3").await;
+    }
+}
+
+#[tokio::test]
+async fn a_page_gets_its_position_with_each_record_and_when_the_node_shuts_down() {
+    let mut server = Server::start().await;
+    let admin = &server.admin.clone();
+    admin.create("chats", json!({"partitions": 17})).await;
+    let record = |key, value| json!({"key": key, "value": value, "partition": 0});
+    let records = json!([record("c17", "first"), record("c17", "second")]);
+    admin.post(RECORDS, records).await.success();
+    let whole = browser_token(admin, json!({"topic": "chats"})).await;
+    // Other readers of so many partitions get only one position for both records.
+    for (reader, query, expected) in [(&whole, "", true), (admin, "key=c17", false)] {
+        let mut stream = reader.events(&format!("{RECORDS}?{query}")).await;
+        stream.receive("second").await;
+        assert_eq!(stream.received.contains("id: 0:1@"), expected, "{query}");
+    }
+
+    let mut sleeping = for_key(admin, "c17").await.events(RECORDS).await;
+    let mut woken = for_key(admin, "c18").await.events(RECORDS).await;
+    sleeping.receive("second").await;
+    for value in ["third", "fourth"] {
+        let records = json!([record("c18", value)]);
+        admin.post(RECORDS, records).await.success();
+        woken.receive(value).await;
+    }
+    assert!(server.node.terminate().success());
+    sleeping.receive("id: 0:4@").await;
+}
+
+#[tokio::test]
 async fn a_node_without_authentication_refuses_browser_tokens_instead_of_showing_every_key() {
     let node = Node::start().await;
     let anyone = Caller::anonymous(&node);

@@ -4,7 +4,7 @@ mod accounts;
 mod acls;
 pub mod audit;
 mod bodies;
-mod browser_tokens;
+pub mod browser_tokens;
 mod cluster;
 mod idempotency;
 mod input;

@@ -8,6 +8,7 @@ use pilgrimage::types::{Offset, Partition, Timestamp};
 use reqwest::Method;
 
 use super::*;
+use crate::security::auth::browser_tokens::browser_token;
 use crate::support::webdriver::Browser;
 
 /// Publishes to `t` under an idempotency key; returns the status, and whether it was a replay.
@@ -285,11 +286,18 @@ async fn the_key_that_signs_sessions_is_replaced_by_one_that_no_file_shows() {
         String::from_utf8_lossy(&database).contains("auth/signing-key")
     };
     let before = log_in(&node).await;
+    before.topic("t", &[]).await;
+    // Its issuer's credential outlasts the change.
+    let issuer = before.api_key("admin").await.1;
+    let page = browser_token(&issuer, json!({"topic": "t"})).await;
+    page.read("t").await.success();
     assert!(node.terminate().success() && has_plain_key());
 
     let arguments = ["--auth", "--master-key-file", key.to_str().unwrap()];
     node = Node::start_in(&storage, &arguments).await;
     before.at(&node).whoami().await.expect(401);
+    issuer.at(&node).read("t").await.success();
+    page.at(&node).read("t").await.unauthorized();
     let admin = log_in(&node).await;
     site.run(&["keys", "generate", "--append", KEY]).ok();
     admin
