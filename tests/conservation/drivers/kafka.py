@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
+from itertools import cycle
 from typing import Any, TypeVar
 
 from confluent_kafka import (
@@ -23,6 +24,8 @@ from drivers.waiting import NotYet, eventually, expect
 
 T = TypeVar("T")
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
+# The node converts batches for these names to lz4, gzip, zstd, lz4 and no codec.
+SOFTWARE = ["confluent-kafka-python", "apache-kafka-java", "kgo", "librdkafka", "unknown"]
 
 
 def retry(call: Callable[[], T]) -> T:
@@ -50,6 +53,7 @@ class Kafka:
         self.settings["metadata.recovery.strategy"] = "none"
         # By transactional id, or else by codec.
         self.producers: dict[str, Producer] = {}
+        self.software = cycle(SOFTWARE)
 
     def producer(self, codec: str, transactional_id: str | None = None) -> Producer:
         """A transactional producer keeps its first codec."""
@@ -98,6 +102,7 @@ class Kafka:
     @contextmanager
     def consumer(self, group: str, isolation: str = "read_committed", rack: str = "") -> Iterator[Consumer]:
         settings = {"group.id": group, "isolation.level": isolation, "client.rack": rack, "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+        settings["client.software.name"] = next(self.software)
         with closing(Consumer(self.settings | settings | {"enable.partition.eof": True, "fetch.wait.max.ms": 20, "check.crcs": True})) as consumer:
             yield consumer
 
