@@ -429,8 +429,7 @@ fn append_until_early_flush(run: &mut Run) -> (Unflushed, usize) {
             .unwrap();
         log.stage(false);
         let value = Bytes::from(vec![b'x'; 100_000]);
-        log.append(vec![batch(&[value.clone()])], EPOCH, NOW)
-            .unwrap();
+        log.append(vec![batch(&[&value])], EPOCH, NOW).unwrap();
         run.expected[0].records.push(value);
         run.early.extend(log.take_early_flush());
         run.node.journal.commit(&mut [log]).unwrap();

@@ -103,7 +103,7 @@ async fn reserving_space_flushes_no_segment_and_a_mebibyte_of_appends_does() {
     }
     let flushed = async {
         while ends_after_power_loss(&disk, 0) != (14, 14) {
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            tokio::task::yield_now().await;
         }
     };
     soon(flushed).await;
