@@ -2,12 +2,12 @@
 """Compares single writes to three replicas with NATS JetStream or with another build, as ratios within one run.
 
 usage: benches/nats.py PILGRIMAGE [--nats PROGRAM | --baseline OLDER] [--topics N...] [--rounds N] [--seconds S]
-                       [--port FIRST] [--storage DIR]
+                       [--port FIRST] [--storage DIR] [--count]
 
 Every turn starts a new cluster on loopback, and the sides alternate. The same client drives them all: its connections
 are spread over the nodes, as by a load balancer, and each has one request in flight, for a random topic. NATS runs
 twice: flushing every write, as Pilgrimage does, and with its default of a flush every two minutes. It needs
-nats-server 2.10 or later. Linux only: it reads /proc.
+nats-server 2.10 or later. Linux only: it reads /proc. --count needs perf and root, and slows the servers down.
 """
 
 import argparse
@@ -36,12 +36,21 @@ CONNECTIONS = 64
 VALUE = b"x" * 100
 WARMUP_SECONDS = 0.5
 TIMEOUT_SECONDS = 30
+# The events of perf that make up a column.
+COUNTS = {
+    "Context switches": ["context-switches"],
+    "System calls": ["raw_syscalls:sys_enter"],
+    "Sends": ["syscalls:sys_enter_sendto", "syscalls:sys_enter_writev"],
+    "Flushes": ["syscalls:sys_enter_fdatasync", "syscalls:sys_enter_fsync"],
+}
 
 
 class Turn(NamedTuple):
     records_per_second: float
     cpu_per_record: float
     p99: float
+    # For each write, in the order of COUNTS; empty without --count.
+    counts: list[float]
 
 
 class Refused(Exception):
@@ -208,7 +217,24 @@ def send_for(clients: list[Http | Nats], topics: list[bytes], seconds: float) ->
     return latencies
 
 
-def measure(cluster: Cluster, ports: range, topics: list[bytes], seconds: float) -> Turn:
+@contextmanager
+def counting(pids: list[int], totals: list[int]) -> Iterator[None]:
+    """Adds the COUNTS of these processes and their children to `totals`."""
+    parents = ",".join(map(str, pids))
+    children = subprocess.run(["pgrep", "-P", parents], stdout=subprocess.PIPE, text=True, check=False).stdout.split()
+    events = ",".join(event for column in COUNTS.values() for event in column)
+    # perf counts while its command runs. This one reports that it has started, and ends with its input.
+    command = ["perf", "stat", "-x,", "--log-fd=1", "-e", events, "-p", ",".join([parents, *children]), "--", "sh", "-c", "echo; cat"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as perf:
+        if not (perf.stdout and perf.stdout.readline()):
+            raise SystemExit("perf stat did not start")
+        yield
+        counted = {event: int(count) for count, event in re.findall(r"(?m)^(\d+),,([^,]+)", perf.communicate()[0])}
+    totals.extend(sum(counted[event] for event in column) for column in COUNTS.values())
+
+
+def measure(cluster: Cluster, ports: range, topics: list[bytes], seconds: float, counts: bool) -> Turn:
+    totals: list[int] = []
     with ExitStack() as stack:
         clients = [cluster.client(ports[index % NODES]) for index in range(CONNECTIONS)]
         for client in clients:
@@ -216,10 +242,13 @@ def measure(cluster: Cluster, ports: range, topics: list[bytes], seconds: float)
             # With a timeout, Python polls before every call.
             client.socket.settimeout(None)
         send_for(clients, topics, WARMUP_SECONDS)
+        if counts:
+            stack.enter_context(counting(cluster.pids, totals))
         cpu, began = sum(map(cpu_seconds, cluster.pids)), time.monotonic()
         latencies = send_for(clients, topics, seconds)
         elapsed, cpu = time.monotonic() - began, sum(map(cpu_seconds, cluster.pids)) - cpu
-    return Turn(len(latencies) / elapsed, cpu / len(latencies), statistics.quantiles(latencies, n=100)[-1])
+    writes = len(latencies)
+    return Turn(writes / elapsed, cpu / writes, statistics.quantiles(latencies, n=100)[-1], [total / writes for total in totals])
 
 
 def compare(args: argparse.Namespace, count: int) -> None:
@@ -235,14 +264,14 @@ def compare(args: argparse.Namespace, count: int) -> None:
         for name in reversed(sides) if turn % 2 else sides:
             with tempfile.TemporaryDirectory(dir=args.storage) as directory, sides[name](ports, topics, Path(directory)) as cluster:
                 try:
-                    turns[name].append(measure(cluster, ports, topics, args.seconds))
+                    turns[name].append(measure(cluster, ports, topics, args.seconds, args.count))
                 except (Refused, OSError) as error:
                     raise SystemExit(f"a write to {name} failed: {error}") from error
     for name, results in turns.items():
-        rate, cpu, p99 = map(statistics.median, zip(*results, strict=True))
+        rate, cpu, p99, *counts = map(statistics.median, zip(*([*it[:3], *it.counts] for it in results), strict=True))
         ratios = [ours.records_per_second / theirs.records_per_second for ours, theirs in zip(turns["Pilgrimage"], results, strict=True)]
         ratio = "" if name == "Pilgrimage" else f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
-        print(f"| {count} | {name} | {rate:,.0f} | {cpu * 1e6:.0f} µs | {p99 * 1e3:.0f} ms | {ratio} |", flush=True)
+        print(f"| {count} | {name} | {rate:,.0f} | {cpu * 1e6:.0f} µs | {p99 * 1e3:.0f} ms | {ratio} |", *(f"{it:.2f} |" for it in counts), flush=True)
 
 
 def main() -> None:
@@ -256,10 +285,11 @@ def main() -> None:
     parser.add_argument("--seconds", type=int, default=3, help="of each turn")
     parser.add_argument("--port", type=int, default=18080, metavar="FIRST", help=f"the first of {2 * NODES} free ports")
     parser.add_argument("--storage", help="a directory on the disk to measure")
+    parser.add_argument("--count", action="store_true", help="also count the context switches and system calls of a write")
     args = parser.parse_args()
     if min(args.rounds, args.seconds, *args.topics) < 1:
         parser.error("--topics, --rounds and --seconds must be at least 1")
-    for program in ["pgrep", args.program, args.baseline or args.nats]:
+    for program in ["pgrep", args.program, args.baseline or args.nats, *["perf"] * args.count]:
         if not shutil.which(program):
             parser.error(f"cannot find the program {program}")
     if not args.baseline:
@@ -272,8 +302,8 @@ def main() -> None:
             socket.create_server(("127.0.0.1", port)).close()
         except (OSError, OverflowError) as error:
             parser.error(f"cannot use port {port}, so set --port: {error}")
-    print("| Topics | Server | Records/s | CPU per record | p99 | Pilgrimage's ratio to it (range) |")
-    print("|---|---|---|---|---|---|", flush=True)
+    header = ["Topics", "Server", "Records/s", "CPU per record", "p99", "Pilgrimage's ratio to it (range)", *(COUNTS if args.count else [])]
+    print(f"| {' | '.join(header)} |\n|{'---|' * len(header)}", flush=True)
     for count in args.topics:
         compare(args, count)
 

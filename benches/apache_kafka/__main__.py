@@ -36,7 +36,8 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--output", type=path, required=True, metavar="DIR", help="for results.json, table.md, chart.svg and the logs")
     parser.add_argument("--nodes", type=int, nargs="+", choices=[1, 3], default=[1, 3])
     parser.add_argument("--partitions", type=int, nargs="+", default=[12])
-    parser.add_argument("--codecs", nargs="+", choices=CODECS, default=["none", "lz4"])
+    parser.add_argument("--codecs", nargs="+", choices=CODECS, default=CODECS)
+    parser.add_argument("--fetch-as-stored", action="store_true", help="start the nodes with --kafka-fetch-as-stored")
     filters = {"workloads": ["start", "produce", "consume", "steady", "replay", "latency", "memory", "kill"], "sides": ["pilgrimage", "kafka", "kafka-flush"]}
     for name, choices in filters.items():
         parser.add_argument(f"--{name}", nargs="+", choices=choices, default=choices)

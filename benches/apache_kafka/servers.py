@@ -151,15 +151,15 @@ class Kafka(Servers):
 
 
 class Pilgrimage(Servers):
-    def __init__(self, name: str, size: int, binary: Path) -> None:
+    def __init__(self, name: str, size: int, binary: Path, flags: list[str]) -> None:
         super().__init__(name, size)
-        self.binary = binary
+        self.binary, self.flags = binary, flags
         self.listen = [free_address() for _ in range(size)]
 
     def launch(self) -> None:
         for index in range(self.size):
             flags = ["--id", f"{self.name}-{index}", "--storage", f"{self.name}/{index}", "--listen", self.listen[index]]
-            flags += ["--peer-listen", self.peers[index], "--kafka-listen", self.addresses[index]]
+            flags += ["--peer-listen", self.peers[index], "--kafka-listen", self.addresses[index], *self.flags]
             if index:
                 flags += ["--join", self.peers[0], "--cluster-secret-file", f"{self.name}/0/cluster.key"]
             self.processes.append(Process(f"{self.name}-{index}", [self.binary, "start", *flags]))

@@ -80,10 +80,11 @@ class Comparison:
     def __init__(self, args: argparse.Namespace, nodes: int, client: Client, turns: list[dict[str, Any]]) -> None:
         self.args, self.nodes, self.client, self.turns = args, nodes, client, turns
         kafka = Kafka("kafka", nodes)
-        sides = [Side("pilgrimage", Pilgrimage("pilgrimage", nodes, BINARY), {}), Side("kafka", kafka, {}), Side("kafka-flush", kafka, {"flush.messages": 1})]
+        ours = Pilgrimage("pilgrimage", nodes, BINARY, ["--kafka-fetch-as-stored"] if args.fetch_as_stored else [])
+        sides = [Side("pilgrimage", ours, {}), Side("kafka", kafka, {}), Side("kafka-flush", kafka, {"flush.messages": 1})]
         self.sides = [side for side in sides if side.name in args.sides]
         if args.baseline:
-            self.sides.append(Side("baseline", Pilgrimage("baseline", nodes, args.baseline), {}))
+            self.sides.append(Side("baseline", Pilgrimage("baseline", nodes, args.baseline, []), {}))
         # One side for each cluster, for the workloads that do not depend on flushing.
         self.clusters = [side for side in self.sides if side.name != "kafka-flush" or "kafka" not in args.sides]
         self.latency_records = max(10, int(LATENCY_RECORDS * args.seconds))
