@@ -190,7 +190,7 @@ async fn a_missing_or_wrong_master_key_refuses_the_start_and_changes_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn ciphertext_that_is_changed_with_valid_checksums_is_never_served() {
     let site = Site::new();
-    let node = site.start("one", Some(KEY), &[]).await;
+    let mut node = site.start("one", Some(KEY), &[]).await;
     for value in ["before", "pay 100 to Ada", "after"] {
         produce(&node, "t", value).await;
     }
@@ -200,7 +200,6 @@ async fn ciphertext_that_is_changed_with_valid_checksums_is_never_served() {
         1,
         &[0xf1, 0x76, 0xec, 0x05, 0x01],
     );
-    site.run(&["log", "verify", "one"]).ok();
     let record = |offset| format!("/v1/topics/t/partitions/0/records/{offset}");
     let read = async |path: String| {
         let request = Caller::anonymous(&node).request(Method::GET, &path);
@@ -210,6 +209,9 @@ async fn ciphertext_that_is_changed_with_valid_checksums_is_never_served() {
     let refused: Value = serde_json::from_str(&read(record(1)).await).unwrap();
     assert_eq!(refused["code"], "corrupt", "{refused}");
     assert_eq!(read(record(2)).await, "after");
+    // Until the node stops, the tools may find the intact copy in its journal.
+    assert!(node.terminate().success());
+    site.run(&["log", "verify", "one"]).ok();
     let dump = ["log", "dump", "one", "--master-key-file", KEY];
     site.run(&dump).failed(1, "offset 1 is corrupt");
 }
