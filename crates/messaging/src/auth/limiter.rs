@@ -131,7 +131,7 @@ impl Quotas {
         is_left
     }
 
-    /// How far a caller may run ahead of the user's quota. Whoever may run further goes first, so pages cannot use up
+    /// How far a caller may run ahead of the user's quota. A caller with more room goes first, so pages cannot use up
     /// the quota of their back end, nor one page that of the others.
     pub(super) fn burst(&self, subject: &Subject, token: Option<&BrowserToken>) -> Duration {
         let Some(token) = token.filter(|_| subject.limits != Quota::default()) else {
