@@ -1,8 +1,7 @@
 terraform {
   required_providers {
     kafka = {
-      source  = "Mongey/kafka"
-      version = "0.13.1"
+      source = "Mongey/kafka"
     }
   }
 }
