@@ -29,6 +29,7 @@ assert.deepEqual(page.records.map(({ value, headers }) => ({ value, headers })),
 
 const ofGroup = { path: { group: "typescript-group" } };
 const polled = await ok(client.POST("/v1/groups/{group}/poll", { params: ofGroup, body: { topics: [topic], wait: "30s" } }));
+assert.ok(typeof polled === "object");
 assert.deepEqual(polled.records.map(({ value }) => value), values);
 const { member, generation, next: commit } = polled;
 await ok(client.POST("/v1/groups/{group}/poll", { params: ofGroup, body: { member, generation, commit } }));
