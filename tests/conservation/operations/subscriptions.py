@@ -3,6 +3,7 @@
 import time
 from typing import Any
 
+from drivers.http import Refused
 from model.letters import Letters
 from model.subscription import Subscription
 from world import STARTS, SUBSCRIPTIONS, World
@@ -72,7 +73,11 @@ def respond_with(world: World, queue: str, status: int) -> None:
     """When an endpoint recovers, its owner ends the backoffs. That must bring no delayed message forward."""
     world.endpoint.statuses[queue] = status
     if status == 204 and queue in world.queues and world.level() >= 6:
-        world.http.call("POST", f"{world.path(queue)}/retry")
+        try:
+            world.http.call("POST", f"{world.path(queue)}/retry")
+        except Refused as refusal:
+            if refusal.code != "conflict" or world.http.get(world.path(queue))["state"] != "paused":
+                raise
 
 
 def replay(world: World, queue: str) -> None:
