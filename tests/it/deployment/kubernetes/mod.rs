@@ -186,8 +186,9 @@ async fn the_statefulset_grows_with_load_shrinks_again_and_takes_removed_ordinal
     let release = found_cluster().await;
     let is_done = Cell::new(false);
     let grow = async {
+        // On a busy machine the load drops at times, which must not remove a node yet.
         let target = json!({"bytes_in_per_second": 100});
-        release.set_policy(3, 5, target).await;
+        release.set_policy(3..=5, target, "1h").await;
         release.has_size(5).await;
         leads_partitions(&release, 3).await;
         leads_partitions(&release, 4).await;
@@ -198,7 +199,7 @@ async fn the_statefulset_grows_with_load_shrinks_again_and_takes_removed_ordinal
 
         // The same load is now far below the target.
         let target = json!({"bytes_in_per_second": 1_000_000_000});
-        release.set_policy(3, 5, target).await;
+        release.set_policy(3..=5, target, "2s").await;
         let has_four = async || release.kubelet.lock().await.running().len() < 5;
         release
             .run_until(MAX_PODS, "a pod has stopped", has_four)
@@ -209,7 +210,7 @@ async fn the_statefulset_grows_with_load_shrinks_again_and_takes_removed_ordinal
         let volume = |ordinal| claim_dir(&release.plane, &format!("data-{}", pod_name(ordinal)));
         assert!(volume(3).join("node/metadata.db").exists());
         fs::remove_dir_all(volume(4)).unwrap();
-        release.set_policy(5, 5, json!({})).await;
+        release.set_policy(5..=5, json!({}), "2s").await;
         release.has_size(5).await;
         leads_partitions(&release, 3).await;
         leads_partitions(&release, 4).await;
@@ -226,7 +227,7 @@ async fn a_missing_role_is_reported_in_the_health_and_scaling_resumes_once_it_is
     let release = found_cluster().await;
     let delete = "kubectl delete rolebinding pilgrimage-autoscaler";
     release.plane.run(delete).ok();
-    release.set_policy(4, 4, json!({})).await;
+    release.set_policy(4..=4, json!({}), "2s").await;
     let is_reported = async || {
         let findings: Value = release.get("/v1/cluster").await["findings"].take();
         findings.to_string().contains("403 Forbidden")

@@ -1,5 +1,6 @@
 //! The chart, installed: its pods run, and requests reach them with the chart's own CA and admin password.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use reqwest::{Method, RequestBuilder};
@@ -116,10 +117,10 @@ impl Release {
         found.json()["spec"]["replicas"].as_u64().unwrap()
     }
 
-    pub async fn set_policy(&self, min_nodes: u32, max_nodes: u32, target: Value) {
+    pub async fn set_policy(&self, nodes: RangeInclusive<u32>, target: Value, down_after: &str) {
         let policy = json!({
-            "enabled": true, "min_nodes": min_nodes, "max_nodes": max_nodes, "target": target,
-            "scale_up_after": "1s", "scale_down_after": "2s",
+            "enabled": true, "min_nodes": nodes.start(), "max_nodes": nodes.end(), "target": target,
+            "scale_up_after": "1s", "scale_down_after": down_after,
         });
         let request = self.request(Method::PUT, "/v1/autoscaler").json(&policy);
         let response = request.send().await.unwrap();
