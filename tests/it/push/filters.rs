@@ -97,6 +97,26 @@ async fn subscriptions_that_exclude_a_record_write_nothing_for_it_and_have_no_ba
 }
 
 #[tokio::test]
+async fn cancellations_in_the_backlog_stall_no_filter_and_keep_no_excluded_record_delayed() {
+    let (node, receiver) = (Node::start().await, Receiver::start(|_| status(200)));
+    let caller = Caller::anonymous(&node);
+    let topic = json!({"partitions": 1});
+    caller.put("/v1/topics/t", topic).await.success();
+    subscribe(&caller, "s", &receiver, json!({"key": "1"})).await;
+    caller.act_on("s", "pause").await.success();
+    let excluded = json!({"key": "0", "headers": {"deliver-after": "1h"}, "value": {"n": 0}});
+    caller.append("t", [excluded]).await;
+    produce(&caller, 1..600).await;
+    // They split the backlog into more ranges than may wait for delivery.
+    for offset in (2..600).step_by(2) {
+        let message = format!("{}/messages/t/0/{offset}", path("s"));
+        caller.delete(&message).await.expect(204);
+    }
+    caller.act_on("s", "resume").await.success();
+    assert_got(&caller, &receiver, "s", of_key(1, 0..600)).await;
+}
+
+#[tokio::test]
 async fn a_filter_misses_no_match_in_history_pauses_new_partitions_and_crashes() {
     let (dir, receiver) = (
         tempfile::tempdir().unwrap(),

@@ -145,8 +145,7 @@ impl Queue {
                 }
             }
             bench.settle();
-            if threshold("waiting_ranges", 1, WAITING_RANGES) < bench.share.live.free.iter().count()
-            {
+            if threshold("waiting_ranges", 1, WAITING_RANGES) < bench.share.waiting_ranges() {
                 demand.crowded.push((topic, partition));
             }
             demand.awaits_transaction |= !bench.share.live.in_doubt.is_empty();
@@ -163,7 +162,7 @@ impl Bench<'_> {
         let (to, keys) = match self.latest_per_key {
             // The keys of unseen matches are unknown here, so those records are compared again.
             true => (share.first_unseen(), share.key_hints(max_keys)),
-            false => (share.unseen.last().map_or(0, |rest| rest.start), None),
+            false => (share.first_uncompared(), None),
         };
         share.live.filtered = Some(Filtered {
             round,
@@ -176,6 +175,27 @@ impl Bench<'_> {
 }
 
 impl Share {
+    /// Where the last unseen stretch begins. A cancellation does not end one, because it can lie ahead of the filter.
+    fn first_uncompared(&self) -> u64 {
+        let mut unseen = self.unseen.iter().rev();
+        let mut start = unseen.next().map_or(0, |rest| rest.start);
+        for earlier in unseen {
+            let gap = earlier.end..start;
+            if self.cancelled.offsets.within(gap.clone()).next() != Some(gap) {
+                break;
+            }
+            start = earlier.start;
+        }
+        start
+    }
+
+    /// Leaves out the ranges ahead of the filter, which no consumer could drain.
+    fn waiting_ranges(&self) -> usize {
+        let compared = self.live.filtered.as_ref().map(|it| it.to);
+        let end = compared.map_or(u64::MAX, |to| to.saturating_add(1));
+        self.live.free.within(0..end).count()
+    }
+
     fn expects(&self, stretch: &Stretch) -> bool {
         let next = self.live.filtered.as_ref().map(|it| (it.round, it.to));
         next == Some((stretch.round, stretch.offsets.start)) && !self.has_outdated_hints()

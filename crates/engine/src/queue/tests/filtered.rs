@@ -6,6 +6,11 @@ use super::*;
 
 /// Returns where filtering must start over.
 fn skip(bed: &mut Bed, offsets: Range<u64>, matches: &[u64]) -> Vec<u64> {
+    let restarts = report(bed, offsets, matches).restarts;
+    restarts.iter().map(|it| it.at.offset.0).collect()
+}
+
+fn report(bed: &mut Bed, offsets: Range<u64>, matches: &[u64]) -> Demand {
     let stretch = Stretch {
         topic: TOPIC,
         partition: P0,
@@ -17,7 +22,17 @@ fn skip(bed: &mut Bed, offsets: Range<u64>, matches: &[u64]) -> Vec<u64> {
     };
     let (demand, changes) = bed.queue.skip_filtered(&[stretch], bed.now);
     bed.write(changes);
-    demand.restarts.iter().map(|it| it.at.offset.0).collect()
+    demand
+}
+
+fn cancel(bed: &mut Bed, offset: u64) {
+    let at = Position {
+        topic: TOPIC,
+        partition: P0,
+        offset: Offset(offset),
+    };
+    let (_, changes) = bed.queue.cancel_permanently(at, bed.now).unwrap();
+    bed.write(changes);
 }
 
 #[test]
@@ -57,6 +72,31 @@ fn filtering_starts_over_after_a_lost_stretch_or_a_truncation() {
     bed.write(changes);
     assert_eq!(skip(&mut bed, 20..40, &[]), [15]);
     assert_eq!(bed.counts(), json!({"done": 15}));
+}
+
+#[test]
+fn filtering_starts_over_before_cancellations_but_not_before_known_matches() {
+    let mut bed = Bed::with(settings(), 100);
+    skip(&mut bed, 0..0, &[]);
+    skip(&mut bed, 0..20, &[7]);
+    for offset in [50, 51, 70] {
+        cancel(&mut bed, offset);
+    }
+    assert_eq!(skip(&mut bed, 30..40, &[]), [20]);
+    skip(&mut bed, 20..100, &[50, 60]);
+    assert_eq!(bed.taken(10), [(7, 1), (60, 1)]);
+}
+
+#[test]
+fn only_waiting_matches_crowd_a_partition_and_not_cancellations_ahead() {
+    let mut bed = Bed::with(settings(), 2_000);
+    skip(&mut bed, 0..0, &[]);
+    for offset in (1_000..2_000).step_by(2) {
+        cancel(&mut bed, offset);
+    }
+    assert_eq!(report(&mut bed, 0..10, &[]).crowded, []);
+    let matches = Vec::from_iter((10..1_000).step_by(2));
+    assert_eq!(report(&mut bed, 10..1_000, &matches).crowded, [(TOPIC, P0)]);
 }
 
 #[test]
