@@ -67,6 +67,7 @@ pub(super) async fn list_subscription_attempts(
         (status = 200, description = "The attempt, with `error` if it failed", body = DeliveryAttempt),
         (status = 404, description = "There is no such subscription, or its topics have no such record", body = Problem, content_type = "application/problem+json"),
         (status = 409, description = "The record is pending, cancelled or excluded by the filter", body = Problem, content_type = "application/problem+json"),
+        (status = 410, description = "The record is deleted", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(super) async fn resend_push_message(
     app: AdmittedApp,
