@@ -47,8 +47,8 @@ pub(super) struct Agenda {
     pub(super) dying: BTreeSet<Slot>,
     /// Where messages are parked.
     pub(super) parked: BTreeSet<Slot>,
-    /// Where the next message must be parked behind others of its key, and there was no room.
-    pub(super) stalled: BTreeSet<Slot>,
+    /// Where the next message must be parked behind others of this key, and there was no room.
+    pub(super) stalled: BTreeMap<Slot, Key>,
     /// None until the queue may park messages.
     pub(super) claim: Option<Claim>,
     /// The cluster level, from then on.

@@ -325,7 +325,7 @@ impl Bench<'_> {
         let cannot_scan =
             self.latest_per_key && (self.awaits_index() || self.share.awaits_comparison());
         let ready = room && !is_scanned && !cannot_scan && !live.ready.is_empty();
-        let is_stopped = self.awaits_index() || self.agenda.stalled.contains(&self.slot);
+        let is_stopped = self.awaits_index() || self.agenda.stalled.contains_key(&self.slot);
         let fresh = room && in_order && !is_stopped && self.share.has_new();
         let dying = !self.share.dying.is_empty();
         for (set, belongs) in [

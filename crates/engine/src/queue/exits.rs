@@ -138,8 +138,8 @@ impl Queue {
         Vec::from_iter((!moves.is_empty()).then_some(Change::Moved(moves)))
     }
 
-    /// Expires the parked messages below these log starts, and with `key_ordered` all delayed ones. No consumer would find
-    /// them deleted before they are due, and until then they would take memory and hold back their keys.
+    /// Expires the parked and the delayed messages below these log starts. No consumer would find them deleted before
+    /// they are due, and until then they would take memory, and hold back their keys and a replay.
     pub fn expire_deleted(&mut self, log_starts: &[Position], now: u64) -> Vec<Change> {
         let mut draft = Draft::default();
         let most = self.per_partition(bounds::ends()).max(1);
@@ -149,9 +149,6 @@ impl Queue {
             {
                 let parked = share.parked.offsets.within(0..at.offset.0).take(most);
                 draft.extend(parked.map(|offset| (slot, Step::Expired, offset)));
-                if !self.settings.key_ordered {
-                    continue;
-                }
                 let deleted = share.open.range(..at.offset.0).filter(|(_, entry)| {
                     matches!(entry.stage, Stage::Kept { .. } | Stage::Paused { .. })
                 });

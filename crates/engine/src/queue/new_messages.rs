@@ -47,7 +47,7 @@ impl Sorter<'_> {
         if parker.has_key(bench.share, key) {
             let is_parked = parker.park(waiting);
             if !is_parked {
-                bench.agenda.stalled.insert(bench.slot);
+                bench.agenda.stalled.insert(bench.slot, key);
             }
             return is_parked;
         }

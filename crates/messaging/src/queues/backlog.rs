@@ -40,7 +40,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// The part of it in which missing summaries are made, divided among the partitions.
 const SUMMARY_TIME: Duration = Duration::from_millis(600);
 
-/// Describes a queue as if it had found the messages below these offsets to be deleted. Those that hold back their keys
+/// Describes a queue as if it had found the messages below these offsets to be deleted. The delayed ones
 /// expire now; the samples for health cause this every few seconds.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct DescribeRetained {

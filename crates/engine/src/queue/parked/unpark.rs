@@ -44,12 +44,22 @@ impl Queue {
         }
         changes.extend(self.note_indexes());
         self.update_claim();
-        if 0 < self.parking_room(false) {
-            for slot in std::mem::take(&mut self.agenda.stalled) {
+        self.end_stalls();
+        changes
+    }
+
+    /// A stall also ends with its key's last parked message, because other queues may never make room.
+    fn end_stalls(&mut self) {
+        let has_room = 0 < self.parking_room(false);
+        for (slot, key) in self.agenda.stalled.clone() {
+            let parked = self
+                .share(slot)
+                .and_then(|it| it.parked.index.first_of(key));
+            if has_room || parked.is_none() {
+                self.agenda.stalled.remove(&slot);
                 self.settle(slot);
             }
         }
-        changes
     }
 
     /// Tracks messages that are due by `until`, up to `run` of a key. It stops when the queue tracks `limit` messages,

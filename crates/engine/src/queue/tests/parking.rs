@@ -61,6 +61,34 @@ fn a_key_whose_backlog_exceeds_the_budget_stalls_its_partition_until_there_is_ro
 }
 
 #[test]
+fn a_stall_ends_with_the_backlog_of_its_key_even_if_others_take_the_whole_budget() {
+    let budget = budget(20, 2);
+    let mut bed = bed(true, false, &budget);
+    for key in [[1; 30].as_slice(), &[2]].concat() {
+        bed.logs[0].append(Some(key), None);
+    }
+    let first = bed.take(9);
+    assert_eq!((bed.taken(9), bed.queue.is_full()), (vec![], true));
+    let mut others = Claim::new(&budget);
+    others.hold(20);
+    bed.say(first[0].token, Action::Accept).unwrap();
+    assert_eq!((drain(&mut bed).len(), bed.queue.is_full()), (30, false));
+}
+
+#[test]
+fn a_delayed_message_that_the_log_has_lost_is_finished_before_it_is_due() {
+    for (key_ordered, latest_per_key) in MODES {
+        let mut bed = bed(key_ordered, latest_per_key, &budget(9, 9));
+        bed.logs[0].append(Some(1), Some(Timestamp(NOON.0 + 3_600_000)));
+        assert_eq!((drain(&mut bed), parked(&bed)), (vec![], 0));
+        bed.logs[0].trim(1);
+        let changes = bed.queue.expire_deleted(&[position(1)], 0);
+        bed.write(changes);
+        assert!(bed.queue.has_finished(TOPIC, P0, 0..1));
+    }
+}
+
+#[test]
 fn queues_share_the_budget_and_give_it_back() {
     let budget = budget(5, 0);
     let fill = || {
