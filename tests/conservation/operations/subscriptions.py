@@ -81,8 +81,15 @@ def respond_with(world: World, queue: str, status: int) -> None:
 
 
 def replay(world: World, queue: str) -> None:
-    """The audit calls this, when nothing is pending under an earlier filter."""
+    """The audit calls this, when nothing is pending under an earlier filter. A refusal must name a cause that applies."""
+    model = world.queue(queue)
     world.update_model()
-    world.http.call("POST", f"{world.path(queue)}/replay", {"since": "earliest"})
-    world.queue(queue).replay(time.time())
+    try:
+        world.http.call("POST", f"{world.path(queue)}/replay", {"since": "earliest"})
+    except Refused as refusal:
+        keys_have_moved = model.settings.get("latest_per_key") and any(world.logs[it].has_grown for it in model.topics)
+        if not (keys_have_moved and "their keys have moved" in str(refusal)):
+            raise
+        return
+    model.replay(time.time())
     world.update_model()
