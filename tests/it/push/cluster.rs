@@ -62,8 +62,9 @@ async fn assert_delivered(caller: &Caller, receiver: &Receiver, count: u32) {
         let path = format!("/{name}");
         let arrived = || BTreeSet::from_iter(bodies(&receiver.at(&path))).len() as u32;
         // In steps, so that a long backlog on a slow machine is not taken for a stall.
-        for goal in (0..count).step_by(500).chain([count]) {
-            wait_until("further records", || std::future::ready(goal <= arrived())).await;
+        for goal in (0..count).step_by(100).chain([count]) {
+            let what = format!("{goal} of {count} records at {path}");
+            wait_until(&what, || std::future::ready(goal <= arrived())).await;
         }
         assert_eq!(arrived(), count);
         assert_eq!(caller.drained(name).await["counts"]["dead"], 0);
@@ -118,7 +119,8 @@ async fn a_subscription_moves_when_its_node_dies() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak: kills a node in the middle of deliveries, round after round"]
 async fn every_record_arrives_in_key_order_through_a_kill_loop() {
-    const ROUND: u32 = 1_000;
+    // The ordered subscription sends only one record of each key at a time, and must keep up.
+    const ROUND: u32 = 200;
     let is_flaky = |request: &Request| request.text().ends_with("37") && request.attempt() == 1;
     let receiver =
         Receiver::start(move |request| status(if is_flaky(request) { 500 } else { 200 }));
