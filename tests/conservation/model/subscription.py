@@ -65,3 +65,4 @@ class Subscription(Queue):
         self.check_due(record, max(sent_at - CLOCK_TOLERANCE, self.created_at, min(record.redriven.values()) if is_copy else 0), received_at)
         if is_accepted:
             self.handled.add(record)
+            self.accepted.add(record)

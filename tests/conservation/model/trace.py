@@ -20,10 +20,12 @@ def allows_in_queue(queue: Queue, record: Record, state: str) -> bool:
     # After a redrive the model follows the copy, which it may owe whatever became of the original.
     is_settled = not queue.owes(record) or queue.name in record.redriven
     may_be_dead = queue.admits(record) if is_pushed else record in queue.may_be_dead or queue.lost_acquires != 0
+    # A record stays done if its topic has returned under a filter that excludes it.
+    was_sent = is_pushed and (record in queue.handled or queue.name in record.redriven or (record in queue.accepted and record in queue.excluded))
     if state in UNFINISHED:
         return (record, record.position) not in queue.finished and queue.admits(record) and (state != "delayed" or record.delay != 0)
     return {
-        "done": (record in queue.handled or queue.name in record.redriven) if is_pushed else record in queue.accepted,
+        "done": was_sent if is_pushed else record in queue.accepted,
         "dead": may_be_dead,
         "cancelled": record in queue.cancelled,
         "excluded": (is_latest and record.size is None) or (is_pushed and record in queue.excluded),
