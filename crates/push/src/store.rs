@@ -36,7 +36,7 @@ pub struct Definition {
     pub name: GroupName,
     /// The queue behind it. A later subscription of the same name has another.
     pub queue: GroupName,
-    /// Changes with every write, except one of the [`Outage`] or one that prunes the earlier filters.
+    /// Changes with every write, except one that records an outage or one that prunes the earlier filters.
     pub revision: Uuid,
     pub settings: Settings,
     /// The URL's scheme, host and port; without [`Capability::WebhookSecrets`] also its path.
