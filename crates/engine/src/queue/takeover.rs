@@ -94,6 +94,9 @@ impl Queue {
             draft.extend(step.map(|step| (slot, step, offset)));
         }
         let moves = draft.moves();
+        // The fold of any step also applies a partition's limits, which fall when the queue gets more partitions.
+        let without_steps = moves.iter().map(|(slot, _)| (*slot, Vec::new()));
+        self.move_all(&without_steps.collect(), now);
         (!moves.is_empty()).then_some(Change::Moved(moves))
     }
 

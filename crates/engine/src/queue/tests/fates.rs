@@ -139,3 +139,19 @@ fn a_message_whose_end_is_not_remembered_never_counts_as_accepted() {
     );
     assert_eq!(bed.queue.outcome_bytes(), 32 * (bounds::outcomes() - 1));
 }
+
+#[test]
+fn a_checkpoint_after_more_partitions_forgets_the_same_outcomes_as_its_fold() {
+    shrink([("queue_ends", 20)]);
+    let mut bed = remembering(Bed::with(settings(), 3), false);
+    let tokens = Vec::from_iter(bed.take(3).iter().map(|it| it.token));
+    let expired = [tokens[0], tokens[2]];
+    let changes = bed.queue.expire(&expired, bed.now, bed.wall);
+    bed.write(changes);
+    let changes = bed.queue.follow(&shapes(TOPIC, 2), &[], bed.now);
+    bed.write(changes);
+    bed.fail_over();
+    assert_eq!(fates(&bed)[0], Ended(Expired));
+    bed.run_for(1_500);
+    assert_eq!(fates(&bed), [Forgotten, InFlight(1), Ended(Expired)]);
+}
