@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use pilgrimage_core::types::{Offset, Partition, Timestamp, limits};
 
 use super::acquire::Choice;
-use super::agenda::{Look, LookKind};
+use super::agenda::{Agenda, Look, LookKind};
 use super::bench::Bench;
 use super::parked::{Waiting, overdraft};
 use super::read::AT_ONCE;
@@ -169,12 +169,17 @@ impl Share {
     }
 
     /// When the key's latest message is due, if its header or a consumer has delayed it.
-    fn due_time(&mut self, key: Key) -> Timestamp {
+    fn due_time(&mut self, key: Key, agenda: &Agenda) -> Timestamp {
         let parked = self.parked.index.first_of(key);
         let offset = parked.map(|it| it.offset);
         let offset = offset.or_else(|| self.latest().get(&key).copied());
         match offset.and_then(|it| self.entry(it)).map(|it| it.stage) {
-            Some(Stage::Kept { at } | Stage::Paused { at, .. }) => at.max(AT_ONCE),
+            Some(Stage::Kept { at }) => at.max(AT_ONCE),
+            // The wall clock may have been wrong when the pause began.
+            Some(Stage::Paused { until, .. }) if agenda.now < until => {
+                let left = until - agenda.now;
+                Timestamp(agenda.wall.0.saturating_add_unsigned(left)).max(AT_ONCE)
+            }
             Some(_) => AT_ONCE,
             None => parked.map_or(AT_ONCE, |it| it.due),
         }
@@ -289,7 +294,7 @@ impl Bench<'_> {
             let due = match (kind, newest.get(&key)) {
                 (CandidateKind::Message(_), _) => candidate.due(),
                 (CandidateKind::Replacing, Some(original)) => original.message.due,
-                (CandidateKind::Replacing, None) => self.share.due_time(key),
+                (CandidateKind::Replacing, None) => self.share.due_time(key, self.agenda),
                 _ => AT_ONCE,
             };
             let message = Waiting { offset, key, due };

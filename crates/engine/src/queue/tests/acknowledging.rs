@@ -85,7 +85,6 @@ fn a_message_is_released_for_as_long_as_the_consumer_says() {
 
 #[test]
 fn a_clock_that_was_wrong_when_a_message_was_released_does_not_keep_it_for_years() {
-    const YEAR_MS: i64 = 365 * 24 * 3_600_000;
     for replaced in [false, true] {
         let mut bed = Bed::with(settings(), 2);
         let leases = bed.take(2);

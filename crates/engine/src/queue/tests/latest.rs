@@ -110,3 +110,23 @@ fn the_last_redriven_letter_of_a_key_is_delivered() {
     bed.queue.grown(TOPIC, P0, Offset(3));
     assert_eq!(bed.taken(9), [(2, 1)]);
 }
+
+#[test]
+fn a_copy_waits_for_the_rest_of_a_pause_that_began_while_the_clock_was_ahead() {
+    let mut bed = bed();
+    append(&mut bed, 1, 0, false, false);
+    let token = bed.take(1)[0].token;
+    bed.wall.0 += YEAR_MS;
+    bed.say(token, release(Some(5_000))).unwrap();
+    bed.wall.0 -= YEAR_MS;
+    bed.pass(1_000);
+    let offset = append(&mut bed, 1, 0, false, false);
+    let copy = bed.logs[0].messages.get_mut(&offset).unwrap();
+    *copy = copy.replacing(false);
+    bed.queue.grown(TOPIC, P0, Offset(offset + 1));
+    assert_eq!(bed.taken(1), []);
+    bed.pass(3_999);
+    assert_eq!(bed.taken(1), []);
+    bed.pass(1);
+    assert_eq!(bed.taken(1), [(offset, 1)]);
+}

@@ -38,6 +38,7 @@ pub(super) use thresholds::threshold;
 const TOPIC: TopicId = TopicId(Uuid::from_u128(1));
 const P0: Partition = Partition(0);
 const P1: Partition = Partition(1);
+const YEAR_MS: i64 = 365 * 24 * 3_600_000;
 /// The cluster level.
 const LEVEL: u32 = 6;
 /// What the wall clock says unless a test is about it.

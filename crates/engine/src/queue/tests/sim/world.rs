@@ -6,7 +6,6 @@ use super::*;
 
 /// Steps with trouble, before all is left to come to an end.
 const STEPS: usize = 400;
-const YEAR_MS: i64 = 365 * 24 * 3_600_000;
 /// The thresholds that a run may shrink, each with its smallest value.
 const THRESHOLDS: [(&str, u64); 16] = [
     ("queue_messages", 8),
