@@ -122,26 +122,29 @@ async fn a_connection_is_reused_and_a_response_may_come_before_the_body_is_read(
 async fn an_endpoint_may_echo_the_body_while_it_reads() {
     let (node, document) = (Node::start().await, document());
     let caller = Caller::anonymous(&node);
-    caller.topic("t", &[&document]).await;
+    // The sockets can hold all of the second one.
+    let records = [document.as_str(), &document[..100_000]];
+    caller.topic("t", &records).await;
     let mut connection = Connection::accept(&listen(&caller, "t").await).await;
-    let (length, mut received) = (connection.read_head().await, String::new());
-    // More than the sockets hold, so the node has to read while it writes.
-    let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", 9 * length);
-    connection.write(head.as_bytes()).await;
-    while received.len() < length {
-        let piece = connection
-            .read_body(4096.min(length - received.len()))
-            .await;
-        received += &piece;
-        if received.len() < length / 2 {
+    for record in records {
+        let (length, mut received) = (connection.read_head().await, String::new());
+        // More than the sockets hold, so the node has to read while it writes.
+        let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", 16 * length);
+        connection.write(head.as_bytes()).await;
+        while received.len() < length {
+            let piece = connection
+                .read_body(4096.min(length - received.len()))
+                .await;
+            received += &piece;
             let echo = piece.repeat(16);
             timeout(PATIENCE, connection.write(echo.as_bytes()))
                 .await
                 .unwrap();
         }
+        assert!(received == record);
     }
-    assert!(received == document);
-    assert_eq!(caller.drained("t").await["failed"], 0);
+    let described = caller.drained("t").await;
+    assert_eq!([&described["delivered"], &described["failed"]], [2, 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

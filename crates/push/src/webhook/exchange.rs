@@ -190,7 +190,7 @@ impl<'a, S: Source> Exchange<'a, S> {
         let refusal = async {
             let (outcome, body) = early.insert(outcome_of((&mut response).await?));
             // An endpoint may accept a request before it reads the body, and then echo that.
-            if matches!(outcome, Outcome::Status(200..300, _)) {
+            if is_success(outcome) {
                 discard(body, usize::MAX).await;
                 pending::<()>().await;
             }
@@ -206,11 +206,19 @@ impl<'a, S: Source> Exchange<'a, S> {
             (Some(early), is_written) => (early, is_written.unwrap_or(false)),
             (None, Ok(is_written)) => (outcome_of(self.wait(response).await??), is_written),
         };
+        // The endpoint may still be reading what the sockets hold. Closing with unread data would reset the connection.
+        if is_written && DISCARD_BYTES < self.length && is_success(&outcome) {
+            let _ = self.wait(discard(&mut body, usize::MAX)).await;
+        }
         let ends =
             async { discard(&mut body, DISCARD_BYTES).await && sender.ready().await.is_ok() };
         let is_open = is_written && timeout(DISCARD_TIMEOUT, ends).await == Ok(true);
         Ok((outcome, is_open))
     }
+}
+
+fn is_success(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Status(200..300, _))
 }
 
 fn outcome_of(response: Response<Incoming>) -> (Outcome, Incoming) {
