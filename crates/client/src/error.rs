@@ -194,6 +194,15 @@ impl ClientError {
         }
     }
 
+    /// Prefers an earlier `rejection` by the same node to a failed connection, which may be that rejection again.
+    pub(super) fn explained_by(self, rejection: Option<Self>) -> Self {
+        let is_same_node = |other: &Self| match (&self, other) {
+            (Self::Connect { url, .. }, Self::Connect { url: other, .. }) => url == other,
+            _ => false,
+        };
+        rejection.filter(is_same_node).unwrap_or(self)
+    }
+
     /// Sorts what the HTTP library says into what it means for the request.
     pub(super) fn from_reqwest(
         error: &reqwest::Error,
@@ -209,6 +218,13 @@ impl ClientError {
             return Self::Connect {
                 url: url.to_owned(),
                 why: innermost(error),
+            };
+        }
+        // If the rejection of a certificate arrives before the request is sent, hyper drops its cause.
+        if is_unsent(error) {
+            return Self::Connect {
+                url: url.to_owned(),
+                why: "the node closed the connection".to_owned(),
             };
         }
         if error.is_timeout() {
@@ -229,6 +245,12 @@ pub(super) fn passes(status: u16) -> bool {
     matches!(status, 429 | 502..=504)
 }
 
+/// Whether the connection ended before it took the request.
+fn is_unsent(error: &(dyn std::error::Error + 'static)) -> bool {
+    let mut causes = std::iter::successors(Some(error), |it| it.source());
+    causes.any(|it| it.downcast_ref().is_some_and(hyper::Error::is_canceled))
+}
+
 /// The last cause of a chain: the one that says something ("connection refused").
 pub(super) fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
     let mut last = error;
@@ -236,4 +258,37 @@ pub(super) fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
         last = source;
     }
     last.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::Request;
+    use hyper::client::conn::http1::handshake;
+    use hyper_util::rt::TokioIo;
+    use tokio::io::{AsyncReadExt, duplex};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_request_that_no_connection_took_is_unsent() {
+        let (own, mut node) = duplex(1024);
+        let (mut sender, connection) = handshake(TokioIo::new(own)).await.unwrap();
+        let sent = sender.send_request(Request::new(String::new()));
+        let hang_up = async move { node.read_u8().await.unwrap() };
+        let (sent, ..) = tokio::join!(sent, connection, hang_up);
+        assert!(!is_unsent(&sent.unwrap_err()));
+        let too_late = sender.send_request(Request::new(String::new())).await;
+        assert!(is_unsent(&too_late.unwrap_err()));
+    }
+
+    #[test]
+    fn a_rejection_explains_only_a_closed_connection_to_the_same_node() {
+        let closed = |url: &str| ClientError::Connect {
+            url: url.to_owned(),
+            why: "closed".to_owned(),
+        };
+        let rejection = || Some(ClientError::tls("one", "rejected"));
+        assert!(closed("one").explained_by(rejection()).is_tls());
+        assert!(!closed("two").explained_by(rejection()).is_tls());
+    }
 }

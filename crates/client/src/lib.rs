@@ -463,7 +463,7 @@ impl Call<'_> {
         let mut pause = PAUSE_MIN;
         let nodes = self.client.nodes.urls().len() as u32;
         let (mut left, mut passed_over) = (self.attempts.saturating_mul(nodes), 0);
-        let mut uncertain = self.uncertain;
+        let (mut uncertain, mut rejection) = (self.uncertain, None);
         let until = tokio::time::Instant::now() + REPEATED;
         loop {
             left -= 1;
@@ -482,7 +482,7 @@ impl Call<'_> {
                 } = self;
                 return attempt(client, request, &what, timeout)
                     .await
-                    .map_err(|(error, _)| error.after(uncertain));
+                    .map_err(|(error, _)| error.explained_by(rejection).after(uncertain));
             };
             match attempt(self.client, request, &self.what, self.timeout).await {
                 Ok(response) => return Ok(response),
@@ -493,7 +493,11 @@ impl Call<'_> {
                     uncertain |= error.outcome() == Outcome::Unknown;
                     // Another node may answer at once.
                     passed_over += 1;
-                    if error.is_of_node() && passed_over < nodes {
+                    let is_of_node = error.is_of_node();
+                    if error.is_tls() {
+                        rejection = Some(error);
+                    }
+                    if is_of_node && passed_over < nodes {
                         continue;
                     }
                     passed_over = 0;
