@@ -14,6 +14,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::lead::Lead;
 use super::*;
+use pilgrimage_core::record::{Header, flags};
 use pilgrimage_core::replication::{
     EpochCache, Fetch, FetchAnswer, Leader, LogPosition, PartitionView, Standing, Timing, control,
 };
@@ -594,4 +595,18 @@ async fn a_partition_is_offline_as_soon_as_an_fsync_has_failed_whoever_asked_for
         let read = handle.read(Offset(0), 1024).await.unwrap();
         assert!(!read.is_empty(), "reads go on");
     }
+}
+
+#[tokio::test]
+async fn a_write_does_not_overtake_a_change_of_settings() {
+    let handle = host(&SimDisk::default(), options(), Durability::Fsync).await;
+    // The task finds both in its mailbox at once.
+    handle.set_options(LogOptions {
+        use_append_time: true,
+        ..options()
+    });
+    handle.append(request("a", None), Acks::All).await.unwrap();
+    let read = handle.read(Offset(0), 1024).await.unwrap();
+    let header = Header::parse(&read).unwrap();
+    assert_ne!(header.log_flags & flags::APPEND_TIME, 0);
 }

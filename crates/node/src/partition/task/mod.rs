@@ -302,7 +302,9 @@ impl Task {
             }
         }
         let own = self.own();
-        let upkeep_is_due = COMMITS <= self.commits && !self.upkeep.is_empty();
+        // A change of settings may be acknowledged already, so no write may overtake it.
+        let has_options = (self.upkeep.iter()).any(|it| matches!(it, Message::SetOptions(_)));
+        let upkeep_is_due = has_options || (COMMITS <= self.commits && !self.upkeep.is_empty());
         let mut committed = None;
         let next = match &mut self.role {
             Role::Follow(follow) if self.resign_at.is_some() => {
