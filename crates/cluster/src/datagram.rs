@@ -15,8 +15,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
-use aes_gcm::aead::{AeadInOut, Generate, KeyInit};
-use aes_gcm::{Aes256Gcm, Nonce, Tag};
+use aes_gcm::aead::Generate;
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use zeroize::Zeroizing;
 
 use super::Refused;
@@ -78,10 +78,10 @@ impl Head {
             && self.number.checked_add(1) == Some(second.number)
     }
 
-    /// The cipher of the datagram with this head.
-    fn cipher(self, shared: &[u8; 32]) -> Aes256Gcm {
+    /// The key of the datagram with this head.
+    fn key(self, shared: &[u8; 32]) -> Zeroizing<[u8; 32]> {
         if self.version == SHARED_KEY_VERSION {
-            return Aes256Gcm::new(shared.into());
+            return Zeroizing::new(*shared);
         }
         let info: [&[u8]; 4] = [
             b"pilgrimage/gossip/2",
@@ -89,7 +89,13 @@ impl Head {
             &self.session.to_be_bytes(),
             &(self.number / DATAGRAMS_PER_KEY).to_be_bytes(),
         ];
-        Aes256Gcm::new((&*derive(shared, &info)).into())
+        derive(shared, &info)
+    }
+
+    /// The cipher is ring's, because that of `aes_gcm` is generic code, which is very slow in an unoptimised build.
+    fn cipher(self, shared: &[u8; 32]) -> Option<LessSafeKey> {
+        let key = UnboundKey::new(&AES_256_GCM, &*self.key(shared));
+        key.ok().map(LessSafeKey::new)
     }
 
     fn write(self) -> [u8; HEAD_BYTES] {
@@ -240,17 +246,21 @@ impl Sealer {
             number: self.number,
             to_session,
         };
-        let (cipher, head) = (head.cipher(&self.key), head.write());
-        let nonce = Nonce::generate();
+        let (cipher, head) = (head.cipher(&self.key)?, head.write());
+        let nonce = <[u8; NONCE_BYTES]>::generate();
         let mut datagram = Vec::with_capacity(CONTENT_AT + content.len() + TAG_BYTES);
         datagram.extend_from_slice(&head);
         datagram.extend_from_slice(&nonce);
         datagram.extend_from_slice(content);
         let sealed = datagram.get_mut(CONTENT_AT..)?;
         let tag = cipher
-            .encrypt_inout_detached(&nonce, &head, sealed.into())
+            .seal_in_place_separate_tag(
+                Nonce::assume_unique_for_key(nonce),
+                Aad::from(head),
+                sealed,
+            )
             .ok()?;
-        datagram.extend_from_slice(&tag);
+        datagram.extend_from_slice(tag.as_ref());
         Some(datagram)
     }
 
@@ -311,12 +321,13 @@ impl Sealer {
         let fields = Head::read(head).filter(|fields| fields.node != self.node)?;
         let mut content = sealed.to_vec();
         fields
-            .cipher(&self.key)
-            .decrypt_inout_detached(
-                &Nonce::from(*nonce),
-                head,
-                content.as_mut_slice().into(),
-                &Tag::from(*tag),
+            .cipher(&self.key)?
+            .open_in_place_separate_tag(
+                Nonce::assume_unique_for_key(*nonce),
+                Aad::from(head),
+                (*tag).into(),
+                &mut content,
+                0..,
             )
             .ok()?;
         Some((fields, content))
@@ -345,6 +356,9 @@ impl Sealer {
 
 #[cfg(test)]
 mod tests {
+    use aes_gcm::Aes256Gcm;
+    use aes_gcm::aead::{AeadInOut, KeyInit};
+
     use super::*;
 
     fn sealer(node: u32) -> Sealer {
@@ -371,12 +385,12 @@ mod tests {
         Opened::Gossip(text.into())
     }
 
-    /// Whether the datagram decrypts under the key of this head.
+    /// Whether the datagram decrypts under the key of this head, with the library that older nodes use.
     fn is_under(datagram: &[u8], key_of: Head) -> bool {
         let (head, rest) = datagram.split_first_chunk::<HEAD_BYTES>().unwrap();
         let (nonce, rest) = rest.split_first_chunk::<NONCE_BYTES>().unwrap();
-        let cipher = key_of.cipher(&[7; 32]);
-        let decrypted = cipher.decrypt_in_place(&Nonce::from(*nonce), head, &mut rest.to_vec());
+        let cipher = Aes256Gcm::new((&*key_of.key(&[7; 32])).into());
+        let decrypted = cipher.decrypt_in_place(nonce.into(), head, &mut rest.to_vec());
         decrypted.is_ok()
     }
 
