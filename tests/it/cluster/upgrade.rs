@@ -1,5 +1,6 @@
 //! A rolling upgrade from earlier releases, under load.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use pilgrimage::types::{Code, TopicName};
@@ -7,15 +8,20 @@ use serde_json::json;
 
 use super::network::others;
 use super::strict::{Producers, Sent};
+use crate::support::api::{Api, list};
 use crate::support::cluster::{Cluster, NAMES, NODES, loopback, replicated};
-use crate::support::{BINARY, command, wait_until};
+use crate::support::{BINARY, command, eventually, require, wait_until};
 
 /// The level of this version.
 const LEVEL: u32 = 6;
 
-/// Restarts a node with `binary`, while the others take writes.
+/// Releases below this level fail the requests that a coordinator is serving when it moves.
+const FIRST_LEVEL_WITH_COORDINATOR_HANDOVER: u32 = 4;
+
+/// Restarts a node of a cluster at `level` with `binary`, while the others take writes.
 async fn restart(
     cluster: &mut Cluster,
+    level: u32,
     topic: &TopicName,
     node: usize,
     binary: &Path,
@@ -29,6 +35,9 @@ async fn restart(
     cluster.run(&[node]).await;
     cluster.settled(topic).await;
     producers.finish(sent).await;
+    if level < FIRST_LEVEL_WITH_COORDINATOR_HANDOVER {
+        leaders_balanced(cluster).await;
+    }
 
     // Metadata that either version writes reaches the other.
     let name = uuid::Uuid::new_v4().simple().to_string();
@@ -69,6 +78,31 @@ async fn restart(
     assert_queue(cluster).await;
     use_queue(cluster, node).await;
     assert_queue(cluster).await;
+}
+
+/// Waits until the controller has no leader left to move: each node leads its share of each topic, and of all together.
+async fn leaders_balanced(cluster: &Cluster) {
+    let is_even =
+        |counts: &[usize; NODES]| counts.iter().all(|a| counts.iter().all(|b| *a <= b + 1));
+    for node in 0..NODES {
+        let caller = cluster.caller(node);
+        let api = Api { caller };
+        let topics = list(&api.get("/v1/topics").await["topics"]);
+        let names = topics.iter().map(|topic| topic["name"].as_str().unwrap());
+        let names = BTreeSet::from_iter(names.chain(["__groups"]));
+        eventually("balanced leaders", async || {
+            for name in &names {
+                let seen = api.get(&format!("/v1/topics/{name}/partitions")).await;
+                let partitions = list(&seen["partitions"]);
+                let led_by = |node| partitions.iter().filter(|it| it["leader"] == node).count();
+                require(is_even(&NAMES.map(led_by)), &seen)?;
+            }
+            let seen = api.get("/v1/cluster").await;
+            let leads = |node: usize| seen["nodes"][node]["leads"].as_u64().unwrap() as usize;
+            require(is_even(&std::array::from_fn(leads)), &seen)
+        })
+        .await;
+    }
 }
 
 /// Adds three messages to the queue `jobs`: one is accepted, one becomes a dead letter, and one stays in flight.
@@ -181,12 +215,13 @@ async fn roll(variable: &str, level: u32) {
     let settings = json!({"lock": "12h"});
     caller.put("/v1/queues/jobs", settings).await.success();
     cluster.settled(&"__groups".parse().unwrap()).await;
+    leaders_balanced(&cluster).await;
     use_queue(&cluster, 0).await;
     assert_queue(&cluster).await;
 
     for binary in [&new, &old, &new] {
         for node in 0..NODES {
-            restart(&mut cluster, &topic, node, binary, &mut sent).await;
+            restart(&mut cluster, level, &topic, node, binary, &mut sent).await;
             if node == 1 && *binary == new {
                 let refused = cluster.clients()[0].finalize_upgrade().await.unwrap_err();
                 assert_eq!(refused.code(), Some(Code::Conflict));
@@ -209,7 +244,7 @@ async fn roll(variable: &str, level: u32) {
         LEVEL
     );
     producers.finish(&mut sent).await;
-    restart(&mut cluster, &topic, 0, &new, &mut sent).await;
+    restart(&mut cluster, LEVEL, &topic, 0, &new, &mut sent).await;
     assert_eq!(sent.failures, [""; 0]);
 
     assert!(cluster.terminate(2).await.success());
