@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::timers::fully_replicated;
 use crate::support::caller::Caller;
 use crate::support::cluster::{Cluster, NAMES, replicated};
-use crate::support::{ANY_PORT, Node, command, wait_for, wait_for_within};
+use crate::support::{ANY_PORT, Node, command, wait_for, wait_for_within, within};
 
 const QUEUE: &str = "/v1/queues/t";
 const RECORDS: &str = "/v1/topics/t/records";
@@ -43,12 +43,24 @@ async fn next(api: &Caller) -> String {
     .await
 }
 
+/// Waits for these counts for as long as the queue gets closer to them, since its speed depends on the machine.
 async fn counted(api: &Caller, ready: usize, delayed: usize) {
-    wait_for_within(PATIENCE, "the counts", || async {
-        let counts = api.get(QUEUE).await.json()["counts"].take();
-        (counts["ready"] == ready && counts["delayed"] == delayed).then_some(())
-    })
-    .await;
+    let what = format!("{ready} ready and {delayed} delayed messages");
+    let mut closest = None;
+    while closest != Some(0) {
+        let closer = within(PATIENCE, &what, async || {
+            let reply = api.get(QUEUE).await;
+            let counts = reply.json()["counts"].take();
+            let gap =
+                |name: &str, wanted: usize| Some(counts[name].as_u64()?.abs_diff(wanted as u64));
+            let gaps = gap("ready", ready).zip(gap("delayed", delayed));
+            gaps.map(|(ready, delayed)| ready + delayed)
+                .filter(|distance| closest.is_none_or(|closest| *distance < closest))
+                .ok_or(reply.body)
+        })
+        .await;
+        closest = Some(closer);
+    }
 }
 
 /// Writes a new message and a reminder that is due soon, and receives both.
