@@ -103,14 +103,35 @@ async fn a_message_that_another_queue_has_finished_stays_finished() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_from_level_4_still_replaces_its_original() {
+async fn a_redrive_at_level_4_waits_for_the_upgrade_and_takes_no_other_queues_message() {
     let cluster = Unfinalized::start("store-0a894cf").await;
     let api = Caller::anonymous(&cluster.nodes[0]);
     let settings = json!({"cleanup": "compact", "partitions": 1});
     api.put(PATH, settings).await.expect(201);
     write(&api, "a").await;
     create_queue(&api, "reminders", true).await;
+    drain(&api, "mails", "reject").await;
+    let refused = api.post("/v1/queues/mails/redrive", json!({})).await;
+    // This makes the queue scan the topic at level 4.
     api.get("/v1/queues/reminders").await.success();
+
+    cluster.finalize();
+    let redriven = redrive(&api, "queues/mails").await;
+    compact(&api, TOPIC).await;
+    for queue in ["reminders", "mails"] {
+        assert_eq!(drain(&api, queue, "accept").await, ["a"], "{queue}");
+    }
+    assert!(refused.body.contains("cluster finalize"), "{refused:?}");
+    assert_eq!(redriven, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_from_level_3_still_replaces_its_original() {
+    let cluster = Unfinalized::start("store-a253101").await;
+    let api = Caller::anonymous(&cluster.nodes[0]);
+    let settings = json!({"cleanup": "compact", "partitions": 1});
+    api.put(PATH, settings).await.expect(201);
+    write(&api, "a").await;
     assert_eq!(drain(&api, "audit", "accept").await, ["a"]);
 
     drain(&api, "mails", "reject").await;
@@ -124,6 +145,8 @@ async fn a_copy_from_level_4_still_replaces_its_original() {
     let refused = api.post(&path, again).await;
     assert!(refused.body.contains("without that header"), "{refused:?}");
     assert_eq!(drain(&api, "audit", "accept").await, [""; 0]);
+    create_queue(&api, "reminders", true).await;
+    api.get("/v1/queues/reminders").await.success();
 
     compact(&api, TOPIC).await;
     assert_eq!(api.get(&format!("{PATH}/keys/a")).await.body, "a");

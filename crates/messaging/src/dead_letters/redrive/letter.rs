@@ -171,6 +171,13 @@ impl Redrive<'_> {
         let topic = &letter.source.entry;
         let node = &self.letters.node;
         let keeps_original = node.allows(Capability::KeptOriginals);
+        // At level 4, a queue with `latest_per_key` drops the copy, and then loses the original to compaction.
+        if !replaces.is_empty() && !keeps_original && node.allows(Capability::LatestPerKey) {
+            return Err(letter.stays(
+                "below cluster level 5, a copy in a compacted topic can make other queues miss the message; run \
+                 `pilgrimage cluster finalize`",
+            ));
+        }
         let replaces = replaces.into_iter().filter(|_| !keeps_original);
         let copy = RedrivenCopy::mark(&letter.message, topic.id, self.queue, replaces);
         if !node.allows(Capability::AnyHeaders) && copy.check(u32::MAX).is_err() {
