@@ -16,6 +16,8 @@ pub(super) const RESULTS: &str = "results";
 /// A topic without records, on which long polls wait.
 pub(super) const QUIET: &str = "quiet";
 const STEP_INTERVAL: Duration = Duration::from_millis(50);
+/// A request's timeout includes its body, and a stream stays open during the whole change.
+const STREAM_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -135,7 +137,7 @@ impl Consumer {
         if kind == Kind::Stream {
             let path = format!("/v1/groups/{}/events?topics={}", self.name, self.topic);
             let request = self.caller.request(Method::GET, &path);
-            events = Some(request.send().await.unwrap());
+            events = Some(request.timeout(STREAM_TIMEOUT).send().await.unwrap());
         } else {
             let settings =
                 json!({"topics": [self.topic], "key_ordered": kind == Kind::OrderedWorker});

@@ -30,14 +30,18 @@ const PLACES: [(&str, u32); 6] = [
     ("right", 2),
 ];
 const GROUP: &str = "whole";
-/// A queue that hands out [`MESSAGES`] one after another.
+/// A queue that hands out [`messages`] one after another.
 const QUEUE: &str = "jobs";
-const MESSAGES: u64 = 100;
 /// How long it is waited for the next one.
 const WAIT: Duration = Duration::from_millis(500);
 /// What the last place gets beside the number takes longer than what the others get: who shows
 /// parts as they come is found out.
 const LOAD: usize = 600_000;
+
+/// Grows with the rounds, so that the later faults also interrupt transactions.
+fn messages() -> u64 {
+    50 + 25 * rounds(2) as u64
+}
 
 fn group() -> GroupName {
     GROUP.parse().unwrap()
@@ -48,10 +52,10 @@ fn group() -> GroupName {
 /// same one again.
 async fn write(nodes: Nodes, stop: watch::Receiver<bool>, done: Arc<AtomicU64>) {
     let (queue, mut turn, mut last) = (QUEUE.parse().unwrap(), 0, 0);
-    while last < MESSAGES && !*stop.borrow() {
+    let mut one = AcquireRequest::default();
+    while last < messages() && !*stop.borrow() {
         turn += 1;
-        let (node_of, one) = (node(&nodes, turn), AcquireRequest::default());
-        let message = match node_of.acquire(&queue, &one, WAIT).await {
+        let message = match node(&nodes, turn).acquire(&queue, &one, WAIT).await {
             Ok(mut acquired) => acquired.messages.pop(),
             Err(error) => {
                 may_pass(&error);
@@ -65,6 +69,8 @@ async fn write(nodes: Nodes, stop: watch::Receiver<bool>, done: Arc<AtomicU64>) 
             "{number} comes after {last}"
         );
         last = number;
+        // On a slow machine, a transaction can outlast the shortest lock every time.
+        one.lock = Some(format!("{}s", 2 * message.attempt));
         let mut records = BTreeMap::<String, Vec<NewRecord>>::new();
         for (at, (topic, partition)) in PLACES.into_iter().enumerate() {
             let load = if at + 1 == PLACES.len() { LOAD } else { 0 };
@@ -121,7 +127,7 @@ async fn line_up(client: &Client) {
         ..NewRecord::default()
     };
     let request = ProduceRequest {
-        records: (0..MESSAGES).map(message).collect(),
+        records: (0..messages()).map(message).collect(),
         producer: None,
     };
     let options = ProduceOptions::default();
@@ -242,9 +248,11 @@ async fn a_transaction_is_seen_whole_or_not_at_all_while_nodes_die_and_sleep() {
         })
     });
     let progress = async |by: u64| {
-        let want = (done.load(Ordering::Relaxed) + by).min(90);
-        let reached = || async { want <= done.load(Ordering::Relaxed) };
-        wait_until("progress of the transactions", reached).await;
+        let before = done.load(Ordering::Relaxed);
+        for number in before + 1..=(before + by).min(messages() - 10) {
+            let reached = || async { number <= done.load(Ordering::Relaxed) };
+            wait_until(&format!("transaction {number}"), reached).await;
+        }
     };
     for round in 0..rounds(2) {
         progress(15).await;

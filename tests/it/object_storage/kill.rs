@@ -72,6 +72,7 @@ impl Load {
     /// Keeps uploads running, so that the faults interrupt them.
     async fn offload(&self) {
         let (path, mut pace) = (format!("/v1/topics/{TOPIC}/offload"), pace());
+        let mut timeouts_in_a_row = 0;
         for node in self
             .nodes
             .iter()
@@ -80,7 +81,13 @@ impl Load {
         {
             pace.tick().await;
             let attempt = node.attempt(Method::POST, &path, &Value::Null, "");
-            let reply = timeout(4 * REQUEST_TIMEOUT, attempt).await;
+            // A frozen node must not stop the uploads for long, but a slow machine needs more time for each.
+            let reply = timeout(4 * REQUEST_TIMEOUT * (1 + timeouts_in_a_row), attempt).await;
+            timeouts_in_a_row = if reply.is_ok() {
+                0
+            } else {
+                timeouts_in_a_row + 1
+            };
             let is_done = matches!(reply, Ok(Ok(reply)) if reply.is_success());
             self.offloads.set(self.offloads.get() + u64::from(is_done));
         }

@@ -18,7 +18,7 @@ use super::PARTITIONS;
 use super::history::Dice;
 use crate::consumers::pipeline::{RECORDS, fill, may_pass};
 use crate::support::cluster::{Cluster, NODES, rounds};
-use crate::support::wait_until;
+use crate::support::{wait_for, wait_until};
 use history::{Commit, History, Look, Polled, broken_promises};
 
 const MEMBERS: usize = 4;
@@ -339,7 +339,7 @@ impl Run {
     /// Waits until the group has finished everything, and compares what everybody was told.
     async fn check(mut self) {
         self.speaker.left(0).await;
-        let group = self.speaker.group().await.unwrap();
+        let group = wait_for("a response about the group", || self.speaker.group()).await;
         let ends = group.offsets.iter();
         let ends = ends.map(|at| (at.partition, at.high_watermark.unwrap()));
         let ends = ends.collect();
