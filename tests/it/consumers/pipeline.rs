@@ -27,10 +27,17 @@ const WORKERS: usize = 4;
 pub(crate) type Nodes = watch::Receiver<Vec<Client>>;
 
 pub(crate) fn clients(urls: impl IntoIterator<Item = String>) -> Vec<Client> {
+    clients_with_timeout(urls, Duration::from_secs(3))
+}
+
+/// The timeout ends requests to a frozen node.
+pub(crate) fn clients_with_timeout(
+    urls: impl IntoIterator<Item = String>,
+    timeout: Duration,
+) -> Vec<Client> {
     let options = ClientOptions {
         attempts: 2,
-        // A node that sleeps does not say so.
-        timeout: Duration::from_secs(3),
+        timeout,
         ..ClientOptions::default()
     };
     let client = |url: String| Client::with_options(&url, options.clone()).unwrap();

@@ -16,7 +16,7 @@ use rustix::process::Signal;
 use serde_json::value::RawValue;
 use tokio::sync::watch;
 
-use crate::consumers::pipeline::{Nodes, clients, fill, may_pass, node, topics};
+use crate::consumers::pipeline::{Nodes, clients_with_timeout, fill, may_pass, node, topics};
 use crate::support::cluster::{Cluster, NAMES, all_in_sync, replicated, rounds};
 use crate::support::{Node, wait_until};
 
@@ -41,6 +41,11 @@ const LOAD: usize = 600_000;
 /// Grows with the rounds, so that the later faults also interrupt transactions.
 fn messages() -> u64 {
     50 + 25 * rounds(2) as u64
+}
+
+/// On a slow machine, a transaction of this size takes several seconds.
+fn clients(urls: Vec<String>) -> Vec<Client> {
+    clients_with_timeout(urls, Duration::from_secs(10))
 }
 
 fn group() -> GroupName {
