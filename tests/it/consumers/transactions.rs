@@ -230,7 +230,10 @@ async fn a_transaction_is_seen_whole_or_not_at_all_while_nodes_die_and_sleep() {
         client.create_topic(topic, &replicated()).await.unwrap();
         all_in_sync(&client, topic).await;
     }
-    fill(&client, &self::topics()[0], 0).await;
+    // The group cannot commit an offset beyond the end of its partition.
+    for _ in 0..rounds(1) {
+        fill(&client, &self::topics()[0], 0).await;
+    }
     line_up(&client).await;
     let urls = |cluster: &Cluster| cluster.nodes.iter().map(Node::url).collect::<Vec<_>>();
     let (nodes, seen) = watch::channel(clients(urls(&cluster)));
