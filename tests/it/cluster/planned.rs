@@ -1,5 +1,6 @@
 //! Planned changes fail no request, even of clients that never retry.
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use pilgrimage::types::{BrokerId, Code, Partition, TopicName};
 
 use super::PARTITIONS;
@@ -131,4 +132,29 @@ async fn joining_and_draining_fail_no_request() {
     producers.finish(&mut sent).await;
     assert_eq!(sent.failures, [""; 0]);
     sent.assert_stored(&client, &topic).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_gains_leaderships_as_it_is_drained_fails_no_request() {
+    let (cluster, topic, mut sent) = (Cluster::start().await, topic(), Sent::default());
+    cluster.create(&topic, replicated()).await;
+    let producers = Producers::start((0..NODES).map(|node| cluster.caller(node)), &topic);
+    let (client, name) = (&cluster.clients()[1], NAMES[1].parse().unwrap());
+    let mut gained = 0;
+    for round in 0..rounds(2) * 40 {
+        producers.progress().await;
+        let moves = (0..PARTITIONS).map(|it| client.elect(&topic, Partition(it), &name, false));
+        let mut moves: FuturesUnordered<_> = moves.collect();
+        // The drain starts while some moves are under way. Those that come after it are refused.
+        let first: Vec<_> = moves.by_ref().take(round % 3).collect().await;
+        let (rest, drained) =
+            tokio::join!(moves.collect::<Vec<_>>(), client.drain_node(&name, true));
+        drained.unwrap();
+        gained += first.iter().chain(&rest).flatten().count();
+        client.drain_node(&name, false).await.unwrap();
+    }
+    producers.finish(&mut sent).await;
+    assert_ne!(gained, 0);
+    assert_eq!(sent.failures, [""; 0]);
+    sent.assert_stored(client, &topic).await;
 }

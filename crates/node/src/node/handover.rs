@@ -146,12 +146,16 @@ impl Node {
     }
 }
 
-/// Returns once the partition's task leads in no earlier epoch than that of `view`.
+/// Returns once the partition's task can lead in no earlier epoch than that of `view`.
 async fn notices(partition: &PartitionHandle, view: &View) {
     let key = PartitionKey::of(partition);
     if let Some(record) = view.partition(key.topic, key.partition) {
         let mut roles = partition.roles();
-        let noticed = roles.wait_for(|role| !role.leads || record.leader_epoch <= role.epoch);
+        let noticed = roles.wait_for(|role| match role.leads {
+            true => record.leader_epoch <= role.epoch,
+            // A follower that is further behind may still take up a leadership that has ended.
+            false => record.leader_epoch.0 <= role.epoch.0.saturating_add(1),
+        });
         drop(noticed.await);
     }
 }
@@ -162,10 +166,11 @@ fn ended_epochs(view: &View, command: &Command) -> Option<(NodeId, Vec<Partition
         Command::DrainNode { id }
         | Command::ReplaceNode { id, .. }
         | Command::FenceNode { id, .. } => {
-            let led = view.partitions().filter(|(.., it)| it.leader == Some(id));
-            let led = led.map(|(topic, partition, _)| PartitionKey { topic, partition });
-            let led: Vec<_> = led.collect();
-            (!led.is_empty()).then_some((id, led))
+            // Any in-sync replica may become the leader before the command is applied.
+            let in_sync = view.partitions().filter(|(.., it)| it.isr.contains(&id));
+            let keys = in_sync.map(|(topic, partition, _)| PartitionKey { topic, partition });
+            let keys: Vec<_> = keys.collect();
+            (!keys.is_empty()).then_some((id, keys))
         }
         Command::MoveLeader {
             topic, partition, ..
