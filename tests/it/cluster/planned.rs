@@ -158,3 +158,27 @@ async fn a_node_that_gains_leaderships_as_it_is_drained_fails_no_request() {
     assert_eq!(sent.failures, [""; 0]);
     sent.assert_stored(client, &topic).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_controller_that_stops_fails_no_metadata_change_at_other_nodes() {
+    let (mut cluster, topic) = (Cluster::start().await, topic());
+    cluster.create(&topic, replicated()).await;
+    let records = serde_json::json!(vec![serde_json::json!({"value": "x"}); 1000]);
+    let caller = cluster.caller(0);
+    let written = caller.post("/v1/topics/kept/records", records).await;
+    written.success();
+    for round in 0..rounds(2) * 5 {
+        let node = cluster.controller().await;
+        let callers = others(node).map(|other| cluster.caller(other));
+        let consumers = Consumers::storing_positions(callers, topic.as_str(), round);
+        consumers.progress().await;
+        assert!(cluster.terminate(node).await.success());
+        consumers.finish().await;
+        for other in others(node) {
+            let log = cluster.log(other);
+            assert!(!log.contains("the controller's process has exited"));
+        }
+        cluster.run(&[node]).await;
+        cluster.settled(&topic).await;
+    }
+}

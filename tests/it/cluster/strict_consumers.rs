@@ -68,9 +68,24 @@ impl Consumers {
         topic: &str,
         round: usize,
     ) -> Self {
+        Self::of_kinds(&KINDS, callers, topic, round)
+    }
+
+    /// Starts several users of `/consume` at each node. Each of their requests changes the metadata.
+    pub(super) fn storing_positions(callers: [Caller; 2], topic: &str, round: usize) -> Self {
+        let callers = callers.into_iter().cycle().take(32);
+        Self::of_kinds(&[Kind::Consume], callers, topic, round)
+    }
+
+    fn of_kinds(
+        kinds: &[Kind],
+        callers: impl IntoIterator<Item = Caller>,
+        topic: &str,
+        round: usize,
+    ) -> Self {
         let (stop, mut running) = (Arc::<AtomicBool>::default(), Vec::new());
         for (index, caller) in callers.into_iter().enumerate() {
-            for kind in KINDS {
+            for &kind in kinds {
                 let consumer = Consumer {
                     caller: caller.clone(),
                     name: format!("{kind:?}-{round}-{index}"),
@@ -138,7 +153,7 @@ impl Consumer {
             let path = format!("/v1/groups/{}/events?topics={}", self.name, self.topic);
             let request = self.caller.request(Method::GET, &path);
             events = Some(request.timeout(STREAM_TIMEOUT).send().await.unwrap());
-        } else {
+        } else if kind != Kind::Consume {
             let settings =
                 json!({"topics": [self.topic], "key_ordered": kind == Kind::OrderedWorker});
             self.caller.put(&self.queue(""), settings).await.success();

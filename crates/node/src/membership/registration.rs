@@ -185,13 +185,22 @@ impl Membership {
             if let Some(heir) = heir
                 && self.node.store().transfer_leadership(heir).await.is_ok()
             {
-                let mut leader = self.node.store().leader();
-                let handed = leader.wait_for(|leader| *leader != Some(self.node.id()));
-                let _ = tokio::time::timeout(LEAVE, handed).await;
+                let _ = tokio::time::timeout(LEAVE, self.successor_is_known()).await;
             } else if heir.is_none() {
                 // Nobody else votes: the others hear only from this node that they are to lead.
                 tokio::time::sleep(HEARD).await;
             }
+        }
+    }
+
+    /// Returns once the other nodes follow the new controller. Until then they forward commands here, and they cannot
+    /// retry one whose connection breaks, because it may have been applied.
+    async fn successor_is_known(&self) {
+        let mut leader = self.node.store().leader();
+        drop(leader.wait_for(|it| *it != Some(self.node.id())).await);
+        tokio::select! {
+            _ = self.node.catch_up_all() => {}
+            () = quorum_loss::nobody_decides(&self.node) => {}
         }
     }
 }
