@@ -57,11 +57,12 @@ def test_under_gevent_a_child_does_not_send_its_parents_records(node, client, na
 import gevent
 producer = Client(url).producer(name, linger=0)
 producer.send("parent")
-if os.fork() == 0:
+if (child := os.fork()) == 0:
     gevent.wait()
 else:
     producer.flush()
-    os.wait()
+    # gevent may have reaped the child during the flush, and only its waitpid knows that.
+    os.waitpid(child, 0)
 """
     assert run(program, node.url, name, GEVENT).stderr == ""
     assert values(client, name) == ["parent"]
