@@ -110,11 +110,14 @@ async fn verify_the_cut(node: &Api, before: &Progress) {
     assert_records("source", &source, 0..produced.max(before.produced.get()));
 
     // The coordinator may have to finish a transaction that was decided before the cut.
-    let copied = eventually("whole transactions", async || {
+    // It can do so at any moment, so each high watermark is taken before and after the read.
+    let (copied, outputs) = eventually("whole transactions", async || {
         let group = node.get("/v1/groups/copier/offsets").await;
         let committed = &group["offsets"][0]["offset"];
-        let mut ends = Vec::new();
+        let (mut outputs, mut ends) = (Vec::new(), Vec::new());
         for topic in OUTPUTS {
+            ends.push(node.partition(topic).await["high_watermark"].take());
+            outputs.push((topic, node.read(topic).await));
             ends.push(node.partition(topic).await["high_watermark"].take());
         }
         let seen = format!(
@@ -122,7 +125,7 @@ async fn verify_the_cut(node: &Api, before: &Progress) {
             json!(ends)
         );
         require(ends.iter().all(|end| end == committed), seen)?;
-        Ok(number(committed))
+        Ok((number(committed), outputs))
     })
     .await;
     let is_between = before.copied.get() <= copied && copied <= produced;
@@ -130,8 +133,8 @@ async fn verify_the_cut(node: &Api, before: &Progress) {
         is_between,
         "{copied} of {produced} are copied, after {before:?}"
     );
-    for topic in OUTPUTS {
-        assert_records(topic, &node.read(topic).await, 0..copied);
+    for (topic, records) in outputs {
+        assert_records(topic, &records, 0..copied);
     }
 
     // Compaction has removed no record whose successor is missing from the backup.
