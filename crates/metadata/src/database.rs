@@ -253,6 +253,7 @@ pub(super) fn migrations() -> Migrator {
         (6, "level 4", include_str!("../migrations/0006_level_4.sql")),
         (7, "level 5", include_str!("../migrations/0007_level_5.sql")),
         (8, "level 6", include_str!("../migrations/0008_level_6.sql")),
+        (9, "level 7", include_str!("../migrations/0009_level_7.sql")),
     ];
     Migrator::with_migrations(
         files

@@ -215,14 +215,14 @@ async fn a_database_of_a_newer_version_is_refused() {
     tamper(
         &place.path(),
         "INSERT INTO _sqlx_migrations (version, description, success, checksum, execution_time) \
-         VALUES (9, 'later', 1, x'00', 0)",
+         VALUES (10, 'later', 1, x'00', 0)",
     )
     .await;
-    let known = 8;
+    let known = 9;
     assert_eq!(
         refusal(&place.path()).await,
         format!(
-            "{} was written by a newer version: it is at schema 9, this version knows up to {known}",
+            "{} was written by a newer version: it is at schema 10, this version knows up to {known}",
             place.path().display()
         )
     );
