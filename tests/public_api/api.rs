@@ -6,18 +6,19 @@ mod api {
 
 mod api_v1 {
     use pilgrimage::api::v1::{
-        AbortKafkaTransaction, Ack, AcknowledgeRequest, Acknowledged, Acl, AclList, AclOperation,
-        AclResource, AclRule, AcquireRequest, Acquired, Addressed, ApiKey, ApiKeyList,
-        AssignedTopic, AuthMethod, Autoscaler, AutoscalerDecision, AutoscalerFailure,
-        AutoscalerHistory, AutoscalerLoad, AutoscalerPoint, AutoscalerPolicy, AutoscalerStep,
-        AutoscalerTarget, BATCHES, BatchPosition, BrokerRef, CLOUDEVENT, CLOUDEVENT_BATCH,
-        ChosenLetters, CleanupPatch, CleanupPolicy, CleanupSettings, Cluster, ClusterDetails,
-        ClusterHistory, ClusterLevel, ClusterNode, ClusterNodeDetails, ClusterTime, CommitRequest,
-        Compacted, CompactedPartition, CompactionStatus, CompatibilityLevel, CompatibilityPolicy,
-        CompatibilityReport, ConsumeMessage, ConsumerHealth, ConsumerHealthList, ConsumerKind,
-        ConsumerProblem, CopyInfo, Copying, DEFAULT_GROUP, DEFAULT_TOPIC, DamagedRange,
-        DeadLetterId, DeadLetters, DecodedPage, DecodedRecord, DelayedMessage, DelayedMessages,
-        DeliveryAttempt, Discarded, Effect, Elect, Encryption, ExpiringTopic, Finding, Group,
+        AbortKafkaTransaction, AccountPart, Ack, AcknowledgeRequest, Acknowledged, Acl, AclList,
+        AclOperation, AclResource, AclRule, AcquireRequest, Acquired, Addressed, ApiKey,
+        ApiKeyList, AssignedTopic, AttemptQuery, AuthMethod, Autoscaler, AutoscalerDecision,
+        AutoscalerFailure, AutoscalerHistory, AutoscalerLoad, AutoscalerPoint, AutoscalerPolicy,
+        AutoscalerStep, AutoscalerTarget, BATCHES, BatchPosition, BrokerRef, CLOUDEVENT,
+        CLOUDEVENT_BATCH, ChosenLetters, CleanupPatch, CleanupPolicy, CleanupSettings, Cluster,
+        ClusterDetails, ClusterHistory, ClusterLevel, ClusterMemory, ClusterNode,
+        ClusterNodeDetails, ClusterTime, CommitRequest, Compacted, CompactedPartition,
+        CompactionStatus, CompatibilityLevel, CompatibilityPolicy, CompatibilityReport,
+        ConsumeMessage, ConsumerHealth, ConsumerHealthList, ConsumerKind, ConsumerProblem,
+        ConsumerTrace, CopyInfo, Copying, DEFAULT_GROUP, DEFAULT_TOPIC, DamagedRange, DeadLetterId,
+        DeadLetters, DecodedPage, DecodedRecord, DelayedMessage, DelayedMessages, DeliveryAttempt,
+        DeliveryAttempts, Discarded, Effect, Elect, Encryption, ExpiringTopic, Finding, Group,
         GroupHistory, GroupLag, GroupList, GroupMember, GroupOffset, GroupOffsets, GroupPoint,
         GroupPosition, GroupRecord, GroupState, GroupSummary, HEADER_ATTEMPT, HEADER_DURABILITY,
         HEADER_ESTIMATED_BYTES, HEADER_HIGH_WATERMARK, HEADER_IDEMPOTENCY_KEY, HEADER_KEY,
@@ -26,27 +27,29 @@ mod api_v1 {
         HEADER_REDIRECT, HEADER_REPLAYED, HEADER_SCHEMA_ID, HEADER_SUBSCRIPTION, HEADER_TEST,
         HEADER_TIMESTAMP, HEADER_TOMBSTONE, HEADER_TOPIC, HEADER_VALUES, HEADER_WARNING,
         HeaderValues, Headers, Health, HealthState, HeldPartition, HeldPartitionList, Identity,
-        KafkaTransaction, KafkaTransactionList, KafkaTransactionState, LeaveRequest, LoadPoint,
-        Login, LoginMethods, Membership, Message, MetadataReport, MissedTimes, NDJSON, NewApiKey,
-        NewProducer, NewRecord, Node, NodeHistory, NodeLevels, NodeList, NodeLoad, NodeMasterKeys,
-        NodeReport, ObjectStore, ObjectStoreState, Offloaded, OffloadedPartition, OffsetMoved,
-        OidcCallback, OidcLogin, OidcRedirect, PROBLEM, PartitionCounts, PartitionDetails,
-        PartitionDetailsList, PartitionEncryption, PartitionInfo, PartitionList, PartitionTiers,
-        PasswordChange, Permissions, PollRequest, Polled, Position, Problem, ProduceRequest,
-        Produced, ProducedBatches, ProducerStamp, Published, Queue, QueueBacklog, QueueConfigPatch,
+        IssuedToken, KafkaTransaction, KafkaTransactionList, KafkaTransactionState, LeaveRequest,
+        LoadPoint, Login, LoginMethods, Membership, Message, MessageState, MetadataReport,
+        MissedTimes, NDJSON, NewApiKey, NewProducer, NewRecord, NewToken, Node, NodeHistory,
+        NodeLevels, NodeList, NodeLoad, NodeMasterKeys, NodeMemory, NodeReport, ObjectStore,
+        ObjectStoreState, Offloaded, OffloadedPartition, OffsetMoved, OidcCallback, OidcLogin,
+        OidcRedirect, PROBLEM, PartUser, PartitionCounts, PartitionDetails, PartitionDetailsList,
+        PartitionEncryption, PartitionInfo, PartitionList, PartitionTiers, PasswordChange,
+        Permissions, PollRequest, Polled, Position, Problem, ProduceRequest, Produced,
+        ProducedBatches, ProducerStamp, Published, Queue, QueueBacklog, QueueConfigPatch,
         QueueCounts, QueueDetails, QueueExits, QueueHistory, QueueList, QueuePartition, QueuePatch,
         QueuePoint, QueueSettings, QueueSummary, Quota, Reassign, Record, RecordPage, Recover,
         Recovered, RecoveredPartition, RedriveOutcome, RedriveRequest, Redriven, RegistryConfig,
         RegistryError, RegistryMode, Reject, Release, ReleaseWithReason, Renew, Replace,
-        ReplicaMove, ResetRequest, ResetResult, RetentionHold, RewrappedKeys, RotateSecretRequest,
-        RotatedKeys, SCHEDULE_MANUAL, SCHEDULE_NAME, SCHEDULE_TIME, SCHEMA_REGISTRY, SSE, Schedule,
-        ScheduleList, ScheduleProblem, ScheduleSettings, ScheduleState, SchemaDefinition,
-        SchemaReference, SchemaType, SchemaVersion, SendMessage, Session, SkippedRecords,
-        StartBroker, StreamAck, SubjectBinding, Subscription, SubscriptionFilter, SubscriptionList,
-        SubscriptionPatch, SubscriptionState, TAR, TierPatch, TierSettings, Topic,
-        TopicAutoscaling, TopicDetails, TopicEncryption, TopicHealth, TopicHealthList, TopicList,
-        TopicPatch, TopicSchema, TopicSummary, Transacted, TransactionGroup, TransactionQueue,
-        TransactionRequest, Trimmed, User, UserList, UserPatch, VersionId, record_of_line,
+        ReplayRequest, ReplicaMove, ResetRequest, ResetResult, RetentionHold, RewrappedKeys,
+        RotateSecretRequest, RotatedKeys, SCHEDULE_MANUAL, SCHEDULE_NAME, SCHEDULE_TIME,
+        SCHEMA_REGISTRY, SSE, Schedule, ScheduleList, ScheduleProblem, ScheduleSettings,
+        ScheduleState, SchemaDefinition, SchemaReference, SchemaType, SchemaVersion, SendMessage,
+        Session, SkippedRecords, StartBroker, StreamAck, SubjectBinding, Subscription,
+        SubscriptionFilter, SubscriptionList, SubscriptionPatch, SubscriptionState, TAR, TierPatch,
+        TierSettings, Topic, TopicAutoscaling, TopicDetails, TopicEncryption, TopicHealth,
+        TopicHealthList, TopicList, TopicPatch, TopicSchema, TopicSummary, Trace, TraceSearch,
+        TracedRecord, Transacted, TransactionGroup, TransactionQueue, TransactionRequest, Trimmed,
+        UnsearchedRecords, User, UserList, UserPatch, VersionId, record_of_line,
     };
 
     same! {
@@ -176,10 +179,12 @@ mod api_v1 {
 
     some_fields! {
         AbortKafkaTransaction: id;
+        AccountPart: name unit size used users;
         Acl: id rule warning;
         AclList: acls transaction_acls;
         ApiKey: id key user name created_at expires_at access_key subscriptions schedules;
         ApiKeyList: api_keys;
+        AttemptQuery: message failed since limit page_token;
         Autoscaler: policy provider nodes desired reason load step failure decisions;
         AutoscalerDecision: at action from to reason;
         AutoscalerFailure: message attempts retry_at;
@@ -193,6 +198,7 @@ mod api_v1 {
         ClusterDetails: cluster_id node controller term applied nodes partitions moves findings;
         ClusterHistory: now interval_ms nodes missing;
         ClusterLevel: level available nodes;
+        ClusterMemory: nodes;
         ClusterNodeDetails: node kafka_address kafka_listeners;
         ClusterTime: now agreed clock_offset_ms hold;
         Compacted: saved_bytes removed_records duration_ms partitions;
@@ -202,13 +208,15 @@ mod api_v1 {
         ConsumerHealth: kind name state duration_ms problems;
         ConsumerHealthList: consumers missing;
         ConsumerProblem: state partition duration_ms detail hint kept_for_ms;
+        ConsumerTrace: kind name state due deliveries detail letter attempts;
         DeadLetterId: partition offset;
         DecodedPage: records next high_watermark;
         DecodedRecord: record schema_id key_schema_id;
-        DelayedMessage: topic due attempts record;
+        DelayedMessage: topic due attempts record last_error;
         DelayedMessages: messages next_page_token;
         DeliveryAttempt: timestamp id topic partition offset records attempt status error
             duration_ms;
+        DeliveryAttempts: attempts kept_from next_page_token;
         Discarded: discarded;
         Encryption: enabled master_key previous_master_keys nodes;
         ExpiringTopic: topic at;
@@ -216,15 +224,18 @@ mod api_v1 {
         GroupLag: lag;
         GroupPoint: at lag end partitions;
         Identity: name roles method expires_at display_name missing_claim;
+        IssuedToken: token expires_at;
         KafkaTransaction: id state age_ms timeout_ms partitions groups;
         KafkaTransactionList: transactions incomplete;
         LoadPoint: at records_in bytes_in records_out bytes_out copied_bytes fsyncs cpu;
         Login: username password;
         LoginMethods: oidc;
         NewApiKey: user name expires_in access_key;
+        NewToken: topic key key_base64 allow expires_in;
         NodeHistory: node points;
         NodeLevels: node min max;
         NodeMasterKeys: node master_keys;
+        NodeMemory: node limit resident under_pressure parts;
         ObjectStore: enabled state;
         ObjectStoreState: url in_use taken_over restorable_at restore_point_age_ms
             upload_interval_ms remote_bytes error corrupt_objects;
@@ -233,6 +244,7 @@ mod api_v1 {
         OidcCallback: code code_verifier redirect_uri;
         OidcLogin: redirect_uri;
         OidcRedirect: url state code_verifier;
+        PartUser: user used;
         PartitionDetails: info tiers;
         PartitionDetailsList: partitions;
         PartitionEncryption: partition encrypted_from has_plaintext;
@@ -249,6 +261,7 @@ mod api_v1 {
         RegistryConfig: compatibility_level compatibility_policy normalize;
         RegistryError: error_code message;
         ReleaseWithReason: token delay reason;
+        ReplayRequest: since;
         RetentionHold: cause since ends_at expiring;
         RewrappedKeys: master_key rewrapped;
         RotateSecretRequest: overlap;
@@ -266,17 +279,23 @@ mod api_v1 {
         Subscription: name secret state paused_reason topics url filter concurrency rate_limit
             key_ordered timeout_ms max_deliveries backoff_ms max_backoff_ms header_count batch
             dead_letter owner created_at previous_secret_expires_at backlog counts node delivered
-            failed rate last_error recent_attempts redacted give_up_after_ms latest_per_key warning;
-        SubscriptionFilter: key header json text;
+            failed rate last_error recent_attempts redacted give_up_after_ms latest_per_key warning
+            pause_after_ms;
+        SubscriptionFilter: key header json text any_header any_json;
         SubscriptionList: subscriptions next_page_token;
         SubscriptionPatch: topics url start filter concurrency rate_limit key_ordered timeout
-            max_deliveries backoff max_backoff headers batch give_up_after latest_per_key;
+            max_deliveries backoff max_backoff headers batch give_up_after latest_per_key
+            pause_after;
         TopicAutoscaling: max_partitions;
         TopicDetails: topic cleanup compaction tier local_bytes remote_bytes;
         TopicEncryption: enabled data_key partitions;
         TopicHealth: name without_leader under_replicated under_min_in_sync;
         TopicHealthList: topics;
         TopicSchema: key value;
+        Trace: records search warnings;
+        TraceSearch: since unsearched attempts_since;
+        TracedRecord: record consumers;
+        UnsearchedRecords: partition before;
         User: name roles has_password limits created_at;
         UserList: users;
         UserPatch: password roles limits;
@@ -297,6 +316,8 @@ mod api_v1 {
         HealthState: DeadLetters Failing FallingBehind Full Healthy NoConsumers Paused RecordsLost
             Stuck Unknown;
         KafkaTransactionState: Open Committing Aborting;
+        MessageState: NotReached Excluded Delayed InFlight Retrying Done Replaced Cancelled Dead
+            Expired Skipped Unknown;
         MissedTimes: Latest All Skip;
         RegistryMode: Readwrite Readonly Import;
         ScheduleState: Active Failing Paused Unknown;
@@ -312,6 +333,8 @@ mod api_v1 {
         ConsumerKind: as_str;
         DeadLetterId: new;
         HealthState: as_str;
+        MessageState: is_unfinished;
+        NewToken: for_topic;
         RegistryError: ID_DIFFERS INCOMPATIBLE INVALID_LEVEL INVALID_MODE INVALID_SCHEMA
             INVALID_SUBJECT INVALID_VERSION NOT_PERMITTED NO_CONFIG NO_LEADER NO_MODE REFERENCED
             SCHEMA_NOT_FOUND STORE SUBJECT_NOT_FOUND SUBJECT_NOT_SOFT_DELETED SUBJECT_SOFT_DELETED
@@ -385,11 +408,17 @@ mod api_v1 {
         ReleaseWithReason: From<String>;
         QueueExits: Auto, Value, Copy, Default, Serde, ToSchema;
         RedriveOutcome: Auto, Value, Serde, ToSchema;
+        AccountPart, ClusterMemory, ConsumerTrace, DeliveryAttempts, NodeMemory, PartUser,
+            ReplayRequest, TraceSearch: Auto, Value, Serde, ToSchema;
+        MessageState, UnsearchedRecords: Auto, Value, Copy, Serde, ToSchema;
+        AttemptQuery: Auto, Value, Default, Serde, utoipa::IntoParams;
+        IssuedToken, NewToken, Trace, TracedRecord: Auto, Debug, Clone, Serde, ToSchema;
     }
 
     fn generic_methods() {
         use crate::any;
         _ = NewApiKey::new("", "");
+        _ = NewToken::for_key(any(), "");
         _ = Problem::new(any(), "");
         _ = ScheduleSettings::new("", any());
         _ = SchemaDefinition::new(any(), "");

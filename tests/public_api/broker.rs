@@ -115,7 +115,7 @@ mod broker {
         DelayedMessage: topic partition record due attempts;
         DelayedPage: messages next;
         ExtraOptions: bootstrap_expect master_keys push_allow push_hosts object_store memory_limit
-            shutdown_timeout;
+            shutdown_timeout process_memory_limit;
         ObjectStoreOptions: url restore upload_interval cache_bytes variables reclaim_generation;
         ObjectStoreStatus: url in_use taken_over restorable_at upload_interval_ms remote_bytes error
             corrupt_objects generation;
@@ -173,9 +173,9 @@ mod broker {
             dead_letters decode_record delete_acl delete_api_key delete_group delete_queue
             delete_schema_version delete_subject delete_topic delete_topic_schema delete_user
             describe_group describe_queue drain_node durability elect elsewhere enable_auth
-            encryption failed finalize_upgrade find_schema groups has_majority has_node held_by id
-            import_schema import_schema_with_guid is_ready kafka_transactions keep_alive lags
-            latest_value leader_elsewhere leads_all leave_group login max_partitions name_of
+            encryption failed finalize_upgrade find_schema force_trim groups has_majority has_node
+            held_by id import_schema import_schema_with_guid is_ready kafka_transactions keep_alive
+            lags latest_value leader_elsewhere leads_all leave_group login max_partitions name_of
             new_producer node_named object_storage open open_with options partition_count partitions
             pass_on passed_requests peer_address poll process produce produce_batches
             produce_encoded produce_once progress put_queue put_queue_latest_per_key put_topic
@@ -216,7 +216,8 @@ mod broker {
         TopicError: code;
         TopicSchemaError: code;
         UserBroker: acknowledge acquire authorize authorize_subject change_password commit
-            delete_topic identity latest_value logout may name poll produce_once receive_message;
+            create_token delete_topic identity latest_value logout may name poll produce_once
+            receive_message;
         Worker: request;
     }
 
@@ -311,5 +312,6 @@ mod broker {
         );
         _ = UserBroker::send_message(any(), any(), "");
         _ = Worker::each(any(), any(), any(), |_| async { any() });
+        _ = Worker::try_each(any(), any(), any(), |_| async { Err("") });
     }
 }

@@ -20,5 +20,5 @@ exports! {
     Acks BackupDownload Batches Client ClientError ClientOptions ClientSecurity Consumer
     ConsumerError Creation Credentials Follow Idempotency InvalidPosition LatestValue ListTopics
     Messages NO_MESSAGES Next PolledBatches ProduceOptions Producer Publish RawRecord Read
-    ReadBatches RegistryClientError Start Verdict Worker api record types
+    ReadBatches RegistryClientError Start TraceOptions Verdict Worker api record types
 }

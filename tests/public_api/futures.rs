@@ -2,6 +2,7 @@
 //! `.await` can take that away without a change to the signature.
 
 use pilgrimage::broker::{Broker, UserBroker};
+use pilgrimage::client::Client;
 use pilgrimage::types::FetchPosition;
 
 use crate::any;
@@ -17,6 +18,7 @@ fn broker(broker: &Broker) {
     is_send(broker.create_topic(any(), 1));
     is_send(broker.delete_topic(any()));
     is_send(broker.fetch(any(), any(), any::<FetchPosition>(), any()));
+    is_send(broker.force_trim(any(), any(), any()));
     is_send(broker.kafka_transactions());
     is_send(Broker::new(any(), any(), any(), ""));
     is_send(Broker::open(any()));
@@ -36,10 +38,30 @@ fn user_broker(broker: &UserBroker) {
     is_send(broker.acknowledge(any(), any()));
     is_send(broker.acquire(any(), any()));
     is_send(broker.commit(any(), any(), any()));
+    is_send(broker.create_token(any()));
     is_send(broker.create_topic(any(), 1));
     is_send(broker.delete_topic(any()));
     is_send(broker.fetch(any(), any(), any::<FetchPosition>(), any()));
     is_send(broker.poll(any(), any()));
     is_send(broker.receive_message(any()));
     is_send(broker.send_message(any(), ""));
+}
+
+fn client(client: &Client) {
+    is_send(client.cluster_memory());
+    is_send(client.create_token(any()));
+    is_send(client.force_alter_topic(any(), any()));
+    is_send(client.force_compact_topic(any()));
+    is_send(client.force_trim(any(), any(), any()));
+    is_send(client.replay_subscription(any(), any()));
+    is_send(client.resend_to_subscription(any(), any(), any(), any()));
+    is_send(client.retry_subscription(any()));
+    is_send(client.set_topic_schema_with_key_form(any(), any(), any()));
+    is_send(client.subscription_attempts(any(), any()));
+    is_send(client.trace(any(), "", any()));
+}
+
+fn workers(embedded: &mut pilgrimage::broker::Worker, remote: &mut pilgrimage::client::Worker) {
+    is_send(embedded.try_each(any(), any(), |_| async { Err(std::fmt::Error) }));
+    is_send(remote.try_each(any(), any(), |_| async { Err(std::fmt::Error) }));
 }

@@ -124,7 +124,7 @@ mod client {
         Acks, BackupDownload, Batches, Client, ClientError, ClientOptions, ClientSecurity,
         Consumer, Creation, Credentials, Follow, Idempotency, InvalidPosition, LatestValue,
         ListTopics, Messages, NO_MESSAGES, Next, PolledBatches, ProduceOptions, Producer, Publish,
-        RawRecord, Read, ReadBatches, RegistryClientError, Start, Verdict, Worker,
+        RawRecord, Read, ReadBatches, RegistryClientError, Start, TraceOptions, Verdict, Worker,
     };
 
     type ConsumerError = pilgrimage::client::ConsumerError<std::fmt::Error>;
@@ -152,6 +152,7 @@ mod client {
     some_fields! {
         ClientSecurity: credentials ca_pem identity_pem;
         LatestValue: partition offset record;
+        TraceOptions: limit partition before;
     }
 
     tuples! {
@@ -178,29 +179,31 @@ mod client {
         Batches: high_watermark into_stream next position;
         Client: abort_kafka_transaction acknowledge acls acquire add_acl all_topics alter_topic
             alter_topic_with alter_topic_with_cleanup api_keys autoscaler autoscaler_history backup
-            batches broker_status check_schema cluster cluster_details cluster_level cluster_time
-            commit compact_topic consume_message consumer create_api_key create_subscription
-            create_topic create_topic_with create_topic_with_cleanup dead_letters delete_acl
-            delete_api_key delete_group delete_queue delete_schedule delete_schema_version
-            delete_subject delete_subscription delete_topic delete_topic_schema delete_user
-            describe_node disable_autoscaler drain_node elect encryption finalize_upgrade
-            find_schema follow force_delete_queue force_delete_topic group groups healthz held_by
-            import_schema import_schema_with_guid kafka_transactions logout max_partitions metrics
-            new new_producer node nodes object_store offload_topic parse_urls partition_details
-            partitions pause_schedule pause_subscription poll poll_batches produce produce_batches
-            produce_json producer publish put_queue put_queue_config put_schedule put_subscription
-            put_user queue queue_details queue_messages queues read read_decoded read_matching
-            readyz reassign record recover_topic redrive redrive_subscription register_schema
-            registry_config registry_mode release remove_node replace_node reset_group reset_queue
-            reset_registry_config reset_registry_mode resume_retention resume_schedule
-            resume_subscription rewrap_data_keys rotate_data_keys rotate_subscription_secret
+            batches broker_status check_schema cluster cluster_details cluster_level cluster_memory
+            cluster_time commit compact_topic consume_message consumer create_api_key
+            create_subscription create_token create_topic create_topic_with
+            create_topic_with_cleanup dead_letters delete_acl delete_api_key delete_group
+            delete_queue delete_schedule delete_schema_version delete_subject delete_subscription
+            delete_topic delete_topic_schema delete_user describe_node disable_autoscaler drain_node
+            elect encryption finalize_upgrade find_schema follow force_alter_topic
+            force_compact_topic force_delete_queue force_delete_topic force_trim group groups
+            healthz held_by import_schema import_schema_with_guid kafka_transactions logout
+            max_partitions metrics new new_producer node nodes object_store offload_topic parse_urls
+            partition_details partitions pause_schedule pause_subscription poll poll_batches produce
+            produce_batches produce_json producer publish put_queue put_queue_config put_schedule
+            put_subscription put_user queue queue_details queue_messages queues read read_decoded
+            read_matching readyz reassign record recover_topic redrive redrive_subscription
+            register_schema registry_config registry_mode release remove_node replace_node
+            replay_subscription resend_to_subscription reset_group reset_queue reset_registry_config
+            reset_registry_mode resume_retention resume_schedule resume_subscription
+            retry_subscription rewrap_data_keys rotate_data_keys rotate_subscription_secret
             run_schedule schedule schedules schema_by_id schema_version schema_versions secured
             send_message set_autoscaler set_max_partitions set_registry_config set_registry_mode
-            set_topic_schema start_broker stop_broker subjects subscription
-            subscription_dead_letters subscription_messages subscriptions test_subscription topic
-            topic_details topic_encryption topic_schema topics transact trim url urls user users
-            whoami with_compression with_credentials with_decoding with_encoding with_exact_values
-            with_options with_warnings worker;
+            set_topic_schema set_topic_schema_with_key_form start_broker stop_broker subjects
+            subscription subscription_attempts subscription_dead_letters subscription_messages
+            subscriptions test_subscription topic topic_details topic_encryption topic_schema topics
+            transact trim url urls user users whoami with_compression with_credentials with_decoding
+            with_encoding with_exact_values with_options with_warnings worker;
         ClientError: code is_tls outcome retryable status;
         ClientSecurity: credentials;
         Consumer: discard finished heartbeat leave poll request skipped through;
@@ -229,6 +232,7 @@ mod client {
         ClientError: From<serde_json::Error>, From<std::io::Error>;
         ConsumerError: From<ClientError>;
         RegistryClientError: From<ClientError>, From<pilgrimage::api::v1::RegistryError>;
+        TraceOptions: Auto, Value, Copy, Default;
     }
 
     fn generic_methods() {
@@ -238,6 +242,7 @@ mod client {
         _ = Client::login(any(), "", "");
         _ = Client::produce_ndjson(any(), any(), tokio::io::empty(), any());
         _ = Client::produce_ndjson_stream(any(), any(), futures_util::stream::empty(), any());
+        _ = Client::trace(any(), any(), "", any());
         _ = Client::transact_under(any(), "", any());
         _ = ClientSecurity::ca_pem(any(), "");
         _ = ClientSecurity::identity_pem(any(), "");
@@ -246,6 +251,7 @@ mod client {
         _ = Publish::new("");
         _ = Worker::each(any(), any(), any(), |_| async { any() });
         _ = Worker::page(any(), any(), any(), |_| async { any() });
+        _ = Worker::try_each(any(), any(), any(), |_| async { Err("") });
     }
 }
 
@@ -270,14 +276,14 @@ mod config {
         KafkaListener: listen advertise;
         NodeConfig: base bootstrap_expect auth tls master_keys scaler push_allow push_hosts kafka
             object_store named_kafka kafka_max_transaction_timeout memory_limit shutdown_timeout
-            kafka_read_uncommitted;
+            kafka_read_uncommitted kafka_fetch_as_stored process_memory_limit;
         NodeOptions: base bootstrap_expect auth allow_plaintext admin_password admin_password_file
             reset_admin_password session_ttl master_key_file tls_cert tls_key tls_client_ca
             oidc_issuer oidc_audience oidc_user_claim oidc_roles_claim scaler scaler_command
             scaler_service_account push_allow oidc_client_id oidc_client_secret_file oidc_scopes
             push_hosts push kafka_listen kafka_advertise object_store restore upload_interval
             object_store_cache_bytes kafka_max_transaction_timeout memory_limit reclaim_generation
-            shutdown_timeout kafka_read_uncommitted;
+            shutdown_timeout kafka_read_uncommitted kafka_fetch_as_stored;
     }
 
     variants! {
@@ -315,11 +321,12 @@ mod config {
 
 mod docs {
     use pilgrimage::docs::{
-        architecture, autoscaling, clocks, compaction, concepts, console, consumers, delivery,
-        deployment, embedding, encryption, guarantees, http_input, kafka, kafka_mapping,
-        kafka_transactions, kubernetes, log_format, metrics, object_storage, operations,
-        performance, producing, protocol, push, queues, reading, replication, schedules, schemas,
-        security, settings, sqs, storage, tls, topic_schemas, tour, transactions, troubleshooting,
+        architecture, autoscaling, browsers, clocks, compaction, concepts, console, consumers,
+        definitions, delivery, deployment, embedding, encryption, guarantees, health, http_input,
+        kafka, kafka_mapping, kafka_transactions, kubernetes, log_format, metrics, object_storage,
+        operations, performance, producing, protocol, push, push_reference, queue_reference,
+        queues, reading, replication, schedules, schema_reference, schemas, security, settings,
+        shop, sqs, sqs_reference, storage, tls, topic_schemas, tour, transactions, troubleshooting,
         verification,
     };
 }

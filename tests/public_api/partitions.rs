@@ -88,7 +88,7 @@ mod group {
         Group: apply check_empty check_offset check_unfinished commit commit_alone describe forget
             is_unused leave next_tick offset poll reset resume topics_changed;
         Refusal: code;
-        Subscription: names;
+        Subscription: everything has_patterns names;
     }
 
     impls! {
@@ -248,8 +248,9 @@ mod queue {
         Queue: abandon acknowledge acquire apply buried configure cut describe dying follow followed
             grown has_messages is_looked_at needed new next_tick overdue prepare prepared refused
             reserve reset resume settings settle_transaction tick;
-        Settings: check check_name of;
-        Token: attempt offset;
+        Ranges: contains within;
+        Settings: check check_name of release;
+        Token: attempt numbers offset without_attempt;
     }
 
     impls! {
