@@ -9,14 +9,14 @@ use crate::kafka::wire::kafka_address;
 use crate::support::api::Api;
 use crate::support::caller::Caller;
 use crate::support::kafka::{Connection, Message, batch, text};
-use crate::support::{Node, command, free_port, wait_for, wait_until};
+use crate::support::{Node, command, own_address, wait_for, wait_until};
 use pilgrimage_kafka_wire::messages::FindCoordinatorRequest;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_epochs_and_further_headers_wait_for_level_4() {
     let (dir, expected) = extract("store-a253101", "cluster");
     let reserved = reserve_peers(&expected).await;
-    let peers = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+    let peers = [(); 3].map(|()| own_address());
     let start = async |node: usize| {
         let (name, join) = (format!("n{}", node + 1), peers.join(","));
         let flags = format!(

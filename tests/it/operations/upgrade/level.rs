@@ -9,13 +9,13 @@ use crate::console::cluster::shows;
 use crate::support::api::Api;
 use crate::support::caller::{Caller, Reply};
 use crate::support::webdriver::Browser;
-use crate::support::{Node, command, free_port};
+use crate::support::{Node, command, own_address};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_level_rises_when_an_operator_finalizes_with_all_nodes_there() {
     let (dir, expected) = extract("store-6db1ad5", "cluster");
     let reserved = reserve_peers(&expected).await;
-    let peers = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+    let peers = [(); 3].map(|()| own_address());
     let start = async |node: usize| {
         let (name, join) = (format!("n{}", node + 1), peers.join(","));
         let arguments = [

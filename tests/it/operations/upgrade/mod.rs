@@ -1,4 +1,4 @@
-//! Data that releases e63c93d, 6db1ad5, a253101, 0a894cf and 780262f stored opens whole and takes new writes.
+//! Data that releases e63c93d, 6db1ad5, a253101, 0a894cf, 780262f and a651178 stored opens whole and takes new writes.
 //!
 //! `tests/fixtures/README.md` describes what the archives hold.
 
@@ -9,6 +9,7 @@ mod reminders;
 mod secured;
 mod tiered;
 pub mod unfinalized;
+mod webhooks;
 
 use std::path::Path;
 use std::process::Command;
@@ -21,7 +22,7 @@ use tempfile::TempDir;
 use tokio::net::{TcpSocket, UdpSocket};
 
 use crate::support::api::Api;
-use crate::support::{Node, PATIENCE, command, free_port, wait_for_within, wait_until};
+use crate::support::{Node, PATIENCE, command, own_address, wait_for_within, wait_until};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures");
 
@@ -49,6 +50,7 @@ async fn a_cluster_opens_what_e63c93d_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_single_node_opens_what_6db1ad5_stored() {
     single_node_opens("store-6db1ad5").await;
 }
@@ -60,6 +62,7 @@ async fn a_cluster_opens_what_6db1ad5_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_single_node_opens_what_a253101_stored() {
     single_node_opens("store-a253101").await;
 }
@@ -71,6 +74,7 @@ async fn a_cluster_opens_what_a253101_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_single_node_opens_what_0a894cf_stored() {
     single_node_opens("store-0a894cf").await;
 }
@@ -82,13 +86,25 @@ async fn a_cluster_opens_what_0a894cf_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_single_node_opens_what_780262f_stored() {
     single_node_opens("store-780262f").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_cluster_opens_what_780262f_stored() {
     cluster_opens("store-780262f").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_opens_what_a651178_stored() {
+    single_node_opens("store-a651178").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_opens_what_a651178_stored() {
+    cluster_opens("store-a651178").await;
 }
 
 async fn single_node_opens(archive: &str) {
@@ -100,7 +116,7 @@ async fn cluster_opens(archive: &str) {
     let (dir, expected) = extract(archive, "cluster");
     let _reserved = reserve_peers(&expected).await;
     let names = ["n1", "n2", "n3"];
-    let peers = names.map(|_| format!("127.0.0.1:{}", free_port()));
+    let peers = names.map(|_| own_address());
     let join = peers.join(",");
     let nodes: Vec<_> = std::iter::zip(names, &peers)
         .map(|(name, peer)| (name, vec!["--peer-listen", peer, "--join", &join]))

@@ -10,7 +10,16 @@ const QUEUE: &str = "/v1/queues/reminders";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_parked_reminders_of_780262f_can_be_replaced_and_cancelled() {
-    let (dir, expected) = extract("reminders-780262f", "reminders");
+    replaces_and_cancels("reminders-780262f").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_parked_reminders_of_a651178_can_be_replaced_and_cancelled() {
+    replaces_and_cancels("reminders-a651178").await;
+}
+
+async fn replaces_and_cancels(archive: &str) {
+    let (dir, expected) = extract(archive, "reminders");
     let ended = [list(&expected["cancelled"]), list(&expected["tombstoned"])].concat();
     let mut waiting = expected["written"].as_u64().unwrap() - ended.len() as u64;
 

@@ -9,7 +9,7 @@ use crate::support::api::Api;
 use crate::support::caller::Caller;
 use crate::support::receiver::Receiver;
 use crate::support::server::ADMIN_PASSWORD;
-use crate::support::{Node, command, free_port};
+use crate::support::{Node, command, own_address};
 
 pub struct Unfinalized {
     pub nodes: Vec<Node>,
@@ -21,7 +21,7 @@ impl Unfinalized {
     pub async fn start(archive: &str) -> Self {
         let (dir, expected) = extract(archive, "cluster");
         let _reserved = reserve_peers(&expected).await;
-        let peers = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+        let peers = [(); 3].map(|()| own_address());
         let nodes = Vec::new();
         let mut cluster = Self { nodes, dir, peers };
         cluster.nodes = join_all((0..3).map(|index| cluster.start_node(index))).await;
