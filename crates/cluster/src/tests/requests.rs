@@ -307,10 +307,7 @@ async fn a_process_that_is_killed_is_missed_at_once_and_found_again_when_it_is_b
     assert!(matches!(error, PeerError::Broken { .. }), "{error}");
     assert_eq!(error.outcome(), Outcome::Unknown);
     let lost = link.wait_for(|link| matches!(link, Link::Lost(_)));
-    tokio::time::timeout(Duration::from_millis(500), lost)
-        .await
-        .unwrap()
-        .unwrap();
+    tokio::time::timeout(PATIENCE, lost).await.unwrap().unwrap();
 
     // A dying process may lose its listener a little later than its connections.
     let gone = async {

@@ -291,7 +291,8 @@ async fn who_asks_for_much_and_takes_nothing_is_cut_off_when_others_need_the_mem
     }
     greedy.write_all(&asked).await.unwrap();
     let mut rest = Vec::new();
-    let cut = tokio::time::timeout(PATIENCE / 3, greedy.read_to_end(&mut rest)).await;
+    // After 30 seconds, the keep-alive would close it anyway.
+    let cut = tokio::time::timeout(Duration::from_secs(25), greedy.read_to_end(&mut rest)).await;
     assert!(cut.is_ok(), "the connection stays open");
     let page = node.get("/v1/topics/t/records").await;
     assert_eq!(

@@ -483,10 +483,7 @@ impl DiskFile for SimFile {
     fn write_all_at(&self, buffers: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
         let mut state = self.state.lock().unwrap();
         assert!(self.writable, "written through a descriptor for reading");
-        let mut data: Vec<u8> = buffers
-            .iter()
-            .flat_map(|buffer| buffer.iter().copied())
-            .collect();
+        let mut data: Vec<u8> = Vec::from_iter(buffers.iter().map(|buffer| &**buffer)).concat();
         let short = match &mut state.faults.short_write_after {
             Some((0, bytes)) => Some(*bytes),
             Some((left, _)) => {

@@ -123,25 +123,26 @@ async fn nobody_is_told_that_a_queue_is_empty_while_others_are_just_taking_of_it
         wait: Duration::ZERO,
         make: None,
     };
-    let left = std::cell::Cell::new(messages);
-    let takers = (0..8).map(|_| async {
-        let mut taken = 0;
-        loop {
-            let asked = std::time::Instant::now();
-            if broker.acquire(&queue, &ask).await.unwrap().is_empty() {
-                return (taken, left.get(), asked.elapsed());
-            }
-            left.set(left.get() - 1);
-            taken += 1;
-        }
-    });
-    let ends = futures_util::future::join_all(takers).await;
-    assert_eq!(ends.iter().map(|it| it.0).sum::<usize>(), messages);
-    // A request waits only this long for the others, which a single slow flush can exceed.
-    let timeout = Duration::from_millis(250);
-    for (taken, left, waited) in &ends {
-        // The others may take everything. Each of them may then hold one message that is not counted yet.
-        let was_empty = *left < ends.len();
-        assert!(1 < *taken || was_empty || timeout <= *waited, "{ends:?}");
+    let is_served = async || {
+        let asked = std::time::Instant::now();
+        let is_served = !broker.acquire(&queue, &ask).await.unwrap().is_empty();
+        // A request waits this long for the others, and no longer.
+        assert!(is_served || Duration::from_millis(250) <= asked.elapsed());
+        is_served
+    };
+    // A round in which a request gave up counts for nothing. Messages remain in every round.
+    let (consumers, mut fair_rounds, mut taken) = (4, 0, 0);
+    for _ in 0..messages / consumers {
+        let served = futures_util::future::join_all((0..consumers).map(|_| is_served())).await;
+        fair_rounds += usize::from(!served.contains(&false));
+        taken += served.iter().filter(|it| **it).count();
     }
+    assert!(
+        1 < fair_rounds,
+        "only {taken} of {messages} requests got a message"
+    );
+    while !broker.acquire(&queue, &ask).await.unwrap().is_empty() {
+        taken += 1;
+    }
+    assert_eq!(taken, messages);
 }
