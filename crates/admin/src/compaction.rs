@@ -15,6 +15,7 @@ use pilgrimage_api::v1::{
     CompactionStatusFields,
 };
 use pilgrimage_cluster::Lane;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
     Capability, InvalidSettings, NodeId, Partition, TopicId, TopicName, limits,
 };
@@ -96,6 +97,7 @@ impl Compaction {
     }
 
     /// As [`compact_topic`](Self::compact_topic). With `force`, it does not spare the records of uncopied dead letters.
+    #[boxed]
     pub async fn compact_topic_with(
         &self,
         name: &TopicName,
@@ -174,6 +176,7 @@ impl Compaction {
     }
 
     /// What compaction has done to a topic; none if the topic is not compacted.
+    #[boxed]
     pub async fn compaction_status(
         &self,
         name: &TopicName,

@@ -12,6 +12,7 @@ use pilgrimage_api::v1::{
     PartitionEncryptionFields, RewrappedKeys, RewrappedKeysFields, RotatedKeys, RotatedKeysFields,
     TopicEncryption, TopicEncryptionFields,
 };
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{NodeId, TopicId, TopicName};
 use pilgrimage_metadata::EncryptionError;
 use pilgrimage_metadata::data_keys::{self, KeyState};
@@ -52,6 +53,7 @@ impl EncryptionKeys {
     }
 
     /// Whether the cluster encrypts new records, and which master keys it and its nodes have.
+    #[boxed]
     pub async fn encryption(&self) -> Encryption {
         let state = KeyState::of(&*self.node.latest_catalog().await);
         let nodes = self.node.master_keys_of_nodes(false).await;
@@ -70,6 +72,7 @@ impl EncryptionKeys {
     }
 
     /// The topic's data key, and the offset from which each of its partitions is encrypted.
+    #[boxed]
     pub async fn topic_encryption(&self, name: &TopicName) -> Result<TopicEncryption, TopicError> {
         let topic = self.node.existing_topic(name).await?;
         let catalog = self.node.latest_catalog().await;
@@ -130,6 +133,7 @@ impl EncryptionKeys {
     }
 
     /// Starts a new data key for one topic, or for all.
+    #[boxed]
     pub async fn rotate_data_keys(
         &self,
         topic: Option<&TopicName>,
@@ -149,6 +153,7 @@ impl EncryptionKeys {
 
     /// Replaces the master key: every node reads its key file again, and all data keys are wrapped with the newest key
     /// of this node.
+    #[boxed]
     pub async fn rewrap_data_keys(&self) -> Result<RewrappedKeys, EncryptionError> {
         let (master_key, rewrapped) = self.node.rewrap_secrets().await?;
         if self.node.store().catalog().has_object_store() {

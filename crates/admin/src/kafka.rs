@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{Admin, Finding, NodeDescription, Severity};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, NodeId};
 use pilgrimage_metadata::{Catalog, NodeEntry, NodeStatus, View};
 use pilgrimage_node::node::CatalogError;
@@ -151,6 +152,7 @@ impl KafkaBrokers {
     }
 
     /// Records the address of `broker`, and gives new nodes their ids. It asks no other node if nothing is to be done.
+    #[boxed]
     pub async fn announce(
         admin: &Admin,
         name: Option<&str>,

@@ -50,6 +50,7 @@ use self::autoscaler::readings::Readings;
 use self::health::Ailing;
 use self::history::History;
 use self::load::LoadMeter;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry;
 use pilgrimage_core::types::{
     BrokerId, Code, NodeId, Offset, PartitionRecord, TopicName, TopicPartition,
@@ -282,6 +283,7 @@ impl Admin {
     }
 
     /// The cluster, as this node knows it and as the others say when they are asked now.
+    #[boxed]
     pub async fn cluster(&self) -> ClusterStatus {
         let local = &self.node;
         let view = local.view();

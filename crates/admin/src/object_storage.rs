@@ -144,7 +144,7 @@ impl ObjectStorage {
             }
             (true, false) => format!("topic {topic} is not tiered: set `tiered` to true first"),
             (true, true) => {
-                Box::pin(self.tiering.round(Scope::Offload(id))).await?;
+                self.tiering.round(Scope::Offload(id)).await?;
                 return Ok(self.usage(id));
             }
         };

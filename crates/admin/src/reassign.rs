@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 
 use super::{Admin, ClusterError};
 use pilgrimage_core::replication::control::{self, Extent};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
     BrokerId, Code, NodeId, Offset, Partition, PartitionEpoch, PartitionRecord, TopicId, TopicName,
 };
@@ -104,6 +105,7 @@ impl Admin {
     }
 
     /// Moves a partition's replicas to these nodes, the first of them preferred as leader.
+    #[boxed]
     pub async fn reassign(
         &self,
         topic: &TopicName,
@@ -162,6 +164,7 @@ impl Admin {
 
     /// Moves leadership to an in-sync replica; with `unclean`, to any replica of a partition that has no leader, giving
     /// up what only others have (PROTOCOL E3).
+    #[boxed]
     pub async fn elect(
         &self,
         topic: &TopicName,

@@ -19,9 +19,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-/// Makes an `async fn` return a boxed future, so that its body is compiled once, in its own crate. Otherwise every crate
-/// that awaits it compiles it again, with all that it awaits in turn. For large functions off the produce and fetch paths.
-pub use async_recursion::async_recursion as boxed;
+pub use pilgrimage_macros::boxed;
 pub use work::Verdict;
 pub use work::in_key_order;
 pub use work::{retry_while_locked, under_lock};

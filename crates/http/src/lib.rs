@@ -18,6 +18,7 @@ mod docs;
 mod error;
 mod extract;
 mod fetch;
+mod handler;
 mod produce;
 mod redirect;
 mod registry;

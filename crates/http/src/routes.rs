@@ -7,7 +7,6 @@ use utoipa::OpenApi;
 use utoipa::openapi::security::{
     ApiKey, ApiKeyValue, HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme,
 };
-use utoipa_axum::routes;
 
 use super::admin::{
     autoscaler, backup, cluster, compaction, consumer_health, encryption, lag, legacy, level,
@@ -17,6 +16,7 @@ use super::auth::credentials::COOKIE;
 use super::auth::{accounts, session, tokens};
 use super::consume::{group_sse, groups, messages, offsets, queues, trace, transactions};
 use super::fetch::{self, key, raw};
+use super::handler::routes;
 use super::produce::{self, idempotency, publish};
 use super::router::{Access, ApiRouter, On, Router};
 use super::{App, registry, resending, schedules, subscriptions};

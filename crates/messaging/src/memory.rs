@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::Messaging;
 use crate::budget::{Exhausted, Part, PartUsage};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::memory::Pressure;
 
 const WAITING_MESSAGES: Part = Part::memory("waiting_messages", Exhausted::Requests);
@@ -21,6 +22,7 @@ impl Messaging {
     }
 
     /// The use of every part of the node's account.
+    #[boxed]
     pub async fn usage(&self) -> Vec<PartUsage> {
         self.coordinators.objects.count().await;
         let mut parts = Vec::from_iter(self.object_usage());
@@ -49,6 +51,7 @@ impl Messaging {
     }
 
     /// Frees everything that can be read or computed again, and disconnects some readers with browser tokens.
+    #[boxed]
     pub async fn drop_caches(&self) {
         self.budgets.token_readers.shed();
         self.schemas.drop_cache();

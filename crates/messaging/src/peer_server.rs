@@ -146,17 +146,14 @@ macro_rules! carried {
             path: &str,
             bytes: bytes::Bytes,
         ) -> $crate::peer_server::Served {
-            use $crate::coordinators::{Question, ToCoordinator};
+            use $crate::coordinators::{Question, Received};
             let _serving = $crate::peer_server::serving(writer);
-            Some(match path {
-                $(<$question as Question>::PATH => {
-                    pilgrimage_node::node::rpc::plain(bytes, |asked: ToCoordinator<$question>| {
-                        coordinators.serve(asked)
-                    })
-                    .await
-                })*
+            let received = match path {
+                $(<$question as Question>::PATH => Received::decode::<$question>(bytes),)*
                 _ => return None,
-            })
+            };
+            let served = async { coordinators.serve(received?).await };
+            Some(served.await.map_err(|error| error.to_string()))
         }
     };
 }

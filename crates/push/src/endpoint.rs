@@ -22,6 +22,7 @@ use crate::webhook::standing::Lane;
 use crate::webhook::target::Target;
 use pilgrimage_api::v1::{DeliveryAttempt, DeliveryAttemptFields, HEADER_SUBSCRIPTION};
 use pilgrimage_core::record::TRACEPARENT;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Secret, Timestamp};
 use pilgrimage_messaging::budget::Holder;
 
@@ -109,6 +110,7 @@ impl Endpoint {
     }
 
     /// Sends these messages with a new id, or a test without any, for a caller who waits.
+    #[boxed]
     pub(super) async fn send_on_demand(&self, delivery: &mut Delivery) -> DeliveryAttempt {
         let permit = self.permit(self.need(Lane::DoubtfulFirst, delivery));
         let mut request = Request::new(self, delivery, Some(Uuid::new_v4().to_string()));

@@ -9,6 +9,7 @@ use crate::operations::conflict;
 use crate::webhook::secrets::{self, Secrets};
 use crate::{Definition, Definitions, PutSubscription, SubscriptionError, Subscriptions, store};
 use pilgrimage_api::v1::SubscriptionFilter;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code};
 use pilgrimage_messaging::queues::routing::{LogEnds, Span};
 
@@ -32,6 +33,7 @@ pub(crate) struct FilterChange {
 
 impl Subscriptions {
     /// Reads what the request needs if it replaces a filter.
+    #[boxed]
     pub(crate) async fn prepare_filter_change(
         &self,
         request: &PutSubscription,
@@ -128,6 +130,7 @@ impl Subscriptions {
     }
 
     /// Forgets all earlier filters, so that replayed records meet the present one. Refuses if one is still needed.
+    #[boxed]
     pub(crate) async fn forget_earlier_filters(&self, of: &Definition) -> Result<()> {
         let mut secrets = self.load_secrets(&self.node.store().catalog(), of)?;
         // Just after a change, the runner has yet to store its progress past excluded records.

@@ -20,6 +20,7 @@ use pilgrimage_api::v1::{DeliveryAttempt, SubscriptionPatch};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::record::seal::random;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
     Capability, Code, GroupName, Offset, Partition, Secret, Timestamp, TopicName,
 };
@@ -126,6 +127,7 @@ fn blank(name: &GroupName, now: Timestamp) -> Result<(Definition, Secrets)> {
 
 impl Subscriptions {
     /// Creates or changes a subscription. The signing secret is returned if it is new.
+    #[boxed]
     pub async fn put_subscription(
         &self,
         user: Option<&Authenticated>,
@@ -139,7 +141,7 @@ impl Subscriptions {
             let url = parse_url(url)?;
             self.sender.check(&url).await?;
         }
-        let change = Box::pin(self.prepare_filter_change(request, &draft)).await?;
+        let change = self.prepare_filter_change(request, &draft).await?;
         // The limit on earlier filters can be checked only now.
         self.patched(user, request, &self.node.store().catalog(), &change)?;
         let before = store::find(&catalog, &request.name)?;
@@ -148,7 +150,9 @@ impl Subscriptions {
             .as_ref()
             .is_some_and(|it| it.settings.topics != *topics)
         {
-            Box::pin(self.queues.check_topic_change(queue, topics, draft.start.0)).await?;
+            self.queues
+                .check_topic_change(queue, topics, draft.start.0)
+                .await?;
         }
         let mut missing = Vec::new();
         if request.patch.topics.is_some() {
@@ -158,7 +162,7 @@ impl Subscriptions {
                     user.authorize_creation(&self.topics, topic).await?;
                 }
             }
-            let planned = Box::pin(self.topics.plan_missing(&names)).await;
+            let planned = self.topics.plan_missing(&names).await;
             missing.extend(planned.map_err(GroupError::from)?.into_keys());
         }
         if draft.settings.latest_per_key {
@@ -166,7 +170,10 @@ impl Subscriptions {
             for topic in &draft.settings.topics - &known.unwrap_or_default() {
                 let start = draft.start_at(self.node.now());
                 if !missing.contains(&topic) {
-                    Box::pin(self.queues.reminder_topics.check_start(&topic, start)).await?;
+                    self.queues
+                        .reminder_topics
+                        .check_start(&topic, start)
+                        .await?;
                 }
             }
         }
@@ -391,6 +398,7 @@ impl Subscriptions {
     }
 
     /// A page of the subscriptions that the caller may describe, and whether there are more.
+    #[boxed]
     pub async fn list_subscriptions(
         &self,
         user: Option<&Authenticated>,
@@ -424,6 +432,7 @@ impl Subscriptions {
     }
 
     /// Pauses a subscription, or resumes it if its host is allowed and its owner may read its topics.
+    #[boxed]
     pub async fn set_subscription_paused(
         &self,
         user: Option<&Authenticated>,
@@ -454,6 +463,7 @@ impl Subscriptions {
     }
 
     /// Generates a new signing secret. The current one signs too for `overlap`; an overlap of 0 ends all overlaps.
+    #[boxed]
     pub async fn rotate_subscription_secret(
         &self,
         user: Option<&Authenticated>,
@@ -482,6 +492,7 @@ impl Subscriptions {
     }
 
     /// Sends a signed request without a record, from this node.
+    #[boxed]
     pub async fn test_subscription(
         self: &Arc<Self>,
         user: Option<&Authenticated>,
@@ -500,6 +511,7 @@ impl Subscriptions {
     }
 
     /// Deletes a subscription with its queue. Its topics and its dead letters are kept.
+    #[boxed]
     pub async fn delete_subscription(
         &self,
         user: Option<&Authenticated>,
@@ -520,6 +532,7 @@ impl Subscriptions {
     }
 
     /// The dead-letter topic, and the newest dead letters that are not redriven yet, from topics that the caller may read.
+    #[boxed]
     pub async fn subscription_dead_letters(
         &self,
         user: Option<&Authenticated>,
@@ -567,6 +580,7 @@ impl Subscriptions {
 
     /// The single messages of a subscription, and its topics. The caller must be able to read those, and with
     /// `Operation::Alter` to change the subscription.
+    #[boxed]
     pub async fn subscription_messages(
         &self,
         user: Option<&Authenticated>,
@@ -607,6 +621,7 @@ impl Subscriptions {
     }
 
     /// Appends up to `max` dead letters to their source topics again, marked for this subscription.
+    #[boxed]
     pub async fn redrive_subscription(
         &self,
         user: Option<&Authenticated>,

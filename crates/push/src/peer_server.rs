@@ -6,10 +6,12 @@ use crate::Subscriptions;
 use crate::filtering::FindExcluded;
 use crate::recovery::EndOutage;
 use crate::status::DescribeActivity;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_messaging::peer_server::Served;
 use pilgrimage_node::node::rpc::{Ask, plain};
 
 /// Serves a request, if its path belongs to this crate.
+#[boxed]
 pub async fn serve(subscriptions: &Subscriptions, path: &str, bytes: Bytes) -> Served {
     match path {
         DescribeActivity::PATH => {

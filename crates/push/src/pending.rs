@@ -162,7 +162,7 @@ impl Delivery {
             offset: it.message.record.offset,
         }));
         if !positions.is_empty()
-            && let Some(found) = Box::pin(reader.reread(&positions)).await
+            && let Some(found) = reader.reread(&positions).await
         {
             let unloaded = self.messages.iter_mut().filter(|it| is_unloaded(it));
             unloaded

@@ -10,6 +10,7 @@ use crate::{Definition, Endpoint, SubscriptionError, SubscriptionStatus, Subscri
 use pilgrimage_api::v1::DeliveryAttempt;
 use pilgrimage_core::auth::Operation;
 use pilgrimage_core::record::{RedrivenCopy, StoredRecord};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
     Capability, Code, GroupName, Offset, Partition, Timestamp, TopicName,
 };
@@ -31,6 +32,7 @@ impl Subscriptions {
     }
 
     /// Sends one finished record from this node, and returns the attempt.
+    #[boxed]
     pub async fn resend(
         self: &Arc<Self>,
         user: Option<&Authenticated>,
@@ -86,7 +88,7 @@ impl Subscriptions {
         }
         let pending = Pending::new(message, at.topic, endpoint.is_batched);
         let mut delivery = Delivery::new(vec![pending], |_| None);
-        let attempt = Box::pin(endpoint.send_on_demand(&mut delivery)).await;
+        let attempt = endpoint.send_on_demand(&mut delivery).await;
         if let Some(recorder) = self.history.recorder.load_full() {
             recorder.keep(QueueId::of(&definition.queue), &attempt, &delivery.messages);
         }
@@ -111,6 +113,7 @@ impl Subscriptions {
     }
 
     /// Sends all records again, or those since a time.
+    #[boxed]
     pub async fn replay(
         &self,
         user: Option<&Authenticated>,
@@ -136,7 +139,7 @@ impl Subscriptions {
         }
         let begins_before = |changed: Timestamp| since.is_none_or(|since| since <= changed);
         if definition.filter_changed_at.is_some_and(begins_before) {
-            Box::pin(self.forget_earlier_filters(&definition)).await?;
+            self.forget_earlier_filters(&definition).await?;
         }
         let from = since.map_or(Start::Earliest, Start::Timestamp);
         Box::pin(
@@ -150,6 +153,7 @@ impl Subscriptions {
     }
 
     /// Ends the backoffs of all records, and the endpoint's `Retry-After`.
+    #[boxed]
     pub async fn retry_now(
         &self,
         user: Option<&Authenticated>,

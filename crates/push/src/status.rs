@@ -16,6 +16,7 @@ use super::store::{Definition, Outage};
 use crate::warnings::above_retention;
 use pilgrimage_api::v1::{DeliveryAttempt, SubscriptionFilter};
 use pilgrimage_core::health::{ConsumerKind, HealthState, Sample};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, NodeId, Timestamp};
 use pilgrimage_messaging::coordinators::runner_of;
 use pilgrimage_messaging::queues::DescribeQueue;
@@ -172,6 +173,7 @@ impl Subscriptions {
     }
 
     /// Health samples of the subscriptions that run here.
+    #[boxed]
     pub async fn samples(&self) -> Vec<(ConsumerKind, GroupName, Sample)> {
         let running = self.activities.load_full();
         let definitions = running.values().map(|it| (*it.definition).clone());

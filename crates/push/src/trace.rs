@@ -8,6 +8,7 @@ use crate::selection::Selection;
 use crate::{Definition, SubscriptionError, Subscriptions, store};
 use pilgrimage_api::v1::{ConsumerKind, ConsumerTrace, MessageState};
 use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code};
 use pilgrimage_messaging::auth::Authenticated;
 use pilgrimage_messaging::consumers::Admits;
@@ -19,6 +20,7 @@ const FILTER_TIMEOUT: Duration = Duration::from_secs(5);
 impl Subscriptions {
     /// Traces a key through the groups, queues and subscriptions that the caller may describe. The caller must have
     /// checked the right to read the topic.
+    #[boxed]
     pub async fn trace(
         self: &Arc<Self>,
         user: Option<&Authenticated>,
@@ -63,7 +65,7 @@ impl Subscriptions {
             traced.consumers.insert(of.queue.clone(), traces);
         }
         if !definitions.is_empty() {
-            Box::pin(self.add_attempts(&mut traced, &definitions)).await;
+            self.add_attempts(&mut traced, &definitions).await;
         }
         let this = self.clone();
         let refining = tokio::task::spawn_blocking(move || {
@@ -76,6 +78,7 @@ impl Subscriptions {
         refining.await.map_err(failed)
     }
 
+    #[boxed]
     async fn add_attempts(&self, traced: &mut Traced, definitions: &[Definition]) {
         let positions = Vec::from_iter(
             traced

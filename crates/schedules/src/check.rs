@@ -9,6 +9,7 @@ use super::step::gate;
 use super::store::{self, Definition};
 use super::{Result, ScheduleError, Schedules};
 use pilgrimage_core::auth::Operation;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::GroupName;
 use pilgrimage_messaging::coordinators::runner_of;
 use pilgrimage_messaging::gate::Metering;
@@ -18,6 +19,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 const INTERVAL: Duration = Duration::from_secs(30);
 
 /// Checks that the topic would take the record now. A draft, which is not stored yet, creates a missing topic.
+#[boxed]
 pub(super) async fn check_record(
     schedules: &Schedules,
     of: &Definition,
@@ -43,7 +45,7 @@ pub(super) async fn obstacle(schedules: &Schedules, of: &Definition) -> Option<S
     });
     let error = match denied {
         Some(error) => error.into(),
-        None => Box::pin(check_record(schedules, of, false)).await.err()?,
+        None => check_record(schedules, of, false).await.err()?,
     };
     (!error.code().retryable()).then_some(error)
 }

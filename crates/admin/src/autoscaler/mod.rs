@@ -27,6 +27,7 @@ use pilgrimage_api::v1::{
     Autoscaler, AutoscalerFailure, AutoscalerFailureFields, AutoscalerFields, AutoscalerHistory,
     AutoscalerHistoryFields, AutoscalerPolicy, AutoscalerStep, AutoscalerStepFields,
 };
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::Code;
 use pilgrimage_node::node::Node;
 
@@ -54,6 +55,7 @@ impl Autoscaling {
     }
 
     /// Replaces the autoscaler's policy.
+    #[boxed]
     pub async fn set_autoscaler(
         &self,
         policy: &AutoscalerPolicy,

@@ -3,6 +3,7 @@
 use super::Autoscaling;
 use crate::ClusterError;
 use pilgrimage_core::scaling::Growable;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Code, TopicId, TopicName, limits};
 use pilgrimage_metadata::Catalog;
 
@@ -22,6 +23,7 @@ impl Autoscaling {
     }
 
     /// Lets the autoscaler grow a topic up to this many partitions, or with none, no longer.
+    #[boxed]
     pub async fn set_max_partitions(
         &self,
         topic: &TopicName,

@@ -8,9 +8,8 @@ mod schemas;
 mod settings;
 mod subjects;
 
-use utoipa_axum::routes;
-
 use super::router::{Access, ApiRouter, On};
+use crate::handler::routes;
 use pilgrimage_core::auth::Operation;
 
 /// The OpenAPI tag of these routes.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::{Access, Authenticated, Logins};
 use pilgrimage_core::auth::AuthError;
 use pilgrimage_core::auth::directory::{self, Directory, KeyRecord, SigningSecret};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Code, Secret, Timestamp};
 use pilgrimage_metadata::data_keys::STATE;
 
@@ -94,6 +95,7 @@ impl Access {
     }
 
     /// Turns a new API key into an access key. It loses its hashes, so the stored secret opens no other protocol.
+    #[boxed]
     pub(super) async fn make_access_key(
         &self,
         id: &str,
@@ -116,6 +118,7 @@ impl Access {
     }
 
     /// Encrypts the secrets that were stored before encryption at rest was switched on.
+    #[boxed]
     pub async fn encrypt_access_keys(self: Arc<Self>) {
         let encrypt = |directory: &Directory| {
             let writes = directory

@@ -9,6 +9,7 @@ use pilgrimage_api::v1::{
 use pilgrimage_core::auth::directory::{KEY_PREFIX, KeyRecord, UserChange, UserRecord, key_hash};
 use pilgrimage_core::auth::scram::Verifiers;
 use pilgrimage_core::auth::{AclRule, AuthError};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code, Timestamp, duration_hint, parse_span};
 
 /// The longest life of an API key that expires.
@@ -40,6 +41,7 @@ fn key_of(id: &str, key: &KeyRecord) -> ApiKey {
 
 impl Access {
     /// Creates a user or changes one.
+    #[boxed]
     pub async fn put_user(&self, name: &str, patch: &UserPatch) -> Result<(bool, User), AuthError> {
         let password_hash = match &patch.password {
             Some(password) => Some(self.passwords.hash(password).await?),
@@ -67,6 +69,7 @@ impl Access {
     }
 
     /// All users, by name.
+    #[boxed]
     pub async fn users(&self) -> Vec<User> {
         let directory = self.latest_directory().await;
         directory
@@ -83,6 +86,7 @@ impl Access {
     }
 
     /// Creates an API key.
+    #[boxed]
     pub async fn create_api_key(&self, new: &NewApiKey) -> Result<ApiKey, AuthError> {
         let now = self.node.now();
         let expires_at = new.expires_in.as_deref().map(|text| {
@@ -109,7 +113,7 @@ impl Access {
             scram: has_scram.then(|| Verifiers::new(&key, id.as_bytes())),
         };
         if new.access_key {
-            Box::pin(self.make_access_key(&id, &key, &mut record)).await?;
+            self.make_access_key(&id, &key, &mut record).await?;
         }
         self.edit_directory(|directory| Ok((vec![directory.add_key(&id, &record)?], ())))
             .await?;
@@ -119,6 +123,7 @@ impl Access {
     }
 
     /// All API keys, by id.
+    #[boxed]
     pub async fn api_keys(&self) -> Vec<ApiKey> {
         let directory = self.latest_directory().await;
         directory
@@ -135,6 +140,7 @@ impl Access {
     }
 
     /// Adds an ACL.
+    #[boxed]
     pub async fn create_acl(&self, rule: AclRule) -> Result<(bool, Acl), AuthError> {
         let rule = rule.normalized()?;
         let principal = &rule.principal;
@@ -162,6 +168,7 @@ impl Access {
     }
 
     /// All ACLs, by principal and name.
+    #[boxed]
     pub async fn acls(&self) -> Vec<Acl> {
         let acls = self.latest_directory().await.acls.clone();
         let mut acls: Vec<_> = acls

@@ -12,6 +12,7 @@ use super::limiter::Limiter;
 use crate::{ProduceError, TopicError};
 use pilgrimage_core::auth::{AUDIT_TOPIC, Rate};
 use pilgrimage_core::record::Record;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry;
 use pilgrimage_core::types::{TopicName, TopicPatch};
 
@@ -140,6 +141,7 @@ impl Access {
     }
 
     /// Waits a short while for the events so far to be stored.
+    #[boxed]
     pub async fn flush_audit(&self) {
         let (flushed, done) = oneshot::channel();
         if let Some(enabled) = self.enabled.get()

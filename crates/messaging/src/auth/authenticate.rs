@@ -15,6 +15,7 @@ use pilgrimage_core::auth::directory::{KEY_PREFIX, UserChange};
 use pilgrimage_core::auth::{
     AuthError, AuthMethod, Directory, Proof, Subject, browser_token, token,
 };
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Secret, Timestamp};
 
 const SESSION_TTL: Duration = Duration::from_secs(12 * 3600);
@@ -75,7 +76,7 @@ impl Access {
         if let Some(user) = self.cached(&key, from) {
             return Ok(user);
         }
-        let user = Box::pin(self.verify_token(token, from)).await?;
+        let user = self.verify_token(token, from).await?;
         cache.proofs.insert(key, user.proof().clone());
         Ok(user)
     }
@@ -96,6 +97,7 @@ impl Access {
         directory.resolve(proof, self.node.now())
     }
 
+    #[boxed]
     async fn verify_token(
         self: &Arc<Self>,
         token: &str,
@@ -177,11 +179,12 @@ impl Access {
         if let Some(user) = self.cached(&connection_key, from) {
             return Ok(user);
         }
-        let user = Box::pin(self.verify_password(&key, name, password, from)).await?;
+        let user = self.verify_password(&key, name, password, from).await?;
         cache.proofs.insert(connection_key, user.proof().clone());
         Ok(user)
     }
 
+    #[boxed]
     async fn verify_password(
         self: &Arc<Self>,
         key: &[u8; 32],
@@ -216,6 +219,7 @@ impl Access {
     }
 
     /// Verifies a password, audits the attempt, and returns a session.
+    #[boxed]
     pub async fn login_from(
         self: &Arc<Self>,
         username: &str,
@@ -283,6 +287,7 @@ impl Authenticated {
     }
 
     /// Ends the session that this handle was authenticated with.
+    #[boxed]
     pub async fn logout(&self) -> Result<(), AuthError> {
         if self.proof().method() != AuthMethod::Session {
             return Ok(());
@@ -300,6 +305,7 @@ impl Authenticated {
     }
 
     /// Changes the caller's own password, which ends all of the caller's sessions.
+    #[boxed]
     pub async fn change_password(&self, change: &PasswordChange) -> Result<(), AuthError> {
         let (access, name) = (&self.access, self.name());
         let verified = access.authenticate_password(name, &change.current_password, self.address());

@@ -13,6 +13,7 @@ use pilgrimage_api::v1::{IssuedToken, IssuedTokenFields, NewToken};
 use pilgrimage_core::auth::browser_token::{expired, expiry, misplaced};
 use pilgrimage_core::auth::{AuthError, BrowserToken, Directory, Operation, Resource};
 use pilgrimage_core::record::seal::random;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code};
 
 fn key_of(new: &NewToken) -> Result<Option<Bytes>, AuthError> {
@@ -28,6 +29,7 @@ fn key_of(new: &NewToken) -> Result<Option<Bytes>, AuthError> {
 
 impl Authenticated {
     /// Issues a token that has a part of the caller's right to read a topic.
+    #[boxed]
     pub async fn create_token(&self, new: &NewToken) -> Result<IssuedToken, AuthError> {
         let node = &self.access.node;
         if self.browser_token().is_some() {

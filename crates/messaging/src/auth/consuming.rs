@@ -4,12 +4,14 @@ use super::{AccessError, Authenticated};
 use crate::groups::requests::DescribeGroup;
 use crate::{Acquire, GroupError, Message, Place, Poll, ResetOffsets};
 use pilgrimage_core::auth::{AuthError, Operation, Resource};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Code, GroupName, TopicName};
 use pilgrimage_engine::group::{MemberId, Subscription};
 use pilgrimage_engine::queue::Settings;
 
 impl Authenticated {
     /// Checks `read` on each topic.
+    #[boxed]
     pub async fn authorize_reads(&self, mut topics: Vec<TopicName>) -> Result<(), AuthError> {
         topics.dedup();
         for topic in topics {
@@ -64,6 +66,7 @@ impl Authenticated {
     }
 
     /// Checks the topic that a reset names, or else all in which it would move the group.
+    #[boxed]
     pub async fn authorize_group_reset(
         &self,
         group: &GroupName,
@@ -82,6 +85,7 @@ impl Authenticated {
     }
 
     /// Checks the topic that a reset names, or else all topics of the queue.
+    #[boxed]
     pub async fn authorize_queue_reset(
         &self,
         queue: &GroupName,
@@ -98,6 +102,7 @@ impl Authenticated {
     }
 
     /// Checks the topics that a poll names or implies, and limits its patterns to what the caller may read.
+    #[boxed]
     pub async fn authorize_poll(
         &self,
         group: &GroupName,
@@ -120,6 +125,7 @@ impl Authenticated {
     }
 
     /// Checks an acquire before it locks messages, which would use up their deliveries.
+    #[boxed]
     pub async fn authorize_acquire(
         &self,
         queue: &GroupName,
@@ -155,6 +161,7 @@ impl Authenticated {
     }
 
     /// Checks messages before they are handed out: the queue may have got other topics meanwhile.
+    #[boxed]
     pub async fn authorize_messages(&self, messages: &[Message]) -> Result<(), AuthError> {
         self.authorize_reads(
             messages
@@ -166,6 +173,7 @@ impl Authenticated {
     }
 
     /// Checks the queue and its topics. Tokens can be guessed, and a rejected message is copied to another topic.
+    #[boxed]
     pub async fn authorize_acknowledge(
         &self,
         queue: &GroupName,
@@ -198,6 +206,7 @@ impl Authenticated {
 
     /// Checks a topic that comes under `latest_per_key`. With a key subject, that needs one form for its keys, which
     /// restricts what the topic accepts.
+    #[boxed]
     pub async fn authorize_reminders(&self, topic: &TopicName) -> Result<(), AuthError> {
         let resource = Resource::Topic(topic.clone());
         // Only a reader may learn that the topic has a key subject.
@@ -215,6 +224,7 @@ impl Authenticated {
     }
 
     /// Checks the topics that a queue with these settings reads, writes and creates.
+    #[boxed]
     pub async fn authorize_queue(&self, settings: &Settings) -> Result<(), AuthError> {
         for topic in &settings.topics {
             self.authorize_creating(Operation::Read, topic).await?;

@@ -48,6 +48,7 @@ use crate::topics::Topics;
 use crate::write::Writer;
 use pilgrimage_core::auth::directory::{self, Write};
 use pilgrimage_core::auth::{AuthError, Directory};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::Code;
 use pilgrimage_metadata::Catalog;
 use pilgrimage_metadata::data_keys::SESSION_KEY;
@@ -166,6 +167,7 @@ impl Access {
     }
 
     /// The directory with everything that any node has acknowledged; without a quorum, as this node knows it.
+    #[boxed]
     async fn latest_directory(&self) -> Arc<Directory> {
         self.directory_of(&self.node.latest_catalog().await)
     }
@@ -179,7 +181,7 @@ impl Access {
         match check(&self.directory()) {
             Ok(passed) => Ok(passed),
             // Boxed, so that the usual case has a small future.
-            Err(_) => check(&*Box::pin(self.latest_directory()).await),
+            Err(_) => check(&*self.latest_directory().await),
         }
     }
 

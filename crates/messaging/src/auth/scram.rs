@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{Authenticated, Logins, random_hex};
 use pilgrimage_core::auth::scram::{Challenge, Hash, Opening};
 use pilgrimage_core::auth::{AuthError, Proof};
+use pilgrimage_core::tasks::boxed;
 
 /// A login that waits for the client's final message.
 pub struct ScramLogin {
@@ -17,6 +18,7 @@ impl ScramLogin {
     /// Takes the client's first message, and returns the server's.
     ///
     /// An unknown id fails at once. Ids are random, so this does not help to find one.
+    #[boxed]
     pub async fn start(
         Logins { access, .. }: Logins<'_>,
         hash: Hash,

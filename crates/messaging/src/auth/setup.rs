@@ -15,6 +15,7 @@ use super::single_sign_on::Client;
 use super::{Access, AuditEvent, Enabled, random_hex};
 use pilgrimage_core::auth::directory::{self, UserChange};
 use pilgrimage_core::auth::{ADMIN, AuthError, Directory, OidcOptions, Quota};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Code, Secret};
 
 /// The file in the storage directory that a generated password is written to.
@@ -41,6 +42,7 @@ pub struct AuthOptions {
 impl Access {
     /// Makes this broker's HTTP API require credentials, starts the audit log, and closes the storage directory to
     /// other local users.
+    #[boxed]
     pub async fn enable_auth(
         self: &Arc<Self>,
         options: AuthOptions,

@@ -2,6 +2,7 @@
 
 use super::messages::{DelayedPage, QueueMessages};
 use crate::MessageError;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Offset, Partition, TopicName};
 
 impl QueueMessages {
@@ -10,6 +11,7 @@ impl QueueMessages {
     ///
     /// # Errors
     /// See [`MessageError`].
+    #[boxed]
     pub async fn delayed_with_key(
         &self,
         key: &[u8],

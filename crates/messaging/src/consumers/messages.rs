@@ -11,6 +11,7 @@ use crate::coordinators::question;
 use crate::queues::message_error::{MessageError, require_single_messages};
 use crate::queues::{find, keep};
 use pilgrimage_core::record::{StoredRecord, due};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry::QUEUE_CANCELLED;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{
@@ -167,6 +168,7 @@ impl QueueMessages {
     ///
     /// # Errors
     /// [`MessageError::InFlight`]; [`MessageError::NotFound`], also if it was cancelled before.
+    #[boxed]
     pub async fn cancel(
         &self,
         topic: &TopicName,
@@ -218,6 +220,7 @@ impl QueueMessages {
     ///
     /// # Errors
     /// See [`MessageError`].
+    #[boxed]
     pub async fn delayed(
         &self,
         from: Option<(TopicName, Partition, Offset)>,

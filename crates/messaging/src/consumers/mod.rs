@@ -28,6 +28,7 @@ use crate::queues::routing::Excluded;
 use crate::read::Reader;
 use crate::{GroupError, Listed, QueuePartition};
 use pilgrimage_core::health::{ConsumerKind, HealthState, Lane, Sample};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName, TopicPartition};
 use pilgrimage_engine::group::{
     Description, Group, Phase, REDRIVE, abandoned_topics, is_kafka_group,
@@ -182,6 +183,7 @@ impl Consumers {
     }
 
     /// The consumer groups, by name.
+    #[boxed]
     pub async fn groups(&self, page: &Page) -> Listed<ListedGroup> {
         let Listed {
             all: groups,
@@ -272,6 +274,7 @@ impl Consumers {
     }
 
     /// How many offsets these topics hold, as far as their leaders respond.
+    #[boxed]
     pub async fn stored_offsets(&self, topics: &BTreeSet<TopicName>) -> u64 {
         let mut partitions = BTreeSet::new();
         for topic in topics.iter().filter_map(|name| self.node.find_topic(name)) {
@@ -286,6 +289,7 @@ impl Consumers {
     }
 
     /// Health samples of the groups and queues that are coordinated here.
+    #[boxed]
     pub async fn samples(&self) -> Vec<(ConsumerKind, GroupName, Sample)> {
         let mut queues = Vec::new();
         for queue in self.queues_here().await {
@@ -342,6 +346,7 @@ impl Consumers {
     }
 
     /// How far the groups are behind that are coordinated here.
+    #[boxed]
     pub async fn lags(&self) -> Lags {
         let (groups, names, bounds) = self.groups_here().await;
         let view = self.node.view();
@@ -375,6 +380,7 @@ impl Consumers {
     }
 
     /// The queues, by name.
+    #[boxed]
     pub async fn queues(&self, page: &Page) -> Listed<ListedQueue> {
         let request = ListQueues {
             page: page.clone(),
@@ -385,6 +391,7 @@ impl Consumers {
     }
 
     /// The names of the queues that consume a topic of the same name.
+    #[boxed]
     pub async fn queues_with_own_topic(&self) -> Result<Vec<GroupName>, GroupError> {
         self.node.latest_catalog().await;
         let (listed, view) = (

@@ -8,6 +8,7 @@ use crate::GroupError;
 use crate::coordinators::question;
 use crate::queues::{QueuePartition, find};
 use pilgrimage_core::health::{HealthState, Lane, Sample};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName};
 use pilgrimage_engine::queue::{Counts, Settings};
 
@@ -65,6 +66,7 @@ question!(IsPolled, "/queue/is-polled", bool, |asked, desk| {
 
 impl Consumers {
     /// The age in milliseconds of the oldest lock in a queue with these partitions.
+    #[boxed]
     pub async fn oldest_lock(
         &self,
         queue: &GroupName,
@@ -103,6 +105,7 @@ impl Consumers {
     }
 
     /// With its `settings`, an empty queue costs no request.
+    #[boxed]
     pub async fn sample_queue(
         &self,
         queue: &GroupName,

@@ -7,6 +7,7 @@ use crate::coordinators::error::Denial;
 use crate::groups::requests::Reset;
 use crate::queues::exits::CutQueue;
 use crate::{FetchError, From, GroupDescription, GroupError, Place};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
     GroupName, Offset, Partition, TopicId, TopicName, TopicPartition, epoch_hint,
 };
@@ -97,6 +98,7 @@ impl Consumers {
     }
 
     /// Moves a queue to another position, which invalidates the tokens in flight.
+    #[boxed]
     pub async fn reset_queue(
         &self,
         queue: &GroupName,
@@ -195,6 +197,7 @@ impl Consumers {
     }
 
     /// As [`set_back`](Self::set_back), for many partitions.
+    #[boxed]
     pub async fn set_back_all(&self, ends: &Offsets) -> bool {
         let (groups, queues) = tokio::join!(
             self.coordinators.consult_all(ListGroups::default()),

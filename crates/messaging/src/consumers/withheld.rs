@@ -11,6 +11,7 @@ use super::Consumers;
 use crate::groups::offsets::AT_ONCE;
 use pilgrimage_core::health::{Sample, Withheld};
 use pilgrimage_core::record::{Header, TransactionTag};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Offset};
 use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
 use pilgrimage_node::partition::PartitionHandle;
@@ -32,6 +33,7 @@ ask!(
 
 impl Consumers {
     /// Adds to each sample what is withheld in its partitions. Each leader gets one request for each partition.
+    #[boxed]
     pub async fn add_withheld(&self, samples: Vec<&mut Sample>) {
         if !self.node.allows(Capability::ConsumerWaits) {
             return;

@@ -1,10 +1,12 @@
 //! Finds the coordinator of a group or queue, on this node or another, and sends it requests.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
+mod erased;
 pub mod error;
 mod runner;
 pub(super) mod stable_offset;
 
+pub use erased::Received;
 pub use error::GroupError;
 pub use runner::runner_of;
 
@@ -12,27 +14,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use bytes::Bytes;
 use futures_util::future::join_all;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use uuid::Uuid;
 
+use self::erased::{AnyRequest, AnyResponse, Outcome};
 use self::error::Denial;
 use crate::budget::Holder;
 pub(super) use crate::objects::Hosted;
-use crate::objects::{Creator, Growth, NoRoom, Objects, creator};
-use pilgrimage_cluster::Lane;
+use crate::objects::{Growth, NoRoom, Objects, creator};
+use pilgrimage_cluster::{Body, Lane, WireError};
 use pilgrimage_core::record::partition_for_key;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
     COPIES, GroupName, Partition, TopicId, TopicName, TopicPatch, TopicSettings, limits,
 };
 use pilgrimage_engine::queue::ParkingBudget;
 use pilgrimage_metadata::{ApplyError, Command, NodeEntry, NodeStatus, Rejected};
 use pilgrimage_node::coordinator::{self, Coordinator, Desk, Keeping, Lost};
-use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey};
-use pilgrimage_node::node::{Node, Round, Topic, TopicError};
+use pilgrimage_node::node::rpc::NotLeader;
+use pilgrimage_node::node::{Node, Round, Route, Site, Topic, TopicError};
 use pilgrimage_node::partition::{PartitionHandle, Role};
 
 /// The coordinators on this node, and the way to those on others.
@@ -128,23 +131,6 @@ pub(super) struct Standing {
 /// How long the metadata is waited for before the coordinator's own log has to say who leads.
 const CONFIRM: Duration = Duration::from_secs(1);
 
-/// A question on its way to the node that leads the coordinator's partition.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct ToCoordinator<Q> {
-    pub key: PartitionKey,
-    pub question: Q,
-    /// Who is charged for what the question creates. Older binaries ignore it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    creator: Creator,
-}
-
-impl<Q: Question> Ask for ToCoordinator<Q> {
-    const PATH: &'static str = Q::PATH;
-    const LANE: Lane = Lane::Waits;
-    const REPEATABLE: bool = false;
-    type Answer = Result<Result<Q::Answer, Denial>, NotLeader>;
-}
-
 impl Coordinators {
     /// Asks the coordinator of `group`, wherever it is.
     pub async fn consult<Q: Question>(
@@ -152,8 +138,8 @@ impl Coordinators {
         group: &GroupName,
         question: Q,
     ) -> Result<Q::Answer, GroupError> {
-        let (topic, partition) = self.coordinator_of(group).await?;
-        self.consult_at(&topic, partition, question).await
+        let (response, _) = self.send(group, &question, false).await?;
+        response.downcast().map_err(GroupError::Denied)
     }
 
     /// As [`consult`](Self::consult); if `early` and the coordinator is on this node, the answer comes
@@ -164,11 +150,23 @@ impl Coordinators {
         question: Q,
         early: bool,
     ) -> Result<(Q::Answer, Option<Standing>), GroupError> {
+        let (response, standing) = self.send(group, &question, early).await?;
+        Ok((response.downcast().map_err(GroupError::Denied)?, standing))
+    }
+
+    #[boxed]
+    async fn send(
+        &self,
+        group: &GroupName,
+        request: &dyn AnyRequest,
+        early: bool,
+    ) -> Result<(AnyResponse, Option<Standing>), GroupError> {
         let (topic, partition) = self.coordinator_of(group).await?;
-        let here = self.hosted().get(&partition).cloned();
-        if let Some((handle, coordinator)) = here.filter(|(handle, _)| early && handle.role().leads)
-        {
-            let lost = match self.begin(&handle, &coordinator, question.clone()).await {
+        let here = early
+            .then(|| self.hosted().get(&partition).cloned())
+            .flatten();
+        if let Some((handle, coordinator)) = here.filter(|(handle, _)| handle.role().leads) {
+            let lost = match self.begin(&handle, &coordinator, request).await {
                 Ok((Ok(answer), standing)) => return Ok((answer, Some(standing))),
                 // A refusal, too, may be for something that is never kept.
                 Ok((Err(denial), standing)) => match self.stands(Some(standing)).await {
@@ -181,53 +179,46 @@ impl Coordinators {
                 return Err(GroupError::Denied(lost.into()));
             }
         }
-        Ok((self.consult_at(&topic, partition, question).await?, None))
+        Ok((self.send_to(&topic, partition, request).await?, None))
     }
 
     /// Asks a coordinator of this node. The answer counts once [`stands`](Self::stands) says so.
-    async fn begin<Q: Question>(
+    async fn begin(
         &self,
         handle: &PartitionHandle,
         coordinator: &Coordinator,
-        question: Q,
-    ) -> Result<(Result<Q::Answer, Denial>, Standing), Lost> {
-        let growth = Q::GROWTH.filter(|_| self.objects.is_limited());
-        let partition = handle.name().partition;
-        let attempt = |question: Q| {
-            let charge = growth.map(|it| (it, question.clone(), self.objects.clone(), creator()));
-            self.begin_charged(handle, coordinator, question, move |desk| {
-                charge.map_or(Ok(()), |(growth, question, objects, creator)| {
-                    objects.charge(partition, creator.as_ref(), || growth(&question, desk))
-                })
-            })
-        };
-        let retry = growth.map(|_| question.clone());
-        let (mut answer, mut standing) = attempt(question).await?;
-        if let Some(question) = retry.filter(|_| answer.is_err()) {
+        request: &dyn AnyRequest,
+    ) -> Result<(Result<AnyResponse, Denial>, Standing), Lost> {
+        let attempt = || self.begin_charged(handle, coordinator, request.duplicate());
+        let (mut answer, mut standing) = attempt().await?;
+        if answer.is_err() {
             // Something may have been deleted since the last count.
             Box::pin(self.objects.count()).await;
-            (answer, standing) = attempt(question).await?;
+            (answer, standing) = attempt().await?;
         }
         let refuse = |no_room| Err(Denial::no_room(&no_room, handle.name()));
         Ok((answer.unwrap_or_else(refuse), standing))
     }
 
-    /// Asks the question, unless `charge` finds no room for what it adds.
-    async fn begin_charged<Q: Question>(
+    /// Runs the request, unless the memory budget is too small for what it adds.
+    async fn begin_charged(
         &self,
         handle: &PartitionHandle,
         coordinator: &Coordinator,
-        question: Q,
-        charge: impl FnOnce(&mut Desk<'_>) -> Result<(), NoRoom> + Send + 'static,
-    ) -> Result<(Result<Result<Q::Answer, Denial>, NoRoom>, Standing), Lost> {
-        let parking = self.parking.clone();
+        request: Box<dyn AnyRequest>,
+    ) -> Result<(Result<Result<AnyResponse, Denial>, NoRoom>, Standing), Lost> {
+        let is_charged = request.may_grow() && self.objects.is_limited();
+        let account = is_charged.then(|| (self.objects.clone(), creator()));
+        let (partition, parking) = (handle.name().partition, self.parking.clone());
+        let confirmed = request.is_confirmed();
         let work = move |desk: &mut Desk<'_>| {
+            if let Some((objects, creator)) = account {
+                objects.charge(partition, creator.as_ref(), || request.growth_at(desk))?;
+            }
             desk.parking = Some(parking);
-            question.answer(desk)
+            Ok(request.run(desk))
         };
-        let work = move |desk: &mut Desk<'_>| charge(desk).map(|()| work(desk));
-        self.begin_work(handle, coordinator, Q::CONFIRMED, work)
-            .await
+        self.begin_work(handle, coordinator, confirmed, work).await
     }
 
     /// As [`begin`](Self::begin), for a request that no other node sends. See [`Question::CONFIRMED`].
@@ -295,44 +286,55 @@ impl Coordinators {
         partition: Partition,
         question: Q,
     ) -> Result<Q::Answer, GroupError> {
-        let asked = self.node.at_leader(
-            topic,
-            partition,
-            |key| ToCoordinator {
-                key,
-                question: question.clone(),
-                creator: Q::GROWTH.and_then(|_| creator()),
-            },
-            &[],
-            |_| async {
-                let answer = self.consult_here(partition, question.clone()).await?;
-                Ok((answer, Bytes::new()))
-            },
-        );
-        asked.await?.0.map_err(|denial| self.explain(denial))
+        let response = self.send_to(topic, partition, &question).await?;
+        response.downcast().map_err(GroupError::Denied)
     }
 
-    /// Serves a question from another node.
-    pub async fn serve<Q: Question>(
+    #[boxed]
+    async fn send_to(
         &self,
-        asked: ToCoordinator<Q>,
-    ) -> Result<Result<Q::Answer, Denial>, NotLeader> {
-        let holder = asked.creator.map_or_else(Holder::default, Holder::user);
-        let answer = self.consult_here(asked.key.partition, asked.question);
-        holder.scope(answer).await
-    }
-
-    /// As [`consult`](Self::consult), on the node that leads the group's partition.
-    pub async fn consult_here<Q: Question>(
-        &self,
+        topic: &Arc<Topic>,
         partition: Partition,
-        question: Q,
-    ) -> Result<Result<Q::Answer, Denial>, NotLeader> {
+        request: &dyn AnyRequest,
+    ) -> Result<AnyResponse, GroupError> {
+        let mut route = Route::new(&self.node, topic, partition, false);
+        loop {
+            let outcome = match route.site().await? {
+                Site::Here(_) => Some(self.run_here(partition, request).await),
+                Site::There(node) => {
+                    let (peering, body) = (self.node.peering(), request.encode(route.key()));
+                    let sent = peering.send(node, Lane::Waits, request.path(), body);
+                    let outcome = async { request.decode_outcome(sent.await?) };
+                    route.send(node, outcome).await?
+                }
+            };
+            match outcome {
+                Some(Ok(response)) => return response.map_err(|denial| self.explain(denial)),
+                Some(Err(NotLeader { .. })) | None => route.back_off().await?,
+            }
+        }
+    }
+
+    /// Serves a request from another node, and encodes its outcome.
+    #[boxed]
+    pub async fn serve(&self, received: Received) -> Result<Body, WireError> {
+        let Received {
+            key,
+            creator,
+            request,
+        } = received;
+        let holder = creator.map_or_else(Holder::default, Holder::user);
+        let outcome = holder.scope(self.run_here(key.partition, &*request)).await;
+        request.encode_outcome(outcome)
+    }
+
+    /// Runs a request on the node that leads the group's partition.
+    async fn run_here(&self, partition: Partition, request: &dyn AnyRequest) -> Outcome {
         let here = self.hosted();
         let Some((handle, coordinator)) = here.get(&partition) else {
             return Err(NotLeader::default());
         };
-        let answered = match self.begin(handle, coordinator, question).await {
+        let answered = match self.begin(handle, coordinator, request).await {
             Ok((answer, standing)) => self.stands(Some(standing)).await.map(|()| answer),
             Err(lost) => Err(lost),
         };

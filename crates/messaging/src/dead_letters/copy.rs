@@ -6,6 +6,7 @@ use super::DeadLetters;
 use super::headers::{CUT, DEAD_LETTER_HEADERS, message_of};
 use crate::{FetchError, GroupError, ProduceError};
 use pilgrimage_core::record::{Batch, Fingerprint, Format, Record, StoredRecord, hash_key};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{Capability, Code, GroupName, TopicName, TopicPartition, limits};
 use pilgrimage_engine::queue::{Cause, DeadLetter, Token};
@@ -141,6 +142,7 @@ fn pick<'a>(
 impl DeadLetters {
     /// Copies the first of these messages, which are of one partition and in order. `copied` gets those whose
     /// letters are stored, also after an error.
+    #[boxed]
     pub async fn copy(
         &self,
         queue: &GroupName,
@@ -163,7 +165,7 @@ impl DeadLetters {
         if originals.is_empty() || source().is_none() {
             return Ok(read?);
         }
-        let may_hold_contents = Box::pin(self.prepare_topic(queue, &topic, to)).await?;
+        let may_hold_contents = self.prepare_topic(queue, &topic, to).await?;
         let level = self.node.store().catalog().level();
         let (mut letters, mut records) = (Vec::new(), Vec::new());
         for original in originals {

@@ -10,6 +10,7 @@ use super::DeadLetters;
 use crate::GroupError;
 use crate::coordinators::{Coordinators, question};
 use crate::queues::{find, keep};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code, GroupName, Offset, Partition, TopicId, TopicName};
 use pilgrimage_engine::queue::{Position, Ranges};
 
@@ -127,6 +128,7 @@ impl DeadLetters {
     }
 
     /// Waits briefly until the queue's dead messages are in its dead-letter topic.
+    #[boxed]
     pub async fn await_copies(&self, queue: &GroupName) {
         // They are copied in any case.
         let _ = tokio::time::timeout(COPY_TIMEOUT, self.await_dead(queue)).await;

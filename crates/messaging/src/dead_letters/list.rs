@@ -11,6 +11,7 @@ use super::headers::is_letter_of;
 use super::letter_queue::LetterQueue;
 use crate::{FetchError, GroupError};
 use pilgrimage_core::record::StoredRecord;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicName};
 use pilgrimage_engine::queue::Standing;
@@ -44,6 +45,7 @@ impl DeadLetters {
     /// The newest dead letters of a queue, at most `limit` and 16 MiB of them, the oldest first, each with its
     /// partition in the dead-letter topic; none if the queue keeps none. With a `key`, only its letters that were not
     /// redriven yet.
+    #[boxed]
     pub async fn list(
         &self,
         queue: &GroupName,
@@ -89,6 +91,7 @@ impl DeadLetters {
 
     /// None if no letter is pending. In a topic that other queues share, it may be one of theirs that the search has
     /// stopped at.
+    #[boxed]
     pub async fn oldest_pending(
         &self,
         queue: &GroupName,

@@ -8,6 +8,7 @@ use super::DeadLetters;
 use super::headers::{DEAD_LETTER_HEADERS, header, is_letter_of};
 use crate::GroupError;
 use crate::read::keys::all::SearchBounds;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicName, limits};
 
 /// The search of one dead-letter topic.
@@ -32,6 +33,7 @@ pub(crate) struct FoundLetter {
 
 impl DeadLetters {
     /// The letters in `letter_topic` that `queue` has written for these records of `source`, as far as they are found.
+    #[boxed]
     pub(crate) async fn letters_of(
         &self,
         queue: &GroupName,

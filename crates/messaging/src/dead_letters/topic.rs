@@ -3,6 +3,7 @@
 
 use super::DeadLetters;
 use crate::GroupError;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Code, GroupName, TopicConfigPatch, TopicName};
 use pilgrimage_node::node::Topic;
 
@@ -11,6 +12,7 @@ const SUFFIX: &str = "dead-letters";
 
 impl DeadLetters {
     /// Makes `to` ready for a dead message of `source`. False if the letter must not hold the message's contents.
+    #[boxed]
     pub(super) async fn prepare_topic(
         &self,
         queue: &GroupName,

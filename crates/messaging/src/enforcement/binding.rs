@@ -9,6 +9,7 @@ use super::{Enforcement, Part};
 use crate::schemas::key_schemas::{form_entry, key_schema};
 use crate::schemas::{REVISION, Stored, TOPIC_SCHEMA};
 use crate::topics::reminders::{mark_writes, misplaced_at};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code, Timestamp, TopicId, TopicName};
 use pilgrimage_metadata::{Catalog, CatalogEntry};
 use pilgrimage_node::node::{CatalogError, TopicError};
@@ -103,6 +104,7 @@ impl Enforcement {
     }
 
     /// As [`set_topic_schema`](Self::set_topic_schema), and decides whether the keys get one form for `latest_per_key`.
+    #[boxed]
     pub async fn set_topic_schema_with_key_form(
         &self,
         topic: &TopicName,

@@ -16,6 +16,7 @@ use pilgrimage_api::v1::Addressed;
 use pilgrimage_core::record::{
     Batch, Fingerprint, Format, InvalidRecord, Record, TraceContext, largest_compressed_in,
 };
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Partition, TopicName, TopicPartition, limits};
 use pilgrimage_metadata::TopicEntry;
 use pilgrimage_node::node::{Topic, TopicError};
@@ -328,7 +329,7 @@ impl Enforcement {
         match self.node.known_topic(name).await? {
             Some(topic) if encode || self.has_schema(topic.entry.id) => {
                 // Boxed, so that topics without a schema have a small future.
-                let mut checked = Box::pin(self.check_bound(&topic, records, encode)).await?;
+                let mut checked = self.check_bound(&topic, records, encode).await?;
                 checked.refusal = checked
                     .refusal
                     .or_else(|| missing_key(&topic, &checked.records));
@@ -346,6 +347,7 @@ impl Enforcement {
         }
     }
 
+    #[boxed]
     async fn check_bound(
         &self,
         topic: &Arc<Topic>,

@@ -10,6 +10,7 @@ use super::key_forms::TopicKeys;
 use crate::{FetchError, LookupError, ProduceError};
 use pilgrimage_api::v1::Addressed;
 use pilgrimage_core::record::{Batch, StoredRecord, partition_for_key};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Partition, Timestamp, TopicName};
 use pilgrimage_node::node::{Topic, TopicError};
 
@@ -88,6 +89,7 @@ impl Enforcement {
     }
 
     /// The latest committed record with this key in a compacted topic, and its partition.
+    #[boxed]
     pub async fn latest_value(
         &self,
         topic: &TopicName,

@@ -12,6 +12,7 @@ use super::Groups;
 use super::requests::{Commit, DescribeGroup, Forget, Leave};
 use crate::coordinators::error::Denial;
 use crate::{FetchError, From, GroupError};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicId, TopicName};
 use pilgrimage_engine::group::{self, MemberId, Offsets};
 use pilgrimage_metadata::View;
@@ -118,6 +119,7 @@ pub(crate) fn places(
 
 impl Groups {
     /// Keeps that everything before these places is finished: as a member, or for a group without members.
+    #[boxed]
     pub async fn commit(
         &self,
         group: &GroupName,
@@ -236,6 +238,7 @@ impl Groups {
     }
 
     /// Who is in the group, who has what, and how far it is.
+    #[boxed]
     pub async fn describe_group(&self, group: &GroupName) -> Result<GroupDescription, GroupError> {
         if !self.coordinators.has_groups() {
             return Err(GroupError::Denied(Denial::NotFound(group.clone())));
@@ -277,6 +280,7 @@ impl Groups {
     }
 
     /// Forgets how far a group is in a topic; without a topic, forgets the group.
+    #[boxed]
     pub async fn delete_group(
         &self,
         group: &GroupName,

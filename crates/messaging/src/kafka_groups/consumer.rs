@@ -4,12 +4,14 @@ use super::{KafkaGroupError, KafkaGroups, Leadership, find};
 use crate::gate::Current;
 use crate::objects::Growth;
 use pilgrimage_core::auth::{AuthError, Operation, Resource};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_engine::group::consumer::{self, Assigned, Described, Heartbeat};
 use pilgrimage_engine::group::{Group, Subscription, Topics, footprint};
 
 impl KafkaGroups<'_> {
     /// Joins the group, stays in it or leaves it. Needs `read` on the group and on the named topics. A regular
     /// expression finds only topics that the caller may read by the ACLs of this moment.
+    #[boxed]
     pub async fn consumer_heartbeat(
         &self,
         group: &str,
@@ -52,6 +54,7 @@ impl KafkaGroups<'_> {
 
     /// The group and its members; none unless they use KIP-848. Needs `describe` on the group. Assigned topics that the
     /// caller may not describe have no name.
+    #[boxed]
     pub async fn describe_consumers(
         &self,
         group: &str,

@@ -7,6 +7,7 @@ use crate::groups::requests::hide_unfinished;
 use crate::objects::Growth;
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::TransactionKey;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName, Partition, Shape, TopicId, TopicName};
 use pilgrimage_engine::group::classic::{Commits, Committed, Refusal, Sender, commits_in};
 use pilgrimage_engine::group::{Group, Topics, footprint};
@@ -24,6 +25,7 @@ fn locate(topic: Shape, index: i32) -> Option<(TopicId, Partition)> {
 impl KafkaGroups<'_> {
     /// Commits offsets, which may move backwards or past the end, and gives a result for each, in order. The outer
     /// error applies to every partition. Needs `read` on the group and on each topic.
+    #[boxed]
     pub async fn commit_offsets(
         &self,
         group: &str,
@@ -73,6 +75,7 @@ impl KafkaGroups<'_> {
     /// The committed offsets of the named partitions, in order, or of all topics that the caller may describe. An
     /// unknown group, topic or partition has no offset, which is no error. Needs `describe` on the group and on each
     /// named topic.
+    #[boxed]
     pub async fn fetch_offsets(
         &self,
         group: &str,
@@ -109,6 +112,7 @@ impl KafkaGroups<'_> {
 
     /// Deletes offsets in topics that no member reads, and gives a result for each partition, in order. Needs `operation`
     /// on the group and `read` on each topic.
+    #[boxed]
     pub async fn delete_offsets(
         &self,
         operation: Operation,

@@ -12,6 +12,7 @@ use pilgrimage_api::v1::{
     KafkaTransactionState,
 };
 use pilgrimage_core::record::Decision;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::transaction::{Phase, TransactionalId, hash_id};
 use pilgrimage_core::types::{Code, Partition, kafka_group_id};
 use pilgrimage_node::coordinator::Lost;
@@ -92,6 +93,7 @@ impl KafkaTransactions {
     }
 
     /// The cluster's transactions that are open or ending, the oldest first.
+    #[boxed]
     pub async fn active(&self) -> KafkaTransactionList {
         let (mut transactions, mut incomplete) = (Vec::new(), false);
         if self.is_in_use()
@@ -119,6 +121,7 @@ impl KafkaTransactions {
     }
 
     /// Aborts an open transaction, and fences its producer.
+    #[boxed]
     pub async fn abort(&self, name: &str) -> Result<(), AbortTransactionError> {
         let (id, mut state) = (hash_id(name), None);
         if self.is_in_use() {

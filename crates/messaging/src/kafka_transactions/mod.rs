@@ -15,6 +15,7 @@ use self::requests::Verify;
 use crate::coordinators::{Coordinators, GroupError};
 use crate::write::Writer;
 use pilgrimage_core::record::{Decision, TransactionKey};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::transaction::{
     ID_BYTES, IDLE_IDS, Init, OPEN, Participants, ProducerEpoch, Refusal, TransactionalId, hash_id,
 };
@@ -109,6 +110,7 @@ impl KafkaTransactions {
         Ok((topic, partition))
     }
 
+    #[boxed]
     pub async fn find_coordinator(&self, name: &str) -> Result<NodeId, KafkaTransactionError> {
         if !self.is_enabled() {
             return Err(KafkaTransactionError::Level);
@@ -159,6 +161,7 @@ impl KafkaTransactions {
     }
 
     /// Starts a producer, which fences its predecessors and aborts their open transaction.
+    #[boxed]
     pub async fn init(
         self: &Arc<Self>,
         name: &str,
@@ -203,6 +206,7 @@ impl KafkaTransactions {
     }
 
     /// Adds partitions or groups to the producer's transaction, or begins one with them.
+    #[boxed]
     pub async fn add(
         self: &Arc<Self>,
         name: &str,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::{FetchError, LedPartition, LocalTopic, LocalTopics};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, LeaderEpoch, NodeId, Offset, Partition};
 use pilgrimage_metadata::View;
 use pilgrimage_node::node::RouteError;
@@ -119,12 +120,13 @@ impl LedPartition {
     /// waiting, and serve deleted records.
     async fn confirm_following(&self) -> bool {
         let (node, reader) = (&self.local.node, &self.local.reader);
-        let is_current = node.contact().is_current() || Box::pin(reader.catch_up_metadata()).await;
+        let is_current = node.contact().is_current() || reader.catch_up_metadata().await;
         self.handle.learn_start(&node.store().catalog());
         is_current && self.is_in_sync_follower()
     }
 
     /// Stored batches. There are none at an offset whose commit this follower has not heard of yet.
+    #[boxed]
     pub(super) async fn read_followed(
         &self,
         from: Offset,

@@ -18,6 +18,7 @@ use crate::read::Reader;
 use crate::topics::Topics;
 use crate::write::Writer;
 use pilgrimage_core::record::Producer;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
     Capability, CleanupSettings, LeaderEpoch, Offset, Partition, PartitionRecord, TierPatch,
     TierSettings, Timestamp, TopicConfig, TopicId, TopicName, TopicPartition, TopicPatch,
@@ -94,7 +95,7 @@ impl LocalTopics {
     /// Catches up with the metadata if one of these ids is unknown: another node may have only just created its topic.
     pub async fn learn_of(&self, mut ids: impl Iterator<Item = TopicId>) {
         if ids.any(|id| self.node.topic_by_id(id).is_none())
-            && Box::pin(self.reader.catch_up_metadata()).await
+            && self.reader.catch_up_metadata().await
         {
             Box::pin(self.node.settle()).await;
         }
@@ -139,6 +140,7 @@ impl LocalTopics {
 
     /// Forgets the retention that Kafka clients have set, where `patch` replaces it. It would otherwise return when a
     /// compacted topic deletes again.
+    #[boxed]
     pub async fn forget_kafka_retention(
         &self,
         id: TopicId,
@@ -162,6 +164,7 @@ impl LocalTopics {
     }
 
     /// Validates the object storage settings of a new or altered topic that is to have `cleanup`, and changes nothing.
+    #[boxed]
     pub async fn check_tier(
         &self,
         name: &TopicName,

@@ -8,6 +8,7 @@ use crate::read::gaps::GAP_READ_BYTES;
 use crate::read::{Fetched, From, end_of};
 use crate::{FetchError, LedPartition};
 use pilgrimage_core::record::{TransactionKey, with_records, without_redriven};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::transaction::last_tag;
 use pilgrimage_core::types::{FetchPosition, Offset, Timestamp, limits};
 use pilgrimage_node::node::RouteError;
@@ -74,6 +75,7 @@ impl LedPartition {
     }
 
     /// The first record of this time or later, and its time, if it is below `end`.
+    #[boxed]
     pub async fn offset_for_timestamp(
         &self,
         time: Timestamp,
@@ -87,6 +89,7 @@ impl LedPartition {
 
     /// The same among the records from `stable`, an earlier last stable offset, to the high watermark. They may be open or aborted.
     #[doc(hidden)]
+    #[boxed]
     pub async fn unstable_offset_for_timestamp(
         &self,
         time: Timestamp,
@@ -189,7 +192,7 @@ impl LedPartition {
 
     async fn read_batches(&self, from: Offset, max_bytes: usize) -> Result<Bytes, FetchError> {
         if self.follows {
-            return Box::pin(self.read_followed(from, max_bytes)).await;
+            return self.read_followed(from, max_bytes).await;
         }
         let (reader, handle) = (&self.local.reader, &self.handle);
         // At the end, both kinds of read need the same checks that this node knows where that is.

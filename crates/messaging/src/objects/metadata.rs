@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::groups::cost_of_queue_over;
 use super::ledger::{Source, Tally};
 use super::{Books, Creator, NoRoom, Objects, Purpose, creator};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::memory::cost;
 use pilgrimage_core::types::{Capability, NodeId, TopicName};
 use pilgrimage_metadata::{Catalog, CatalogEntry, TopicEntry, View};
@@ -264,6 +265,7 @@ impl Objects {
     }
 
     /// Reserves what the topic costs more in `after` than in `before`.
+    #[boxed]
     pub(crate) async fn reserve_topic(
         self: &Arc<Self>,
         name: &TopicName,

@@ -1,10 +1,12 @@
 //! Finds the topics that stay above their retention because a queue has not finished their records (PROTOCOL Q7).
 
 use super::{QueuePartition, Queues};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Timestamp, TopicName};
 
 impl Queues {
     /// The first topic in which the unfinished part of one of these partitions is older or larger than retention allows.
+    #[boxed]
     pub async fn topic_above_retention(&self, partitions: &[QueuePartition]) -> Option<TopicName> {
         for of_topic in partitions.chunk_by(|one, next| one.topic == next.topic) {
             if self.exceeds_retention(of_topic).await == Some(true) {

@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 use super::{Acknowledge, Deliveries, find, keep};
 use crate::GroupError;
 use crate::coordinators::question;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::queue::{Action, LockLost, Token};
 
@@ -46,6 +47,7 @@ question!(Expire, "/queue/expire", (), |asked, desk| {
 
 impl Deliveries {
     /// Accepts, releases, rejects or renews messages; answers for each in turn.
+    #[boxed]
     pub async fn acknowledge(
         &self,
         queue: &GroupName,
@@ -59,12 +61,13 @@ impl Deliveries {
             actions,
         };
         match may_kill {
-            true => Box::pin(self.acknowledge_failures(acknowledge)).await,
+            true => self.acknowledge_failures(acknowledge).await,
             false => self.coordinators.consult(queue, acknowledge).await,
         }
     }
 
     /// Sends an acknowledgement that may kill messages. It lets a change that waits for letters go first.
+    #[boxed]
     async fn acknowledge_failures(
         &self,
         request: Acknowledge,
@@ -81,6 +84,7 @@ impl Deliveries {
     }
 
     /// Finishes delivered messages that have outlived their retention. Below level 5 they count as accepted.
+    #[boxed]
     pub async fn expire(&self, queue: &GroupName, tokens: Vec<Token>) -> Result<(), GroupError> {
         if self.queues.has_exits() {
             return self

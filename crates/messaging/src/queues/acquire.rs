@@ -13,6 +13,7 @@ use crate::coordinators::error::Denial;
 use crate::read::{Reader, any_changed};
 use crate::{FetchError, From, GroupError};
 use pilgrimage_core::record::{Batch, StoredRecord};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName, TopicPartition};
 use pilgrimage_engine::queue::{Settings, Token};
 use pilgrimage_node::coordinator::Lost;
@@ -94,6 +95,7 @@ impl Deliveries {
     }
 
     /// The record at this position, unless it is gone.
+    #[boxed]
     pub async fn record_at(
         &self,
         topic: &TopicName,
@@ -142,6 +144,7 @@ impl Deliveries {
     }
 
     /// As [`acquire`](Self::acquire), for any receiver.
+    #[boxed]
     pub async fn acquire_with(
         &self,
         queue: &GroupName,

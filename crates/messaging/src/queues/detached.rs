@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Queues, find, refuse, store_whole};
 use crate::coordinators::question;
 use crate::{From, GroupError};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code, GroupName, TopicName};
 use pilgrimage_engine::group::Offsets;
 use pilgrimage_engine::queue::Position;
@@ -59,6 +60,7 @@ impl Queues {
     }
 
     /// Refuses to give a queue these topics if a cancelled message could then be delivered. New ones begin at `start`.
+    #[boxed]
     pub async fn check_topic_change(
         &self,
         queue: &GroupName,

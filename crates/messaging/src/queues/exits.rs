@@ -11,6 +11,7 @@ use crate::coordinators::{Question, question};
 use crate::topics::letters::{CopyWait, drain};
 use crate::topics::sqs::ExpireBacklog;
 use crate::{FetchError, GroupError};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName, Partition, Timestamp, TopicName};
 use pilgrimage_engine::queue::{Exits, Extent, Position, Refusal, Settings, Uncopied};
 use pilgrimage_node::coordinator::{Desk, Subject};
@@ -162,6 +163,7 @@ impl Queues {
     }
 
     /// Creates or changes a queue, and returns whether it is new. None if it is not as the request expects.
+    #[boxed]
     pub(super) async fn apply_settings(
         &self,
         request: Configure,
@@ -171,7 +173,7 @@ impl Queues {
             && let Ok(current) = self.queue_settings(&queue[0]).await
         {
             for removed in &current.topics - &request.settings.topics {
-                Box::pin(self.topics.report_bounds(&removed, &queue)).await;
+                self.topics.report_bounds(&removed, &queue).await;
             }
         }
         let (topics, is_plain) = (request.settings.topics.clone(), request.only_make);
@@ -195,12 +197,10 @@ impl Queues {
     ) -> Result<(), GroupError> {
         let topics = BTreeSet::from_iter(positions.iter().map(|at| at.topic));
         for topic in self.node.names(topics.into_iter()).into_values() {
-            Box::pin(self.check_reminder_reset(queue, &topic, &positions)).await?;
-            Box::pin(
-                self.topics
-                    .report_bounds(&topic, std::slice::from_ref(queue)),
-            )
-            .await;
+            self.check_reminder_reset(queue, &topic, &positions).await?;
+            self.topics
+                .report_bounds(&topic, std::slice::from_ref(queue))
+                .await;
         }
         let request = ResetQueue {
             queue: queue.clone(),
@@ -210,6 +210,7 @@ impl Queues {
     }
 
     /// Waits until the queue's dead letters are copied, or fails as its deletion would. A missing queue has none.
+    #[boxed]
     pub async fn await_letters(&self, queue: &GroupName) -> Result<(), GroupError> {
         let mut wait = CopyWait::new();
         loop {
@@ -233,6 +234,7 @@ impl Queues {
     }
 
     /// As [`delete_queue`](Self::delete_queue). With `force`, uncopied letters are deleted too.
+    #[boxed]
     pub async fn delete_queue_with(
         &self,
         queue: &GroupName,
@@ -330,6 +332,7 @@ impl Queues {
     }
 
     /// How messages have left the queue, and its uncopied letters. None below level 5.
+    #[boxed]
     pub async fn exits(&self, queue: &GroupName) -> Result<Option<(Exits, Uncopied)>, GroupError> {
         match self.has_exits() {
             true => self

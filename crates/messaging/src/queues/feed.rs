@@ -17,6 +17,7 @@ use super::{Configure, Message, Queues, Reserve};
 use crate::budget::Share;
 use crate::read::any_changed;
 use crate::{From, GroupError, TopicError};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code, GroupName, Offset, Partition, TopicId};
 use pilgrimage_engine::queue::{Position, Settings};
 
@@ -187,6 +188,7 @@ impl Feed {
 
 impl Queues {
     /// As [`put_queue`](Self::put_queue), but creates no topic, and writes nothing if the queue has these settings.
+    #[boxed]
     pub async fn ensure_queue(
         &self,
         queue: &GroupName,

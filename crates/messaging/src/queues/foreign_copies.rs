@@ -9,6 +9,7 @@ use super::{DescribeQueue, MessageReader, find};
 use crate::GroupError;
 use crate::coordinators::question;
 use pilgrimage_core::record::StoredRecord;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName, Offset, TopicName};
 use pilgrimage_engine::queue::{Position, Read};
 
@@ -34,6 +35,7 @@ pub(super) fn can_replace(messages: &MessageReader) -> bool {
 }
 
 /// The offsets of the copies whose originals the queue has certainly finished. In doubt, it gets a duplicate.
+#[boxed]
 pub(super) async fn redundant(
     messages: &MessageReader,
     queue: &GroupName,

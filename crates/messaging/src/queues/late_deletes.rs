@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{Acknowledge, Deliveries, find, store_whole};
 use crate::GroupError;
 use crate::coordinators::question;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName};
 use pilgrimage_engine::queue::{Action, LockLost, Token};
 
@@ -59,6 +60,7 @@ question!(FindAccepted, "/queue/accepted", bool, |asked, desk| {
 
 impl Deliveries {
     /// Whether a delivery is known to have been accepted. It is not below cluster level 5, or without a coordinator.
+    #[boxed]
     pub async fn was_accepted(&self, queue: &GroupName, token: Token) -> bool {
         if !self.node.allows(Capability::SqsRedrive) {
             return false;
@@ -77,6 +79,7 @@ impl Deliveries {
     }
 
     /// As [`acknowledge`](Self::acknowledge), but an expired lock is lost even if its message was not delivered again.
+    #[boxed]
     pub async fn acknowledge_in_time(
         &self,
         queue: &GroupName,

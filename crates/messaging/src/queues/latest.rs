@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::{MessageReader, Queues, find};
 use crate::GroupError;
 use crate::coordinators::question;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName};
 use pilgrimage_engine::queue::{Reservation, Token};
 
@@ -58,6 +59,7 @@ question!(ReadState, "/queue/state", State, |asked, desk| {
 
 impl Queues {
     /// Whether the queue has `latest_per_key`, and a warning if it is full.
+    #[boxed]
     pub async fn queue_details(
         &self,
         queue: &GroupName,
@@ -83,6 +85,7 @@ impl MessageReader {
 
     /// Applies the replacements that were written before this call. Without `latest_per_key`, it only continues the
     /// index of parked messages.
+    #[boxed]
     pub async fn apply_replacements(
         &self,
         queue: &GroupName,

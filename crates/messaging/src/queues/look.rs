@@ -109,7 +109,8 @@ impl MessageReader {
             }
         }
         if reads.iter().any(finds_replacements) {
-            Box::pin(self.drop_replaced_elsewhere(reads, &records, &mut found)).await;
+            self.drop_replaced_elsewhere(reads, &records, &mut found)
+                .await;
         }
         (found, retained_from, key_tails, records)
     }
@@ -317,13 +318,8 @@ impl MessageReader {
             }
         }
         if !replacements.is_empty() {
-            let redundant = Box::pin(foreign_copies::redundant(
-                self,
-                queue,
-                (topic, read),
-                &replacements,
-            ))
-            .await;
+            let redundant =
+                foreign_copies::redundant(self, queue, (topic, read), &replacements).await;
             messages.retain(|it| !redundant.contains(&it.offset));
             records.retain(|it| !redundant.contains(&it.offset));
         }

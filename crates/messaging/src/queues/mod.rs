@@ -45,6 +45,7 @@ use super::{From, GroupError};
 use crate::coordinators::Coordinators;
 use crate::read::Reader;
 use crate::topics::Topics;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning::{self, RarePath};
 use pilgrimage_core::types::{
     Capability, GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName, limits,
@@ -585,10 +586,11 @@ impl Queues {
             )));
         }
         if !only_make {
-            Box::pin(self.check_topic_change(queue, &settings.topics, start)).await?;
+            self.check_topic_change(queue, &settings.topics, start)
+                .await?;
         }
         let names = Vec::from_iter(&settings.topics);
-        let missing = Box::pin(self.topics.plan_missing(&names)).await?;
+        let missing = self.topics.plan_missing(&names).await?;
         if let (From::Offset(asked @ Offset(1..)), Some(topic)) = (start, missing.values().next()) {
             let (partition, end) = (topic.name_of(Partition(0)), Offset::ZERO);
             return Err(GroupError::Fetch(crate::FetchError::OutOfRange {
@@ -612,14 +614,15 @@ impl Queues {
             }
         }
         if !only_make {
-            Box::pin(self.check_reminder_settings(queue, settings, start, latest_per_key)).await?;
+            self.check_reminder_settings(queue, settings, start, latest_per_key)
+                .await?;
         }
         request.starts = starts;
         // The coordinator may refuse the settings, so it gets them before a topic is created, and then again to
         // follow the new topics.
         let mut first = None;
         if !only_make && !missing.is_empty() {
-            first = Box::pin(self.apply_settings(request.clone())).await?;
+            first = self.apply_settings(request.clone()).await?;
             if first.is_none() {
                 return Ok(None);
             }
@@ -629,7 +632,7 @@ impl Queues {
         for name in missing.keys() {
             self.topics.topic_for_produce(name).await?;
         }
-        let last = Box::pin(self.apply_settings(request)).await?;
+        let last = self.apply_settings(request).await?;
         Ok(first.or(last))
     }
 
@@ -652,6 +655,7 @@ impl Queues {
     }
 
     /// What a queue does and where it stands.
+    #[boxed]
     pub async fn describe_queue(&self, queue: &GroupName) -> Result<QueueDescription, GroupError> {
         self.message_reader.apply_replacements(queue, false).await?;
         let (settings, standings) = self.coordinated_state(queue).await?;

@@ -11,6 +11,7 @@ use super::look::Records;
 use super::reminder_topics::grown_at;
 use crate::FetchError;
 use crate::read::keys::{Search, partitions_of};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_engine::queue::{Found, Read};
 
 /// How long after a topic has grown a producer may still use its former partitions, in milliseconds. Kafka clients
@@ -22,6 +23,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 impl MessageReader {
     /// With `latest_per_key`, leaves out the messages that a record in their key's new partition replaces. A read fails
     /// if that is unknown.
+    #[boxed]
     pub(super) async fn drop_replaced_elsewhere(
         &self,
         reads: &[Read],

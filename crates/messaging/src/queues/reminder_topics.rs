@@ -11,6 +11,7 @@ use crate::topics::reminders::{has_one_key_form, mark_writes, misplaced_at, remi
 use crate::{From, GroupError};
 use pilgrimage_core::auth::directory;
 use pilgrimage_core::record::{StoredRecord, partition_for_key};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
     Capability, Code, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
 };
@@ -82,6 +83,7 @@ impl ReminderTopics {
     }
 
     /// Gives the keys of a topic with reminders one form, for a caller with `alter` on it.
+    #[boxed]
     pub async fn require_one_key_form(&self, topic: &TopicName) -> Result<(), TopicError> {
         let Some(id) = self.node.known_topic(topic).await?.map(|it| it.entry.id) else {
             return Ok(());
@@ -164,6 +166,7 @@ impl ReminderTopics {
     }
 
     /// Refuses a start at which a new consumer with `latest_per_key` could miss cancellations.
+    #[boxed]
     pub async fn check_start(&self, topic: &TopicName, start: From) -> Result<(), GroupError> {
         let topic = self.node.existing_topic(topic).await?;
         self.check_not_split_by_sqs(&topic)?;
@@ -197,6 +200,7 @@ pub(super) fn grown_at(topic: &Topic) -> Option<Timestamp> {
 
 impl Queues {
     /// Refuses settings under which a topic that comes under `latest_per_key` could miss cancellations.
+    #[boxed]
     pub(super) async fn check_reminder_settings(
         &self,
         queue: &GroupName,
@@ -237,6 +241,7 @@ impl Queues {
     }
 
     /// The same for a reset.
+    #[boxed]
     pub(super) async fn check_reminder_reset(
         &self,
         queue: &GroupName,

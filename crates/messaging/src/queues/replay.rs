@@ -9,6 +9,7 @@ use super::exits::check_copied;
 use super::{Queues, find, store_whole};
 use crate::coordinators::question;
 use crate::{From, GroupError};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Partition, TopicName};
 use pilgrimage_engine::queue::{Extent, Position, Token};
 
@@ -47,6 +48,7 @@ question!(
 
 impl Queues {
     /// Lets the queue deliver the messages of these topics again, beginning at `from`.
+    #[boxed]
     pub async fn rewind(
         &self,
         queue: &GroupName,
@@ -65,7 +67,7 @@ impl Queues {
                     offset: self.reader.resolve(name, partition, from).await?,
                 });
             }
-            Box::pin(self.check_reminder_reset(queue, name, &positions)).await?;
+            self.check_reminder_reset(queue, name, &positions).await?;
         }
         self.after_letters(queue, Rewind(queue.clone(), positions))
             .await

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{Fetched, Reader, Source};
 use crate::FetchError;
 use pilgrimage_core::record::with_records;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{FetchPosition, Offset, Partition, ReadReplica, TopicName};
 use pilgrimage_node::partition::PartitionHandle;
 
@@ -41,6 +42,7 @@ impl Source {
 
 impl Reader {
     /// The end that the lag of a group at `next` counts to: `stable`, less a gap just before it.
+    #[boxed]
     pub(super) async fn end_for_group(
         &self,
         handle: &PartitionHandle,

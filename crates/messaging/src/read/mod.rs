@@ -35,6 +35,7 @@ use super::topics::SETTLING;
 use crate::budget::{Budgets, Decompression, ReadBudget};
 use crate::coordinators::Coordinators;
 use pilgrimage_core::record::Header;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
     Durability, FetchPosition, LeaderEpoch, Offset, Partition, Timestamp, TopicName, TopicPartition,
 };
@@ -373,7 +374,7 @@ impl Reader {
         }
         if end <= from && from <= handle.reader().high_watermark() {
             if !self.node.contact().is_current()
-                && let Err(error) = Box::pin(self.confirm_unless_alone(handle)).await?
+                && let Err(error) = self.confirm_unless_alone(handle).await?
             {
                 return Ok(Err(error.into()));
             }
@@ -393,6 +394,7 @@ impl Reader {
     }
 
     /// R3: confirms that no other replica leads by now, unless there is none.
+    #[boxed]
     async fn confirm_unless_alone(
         &self,
         handle: &PartitionHandle,
@@ -489,6 +491,7 @@ impl Reader {
     }
 
     /// First readable offset and high watermark of a partition.
+    #[boxed]
     pub async fn bounds(
         &self,
         topic: &TopicName,
@@ -500,6 +503,7 @@ impl Reader {
 
     /// As [`bounds`](Self::bounds), for who acts on the end: it covers all that was acknowledged before the call,
     /// whoever has led since (PROTOCOL H4, R2).
+    #[boxed]
     pub async fn confirmed_bounds(
         &self,
         topic: &TopicName,
@@ -544,7 +548,7 @@ impl Reader {
         let end = self.coordinators.stable_end(handle, Offset(u64::MAX)).await;
         let (start, end) = (handle.start(), end.map_err(|_| NotLeader::default())?);
         let end = match next {
-            Some(next) => Box::pin(self.end_for_group(handle, next, end)).await,
+            Some(next) => self.end_for_group(handle, next, end).await,
             None => end,
         };
         let next = next.map(|next| next.max(start)).filter(|next| *next < end);

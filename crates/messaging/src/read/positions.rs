@@ -15,6 +15,7 @@ use super::Reader;
 use crate::FetchError;
 use crate::budget::Holder;
 use pilgrimage_core::record::{Batch, StoredRecord};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{BrokerId, Code, Offset, Partition, TopicName};
 use pilgrimage_metadata::{Applied, Command};
 use pilgrimage_node::node::Topic;
@@ -78,6 +79,7 @@ pub enum ConsumeError {
 
 impl Reader {
     /// The same for a group that reads on `broker`: it may be another node of the cluster.
+    #[boxed]
     pub async fn consume_as(
         &self,
         reader: &BrokerId,

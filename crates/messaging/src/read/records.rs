@@ -6,6 +6,7 @@ use super::Reader;
 use crate::FetchError;
 use crate::budget::record_memory;
 use pilgrimage_core::record::{Batch, StoredRecord};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{FetchPosition, Offset, Partition, TopicName, TopicPartition};
 use pilgrimage_storage::ReadError;
 
@@ -15,6 +16,7 @@ const DECODED_BYTES: usize = 4 * 1024 * 1024;
 impl Reader {
     /// Some records from `at` on, in batches of about so many bytes, and where the next ones are. There is at
     /// least one, unless the partition has none from there on.
+    #[boxed]
     pub async fn records_from(
         self: &Arc<Self>,
         topic: &TopicName,

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::Reader;
 use pilgrimage_core::record::{Header, cut_at};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Offset};
 use pilgrimage_node::partition::PartitionHandle;
 use pilgrimage_storage::ReadError;
@@ -31,10 +32,11 @@ impl Reader {
     /// Without a quorum it serves what it has.
     pub(super) async fn learn_missed_trims(&self, handle: &PartitionHandle) {
         if !self.node.contact().is_current() && self.node.allows(Capability::FinalTrims) {
-            Box::pin(self.catch_up(handle)).await;
+            self.catch_up(handle).await;
         }
     }
 
+    #[boxed]
     async fn catch_up(&self, handle: &PartitionHandle) {
         let view = self.node.view();
         let record = view.partition(handle.reader().topic_id(), handle.name().partition);
@@ -46,6 +48,7 @@ impl Reader {
     }
 
     /// Waits briefly for a read index, and returns whether this node has applied one.
+    #[boxed]
     pub(crate) async fn catch_up_metadata(&self) -> bool {
         let failed_at = *self.catch_ups.failed_at();
         if failed_at.is_some_and(|at| at.elapsed() <= CATCH_UP_BACKOFF) {

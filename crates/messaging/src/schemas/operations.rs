@@ -3,6 +3,7 @@
 
 use super::key_schemas::{check_deletion, decides_key_ids};
 use super::{Schemas, Stored, is_bound};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_metadata::Catalog;
 use pilgrimage_schema::Registry;
 use pilgrimage_schema::registry::{Load, Requested};
@@ -17,6 +18,7 @@ pub fn scope(subject: Option<&str>) -> Result<SubjectName, RegistryError> {
 /// The schema registry. A subject in a context is written `:.context:name`.
 impl Schemas {
     /// Registers a schema, or finds that it is registered.
+    #[boxed]
     pub async fn register_requested(
         &self,
         request: Requested,
@@ -48,6 +50,7 @@ impl Schemas {
     }
 
     /// Deletes all versions of a subject, and returns their numbers.
+    #[boxed]
     pub async fn delete_subject(
         &self,
         subject: &str,
@@ -74,6 +77,7 @@ impl Schemas {
     }
 
     /// Deletes one version, and returns its number.
+    #[boxed]
     pub async fn delete_schema_version(
         &self,
         subject: &str,

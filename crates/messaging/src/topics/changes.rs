@@ -6,6 +6,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::{TopicDescription, Topics};
+use pilgrimage_core::tasks::boxed;
 
 use crate::ProduceError;
 use crate::objects::{Purpose, Reserved};
@@ -82,7 +83,7 @@ impl Topics {
     pub(crate) async fn would_create(&self, name: &TopicName) -> Result<bool, TopicError> {
         let may_be_new =
             self.node.options().auto_create_topics && self.node.find_topic(name).is_none();
-        Ok(may_be_new && Box::pin(self.node.known_topic(name)).await?.is_none())
+        Ok(may_be_new && self.node.known_topic(name).await?.is_none())
     }
 
     /// Creates the topic if it is missing and a write would create it.
@@ -92,6 +93,7 @@ impl Topics {
 
     /// The topic, created if need be and allowed. Never one that the broker keeps its own state in, whoever
     /// asks: a record that is not its own would be the end of that state.
+    #[boxed]
     pub(crate) async fn topic_for_produce(
         &self,
         name: &TopicName,
@@ -222,6 +224,7 @@ impl Topics {
     }
 
     /// As [`put_topic`](Self::put_topic), for internal topics too.
+    #[boxed]
     pub(crate) async fn put_any_topic(
         &self,
         name: &TopicName,
@@ -339,6 +342,7 @@ impl Topics {
     }
 
     /// As [`apply_patch`](Self::apply_patch), with `alongside`. An empty patch is not proposed.
+    #[boxed]
     pub async fn apply_patch_and(
         &self,
         name: &TopicName,
@@ -362,7 +366,7 @@ impl Topics {
         let cleanup = cleanup_to_propose(name, &patch.cleanup)?;
         let tier = self.tier_to_propose(name, &patch.tier).await?;
         if let Some(partitions) = patch.settings.partitions {
-            Box::pin(self.check_growth(name, partitions)).await?;
+            self.check_growth(name, partitions).await?;
         }
         let alter = Command::AlterTopic {
             name: name.clone(),
@@ -386,7 +390,8 @@ impl Topics {
     ) -> Result<(), TopicError> {
         let reserved = Box::pin(self.reserve(name, &change, Purpose::New)).await?;
         if let Some(retention_ms) = patch.settings.retention_ms {
-            Box::pin(self.expire_before_extension(change.topic, retention_ms)).await?;
+            self.expire_before_extension(change.topic, retention_ms)
+                .await?;
         }
         let changed = Box::pin(self.propose(change, entry, reserved)).await;
         changed.map_err(|error| failure(name, error))?;
@@ -404,9 +409,10 @@ impl Topics {
     }
 
     /// As [`delete_topic`](Self::delete_topic). With `force`, it does not wait for letters.
+    #[boxed]
     pub async fn delete_topic_with(&self, name: &TopicName, force: bool) -> Result<(), TopicError> {
         let topic = self.node.existing_topic(name).await?;
-        Box::pin(self.release_queues(name, topic.entry.id, force)).await?;
+        self.release_queues(name, topic.entry.id, force).await?;
         let delete = Command::DeleteTopic {
             name: name.clone(),
             id: topic.entry.id,

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Topics;
 use crate::coordinators::question;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
     Capability, GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName,
 };
@@ -163,6 +164,7 @@ impl Topics {
     }
 
     /// Has the queues of a topic count what they will lose with it, and copy their letters unless it is forced.
+    #[boxed]
     pub(super) async fn release_queues(
         &self,
         name: &TopicName,
@@ -189,6 +191,7 @@ impl Topics {
     }
 
     /// Tells queues how many of a topic's messages they have not seen. A failure only makes their counts inexact.
+    #[boxed]
     pub(crate) async fn report_bounds(&self, name: &TopicName, queues: &[GroupName]) {
         if !self.node.allows(Capability::QueueExits) {
             return;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::Topics;
 use super::changes::refusal;
 use crate::objects::Purpose;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Partition, TopicConfigPatch, TopicName};
 use pilgrimage_metadata::{ApplyError, Rejected, ReplicaChange, TopicChange, View};
 use pilgrimage_node::node::{Topic, TopicError};
@@ -36,6 +37,7 @@ impl Topics {
 
     /// Checks that writes to all of `names` would find or create their topics. Returns those that are missing as they
     /// would be created, without replicas on this node. Their memory stays reserved for a few seconds.
+    #[boxed]
     pub async fn plan_missing(
         &self,
         names: &[&TopicName],
@@ -54,7 +56,9 @@ impl Topics {
         for name in missing {
             let after = (self.view_with(&view, name, &TopicConfigPatch::default())).await?;
             let objects = &self.coordinators.objects;
-            Box::pin(objects.reserve_topic(name, (&view, &after), Purpose::New)).await?;
+            objects
+                .reserve_topic(name, (&view, &after), Purpose::New)
+                .await?;
             view = after;
             planned
                 .extend(Topic::planned(&view, name).map(|topic| (name.clone(), Arc::new(topic))));
@@ -82,6 +86,7 @@ impl Topics {
     }
 
     /// Checks that a topic can get these settings, and returns the moves that would then be refused, with the reasons.
+    #[boxed]
     pub async fn check_alteration(
         &self,
         name: &TopicName,

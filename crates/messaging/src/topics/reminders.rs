@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{TopicDescription, Topics};
 use crate::coordinators::question;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
     Capability, GroupName, InvalidSettings, Offset, Partition, Timestamp, TopicConfigPatch,
     TopicId, TopicName,
@@ -71,6 +72,7 @@ question!(
 
 impl Topics {
     /// Adds partitions, whatever queues consume the topic. `patch` may change nothing else.
+    #[boxed]
     pub async fn force_growth(
         &self,
         name: &TopicName,
@@ -101,6 +103,7 @@ impl Topics {
     }
 
     /// Refuses more partitions while the topic has pending reminders or is a FIFO queue. Tombstones would miss their keys.
+    #[boxed]
     pub(super) async fn check_growth(
         &self,
         name: &TopicName,

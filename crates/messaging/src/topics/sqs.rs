@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Topics;
 use super::reminders::has_one_key_form;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Timestamp, TimestampType, TopicId, TopicName};
 use pilgrimage_metadata::{Catalog, CatalogEntry, TopicEntry, data_keys};
 use pilgrimage_node::node::{CatalogError, Node, TopicError};
@@ -76,6 +77,7 @@ impl Topics {
 
     /// An SQS message expires only when a receive reaches it, so a longer retention would bring it back. If this fails,
     /// the change must be refused.
+    #[boxed]
     pub(super) async fn expire_before_extension(
         &self,
         topic: TopicId,
@@ -158,7 +160,7 @@ impl SqsStore<'_> {
     /// Another node may just have raised the retention, so nothing expires unless the quorum confirms it.
     pub async fn confirmed_expiry(self, topic: TopicId, oldest: Timestamp) -> Option<Timestamp> {
         self.expiry(topic, oldest)?;
-        let (_, is_confirmed) = Box::pin(self.0.confirmed_catalog()).await;
+        let (_, is_confirmed) = self.0.confirmed_catalog().await;
         self.expiry(topic, oldest).filter(|_| is_confirmed)
     }
 

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Topics;
 use pilgrimage_core::replication::TrimmedOn;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName, LeaderEpoch, Offset, Partition, TopicName};
 use pilgrimage_engine::queue::Extent;
 use pilgrimage_metadata::ApplyError;
@@ -74,6 +75,7 @@ impl Topics {
     }
 
     /// Stores the trims of these topics in the object store, if it has their records. Until then they are not final.
+    #[boxed]
     pub async fn save_trims(&self, topics: &[TopicName]) -> Result<(), TopicError> {
         let view = self.node.view();
         let is_tiered = |name| {
@@ -110,6 +112,7 @@ impl Topics {
         self.trim_at_leader(&topic, partition, before).await
     }
 
+    #[boxed]
     async fn trim_at_leader(
         &self,
         topic: &Arc<Topic>,

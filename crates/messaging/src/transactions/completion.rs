@@ -14,6 +14,7 @@ use super::requests::{Decided, Done, Finish, finish};
 use crate::write::owned;
 use crate::{GroupError, ProduceError};
 use pilgrimage_core::record::{Batch, Mark, PartOf};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Acks, Offset, Partition, TopicId};
 use pilgrimage_node::coordinator::{Coordinator, TransactionAppend};
 use pilgrimage_node::node::{Node, Topic, TopicError};
@@ -76,6 +77,7 @@ impl Transactions {
 
     /// Appends what a decided transaction is to append, and tells where each batch went. A topic that
     /// was deleted meanwhile takes its records with it.
+    #[boxed]
     pub async fn append_all_of(
         &self,
         appends: &[TransactionAppend],

@@ -12,6 +12,7 @@ use crate::write::batching::{self, Spread};
 use crate::write::rehearse::check_first_append;
 use crate::write::validate::RecordLimit;
 use crate::{GroupError, Once, ProduceError};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Acks, Partition, Timestamp, TopicName, limits};
 use pilgrimage_node::coordinator::TransactionAppend;
 use pilgrimage_node::node::{Topic, TopicError};
@@ -51,13 +52,14 @@ impl Transactions {
         if !draft.storing.are_copies && draft.topics.keys().any(is_missing) {
             // A first pass creates nothing, so that a refusal for one topic leaves no other behind.
             let names = Vec::from_iter(draft.topics.keys().copied());
-            let planned = Box::pin(self.topics.plan_missing(&names)).await?;
-            Box::pin(self.draft_with(id, draft, &planned)).await?;
+            let planned = self.topics.plan_missing(&names).await?;
+            self.draft_with(id, draft, &planned).await?;
         }
         self.draft_with(id, draft, &BTreeMap::new()).await
     }
 
     /// Builds the batches, where `planned` topics stand in for missing ones.
+    #[boxed]
     async fn draft_with(
         &self,
         id: u128,

@@ -35,6 +35,7 @@ use crate::groups::Groups;
 use crate::topics::Topics;
 use crate::write::Writer;
 use pilgrimage_core::record::{Record, TraceContext};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Partition, TopicName};
 use pilgrimage_engine::queue::{Action, Token};
 use pilgrimage_node::node::Node;
@@ -111,6 +112,7 @@ impl Transactions {
 
     /// As `Broker::transact`, and stores the records with their request's trace context. With
     /// `compress` they are stored compressed, even in topics that do not ask for it.
+    #[boxed]
     pub async fn transact_with(
         &self,
         request: &TransactionRequest,

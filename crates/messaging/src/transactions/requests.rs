@@ -13,6 +13,7 @@ use crate::coordinators::error::Denial;
 use crate::coordinators::question;
 use crate::groups::requests::Commit;
 use crate::queues::{Acknowledge, find};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::group::Offsets;
 use pilgrimage_engine::queue::Undecided;
@@ -183,6 +184,7 @@ question!(
 
 impl Transactions {
     /// Has a coordinator decide a drafted transaction. Returns the decision, which may be that of an earlier attempt.
+    #[boxed]
     pub async fn decide(
         &self,
         coordinator: &GroupName,

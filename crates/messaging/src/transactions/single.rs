@@ -10,6 +10,7 @@ use super::{Storing, Transactions};
 use crate::{GroupError, Once};
 use pilgrimage_api::v1::Addressed;
 use pilgrimage_core::record::Fingerprint;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Partition, TopicName};
 
 impl Transactions {
@@ -17,6 +18,7 @@ impl Transactions {
     ///
     /// The same `key` and records give the same id, so a partition recognises them even if a restore has lost the
     /// decision. Clients must not be able to guess the key.
+    #[boxed]
     pub async fn draft_existing(
         &self,
         topic: &TopicName,

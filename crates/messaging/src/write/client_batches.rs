@@ -12,6 +12,7 @@ use crate::ProduceError;
 use pilgrimage_core::record::{
     Batch, Codec, Fingerprint, Key, hash_key, largest_compressed_in, partition_for_key,
 };
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
     Compression, Partition, Timestamp, TopicName, TopicPartition, TopicSettings, limits,
 };
@@ -20,6 +21,7 @@ use pilgrimage_node::partition::{AppendError, AppendRequest, Appended, SequenceE
 
 impl Writer {
     /// Refuses what the empty partitions of a missing topic would, before it is created.
+    #[boxed]
     async fn check_first_batches(
         &self,
         name: &TopicName,
@@ -153,7 +155,7 @@ impl Writer {
             return Err(too_large());
         }
         if let Some(sent) = &unchecked {
-            Box::pin(self.check_first_batches(name, partition, sent, how)).await?;
+            self.check_first_batches(name, partition, sent, how).await?;
         }
         let topic = self.topics.topic_for_produce(name).await?;
         // Another request may have created it meanwhile, as a compacted topic.

@@ -13,6 +13,7 @@ use pilgrimage_core::auth::Scope;
 use pilgrimage_core::record::{
     Extension, Fingerprint, Key, Producer, Record, Sent, TraceContext, hash_key,
 };
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
     Acks, Offset, Outcome, Partition, Timestamp, TopicName, TopicPartition, limits,
 };
@@ -227,6 +228,7 @@ impl Writer {
     }
 
     /// An identity for a producer that counts what it sends: nobody else has it, in the life of the cluster.
+    #[boxed]
     pub async fn new_producer(&self) -> Result<Producer, TopicError> {
         match self.node.store().apply(Command::RegisterProducer).await {
             Ok(Applied::ProducerRegistered { id }) => Ok(Producer {

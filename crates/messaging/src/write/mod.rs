@@ -36,6 +36,7 @@ use crate::enforcement::Enforcement;
 use crate::objects::nearly_reached;
 use crate::topics::Topics;
 use pilgrimage_core::record::{Batch, Header, Mark, Record, TransactionTag};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::memory::Pressure;
 use pilgrimage_core::types::{
     Acks, Offset, Partition, Timestamp, TimestampType, TopicName, TopicPatch, limits,
@@ -153,11 +154,11 @@ impl Writer {
         self.check_space_anywhere()?;
         let known = self.node.known_topic(topic).await?;
         if known.is_none() {
-            Box::pin(self.check_first_write(topic, &records, how)).await?;
+            self.check_first_write(topic, &records, how).await?;
         }
         let topic = match known {
             Some(known) if !topic.is_internal() => known,
-            _ => Box::pin(self.topics.topic_for_produce(topic)).await?,
+            _ => self.topics.topic_for_produce(topic).await?,
         };
         if was_missing && let Some(refusal) = missing_key(&topic, &records) {
             return Err(refusal);
@@ -206,7 +207,7 @@ impl Writer {
                 ((partition, AppendRequest { batches, expected }), indexes)
             })
             .unzip();
-        let appended = retry.conclude(Box::pin(self.append_all(&topic, requests, acks)).await);
+        let appended = retry.conclude(self.append_all(&topic, requests, acks).await);
         self.note_key(&topic, key, appended.as_ref().err());
         for (appended, indexes) in appended?.into_iter().zip(indexes) {
             let (partition, Some(batch)) = (appended.0, appended.1.first()) else {
@@ -227,6 +228,7 @@ impl Writer {
 
     /// Appends the broker's own records to an internal topic, which the public methods refuse. A missing one is created
     /// with `settings`.
+    #[boxed]
     pub async fn append_internal(
         &self,
         topic: &TopicName,
@@ -234,7 +236,7 @@ impl Writer {
         records: &[(Option<Partition>, Record)],
     ) -> Result<(), ProduceError> {
         if self.node.find_topic(topic).is_none() {
-            match Box::pin(self.topics.put_any_topic(topic, &settings.into())).await {
+            match self.topics.put_any_topic(topic, &settings.into()).await {
                 Ok(_) | Err(TopicError::Exists(_)) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -263,6 +265,7 @@ pub(super) fn owned(batch: Batch) -> BytesMut {
 type PartitionAppended = (Partition, Vec<Appended>);
 
 impl Writer {
+    #[boxed]
     async fn append_all(
         &self,
         topic: &Arc<Topic>,
@@ -308,10 +311,11 @@ impl Writer {
                 .await?);
         }
         // Boxed, like the other rare branches: the future of every request is as large as its largest branch.
-        Box::pin(self.append_routed(topic, partition, request, acks)).await
+        self.append_routed(topic, partition, request, acks).await
     }
 
     /// Waits for the partition's leader, and forwards to it unless it is this node.
+    #[boxed]
     async fn append_routed(
         &self,
         topic: &Arc<Topic>,
@@ -434,7 +438,7 @@ impl Writer {
     ) -> Result<Vec<Appended>, AppendError> {
         let appended = enqueued.wait(handle.name()).await;
         if let Err(AppendError::OffsetMismatch { .. }) = &appended
-            && !matches!(Box::pin(self.node.confirm_end(handle)).await, Ok(Ok(())))
+            && !matches!(self.node.confirm_end(handle).await, Ok(Ok(())))
         {
             // R2: where a log ends that another node leads by now says nothing of the partition.
             let partition = handle.name().clone();

@@ -4,6 +4,7 @@ use super::batching::{self, Spread};
 use super::{Once, Produce, Writer, validate};
 use crate::ProduceError;
 use pilgrimage_api::v1::Addressed;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Acks, Offset, Partition, TopicName, TopicPartition};
 use pilgrimage_node::node::{Topic, TopicError};
 use pilgrimage_node::partition::AppendError;
@@ -55,6 +56,7 @@ pub(super) fn check_expects_empty(
 
 impl Writer {
     /// Checks a write to a missing topic, so that a refused one does not create it.
+    #[boxed]
     pub(super) async fn check_first_write(
         &self,
         name: &TopicName,
@@ -78,6 +80,7 @@ impl Writer {
     }
 
     /// Checks that the topic would take the records now. If `creates`, a missing topic is created as by a write.
+    #[boxed]
     pub async fn rehearse(
         &self,
         name: &TopicName,

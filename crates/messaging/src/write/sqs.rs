@@ -5,11 +5,13 @@ use super::validate::RecordLimit;
 use super::{Placed, Produce, Writer, owned, validate};
 use crate::ProduceError;
 use pilgrimage_core::record::{BatchBuilder, Extension, Key, Producer, Record};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Acks, Partition, TopicName};
 use pilgrimage_node::partition::{ASKS, AppendRequest};
 
 impl Writer {
     /// Whether a message with this identity was sent in the last five minutes.
+    #[boxed]
     pub async fn knows_sqs(&self, name: &TopicName, identity: &str) -> Result<bool, ProduceError> {
         let topic = self.node.existing_topic(name).await?;
         let key = Key::deduplicating(identity, self.node.now());
@@ -19,6 +21,7 @@ impl Writer {
 
     /// Appends records with headers of any size. With `identities`, they go to partition 0 in order, and one whose
     /// identity was sent in the last five minutes only gets the position of the first.
+    #[boxed]
     pub async fn produce_sqs(
         &self,
         name: &TopicName,

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::rpc::ask;
 use super::{Node, TopicError};
 use pilgrimage_core::auth::AuthError;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code};
 use pilgrimage_metadata::{ApplyError, Catalog, CatalogEdit, CatalogEntry};
 
@@ -70,16 +71,18 @@ impl Node {
 
     /// As [`allows`](Self::allows), but sees an upgrade that another node finalized a moment ago.
     pub async fn allows_by_now(&self, capability: Capability) -> bool {
-        self.allows(capability) || Box::pin(self.latest_catalog()).await.allows(capability)
+        self.allows(capability) || self.latest_catalog().await.allows(capability)
     }
 
     /// The catalog with everything that any node has acknowledged; without a quorum, as this node knows it.
+    #[boxed]
     pub async fn latest_catalog(&self) -> Arc<Catalog> {
         self.confirm_within(CATCH_UP_TIMEOUT).await;
         self.store.catalog()
     }
 
     /// As [`latest_catalog`](Self::latest_catalog), and whether it is confirmed: if not, what it lacks may exist.
+    #[boxed]
     pub async fn confirmed_catalog(&self) -> (Arc<Catalog>, bool) {
         let is_confirmed = self.confirm_within(self.confirm_timeout()).await;
         (self.store.catalog(), is_confirmed)
@@ -115,23 +118,38 @@ impl Node {
         F: Future<Output = Result<(Vec<CatalogEntry>, T), E>>,
     {
         for _ in 0..EDIT_ATTEMPTS {
-            let caught_up = self.store.read_barrier().await;
-            caught_up.map_err(|_| CatalogError::from(ApplyError::NoLeader))?;
-            let catalog = self.store.catalog();
+            let catalog = self.catalog_to_edit().await?;
             let (writes, result) = decide(catalog.clone()).await?;
-            if writes.is_empty() {
-                return Ok(result);
-            }
-            if let Some(check) = self.catalog_check.get() {
-                let checked = check(&catalog, &writes).await;
-                checked.map_err(CatalogError::NoRoom)?;
-            }
-            let expected = (guard.to_owned(), catalog.get(guard).cloned());
-            let edited = self.store.edit_catalog(CatalogEdit { expected, writes });
-            if edited.await.map_err(CatalogError::from)? {
+            if writes.is_empty() || self.commit_edit(&catalog, guard, writes).await? {
                 return Ok(result);
             }
         }
         Err(CatalogError::Contended.into())
+    }
+
+    #[boxed]
+    async fn catalog_to_edit(&self) -> Result<Arc<Catalog>, CatalogError> {
+        let caught_up = self.store.read_barrier().await;
+        caught_up.map_err(|_| ApplyError::NoLeader)?;
+        Ok(self.store.catalog())
+    }
+
+    /// Returns false, and writes nothing, if `guard` has changed since `catalog`.
+    #[boxed]
+    async fn commit_edit(
+        &self,
+        catalog: &Catalog,
+        guard: &str,
+        writes: Vec<CatalogEntry>,
+    ) -> Result<bool, CatalogError> {
+        if let Some(check) = self.catalog_check.get() {
+            let checked = check(catalog, &writes).await;
+            checked.map_err(CatalogError::NoRoom)?;
+        }
+        let expected = (guard.to_owned(), catalog.get(guard).cloned());
+        Ok(self
+            .store
+            .edit_catalog(CatalogEdit { expected, writes })
+            .await?)
     }
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Node;
 use super::rpc::ask;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::NodeId;
 
 /// Longer than the controller takes to declare a node offline.
@@ -29,6 +30,7 @@ impl Node {
 
     /// Returns once every node has applied all that is committed now, or is offline. The error names a node that
     /// did neither in time.
+    #[boxed]
     pub async fn catch_up_all(&self) -> Result<(), String> {
         let view = self.view();
         let others = view.nodes().filter(|other| other.id != self.id());

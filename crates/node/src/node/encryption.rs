@@ -220,6 +220,7 @@ impl Node {
     }
 
     /// Creates the key for the secrets of subscriptions, schedules and access keys. Does nothing while encryption is off.
+    #[boxed]
     pub async fn create_secrets_key(&self) -> Result<(), EncryptionError> {
         let is_due = |catalog: &Catalog| {
             catalog.get(STATE).is_some() && catalog.get(SUBSCRIPTION_KEY).is_none()

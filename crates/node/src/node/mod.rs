@@ -43,6 +43,7 @@ pub use options::{ClusterOptions, ExtraOptions, Options, Scrub};
 pub(crate) use others::is_active;
 pub use others::name_of;
 pub use read_index::Round;
+pub use routing::Route;
 pub use routing::RouteError;
 pub use routing::Site;
 pub(crate) use shutdown_marker::{Past, is_whole, note_boot, note_break, note_older, replace_file};

@@ -18,6 +18,7 @@ use super::routing::RouteError;
 use super::rpc::NotLeader;
 use super::topics::Topic;
 use crate::partition::{PartitionHandle, Role};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::TopicName;
 use pilgrimage_metadata::{ApplyError, Store};
 
@@ -66,10 +67,11 @@ impl Node {
     pub async fn known_topic(&self, name: &TopicName) -> Result<Option<Arc<Topic>>, TopicError> {
         match self.find_topic(name) {
             Some(topic) => Ok(Some(topic)),
-            None => Box::pin(self.find_topic_after_round(name)).await,
+            None => self.find_topic_after_round(name).await,
         }
     }
 
+    #[boxed]
     async fn find_topic_after_round(
         &self,
         name: &TopicName,
@@ -111,6 +113,7 @@ impl Node {
     ///
     /// # Errors
     /// The outer one if another leads; the inner one if nobody can tell.
+    #[boxed]
     pub async fn confirm_end(
         &self,
         handle: &PartitionHandle,
@@ -124,6 +127,7 @@ impl Node {
     ///
     /// # Errors
     /// As there.
+    #[boxed]
     pub async fn confirm_by(
         &self,
         round: Round,

@@ -1,10 +1,12 @@
 //! Routes a request to the leader of its partition, on this node or another.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::{Either, select};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -13,9 +15,8 @@ use super::error::UnknownPartition;
 use super::rpc::{Ask, AskError, NotLeader, PartitionKey};
 use super::topics::Topic;
 use crate::partition::PartitionHandle;
-use pilgrimage_core::types::{
-    Code, LeaderEpoch, NodeId, Partition, PartitionRecord, TopicPartition,
-};
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{Code, NodeId, Partition, PartitionRecord, TopicPartition};
 use pilgrimage_metadata::View;
 
 /// Where a partition is led.
@@ -121,6 +122,16 @@ impl Node {
         if let Some(handle) = topic.leading(partition)? {
             return Ok(Site::Here(handle.clone()));
         }
+        self.await_site(topic, partition, deadline).await
+    }
+
+    #[boxed]
+    async fn await_site(
+        &self,
+        topic: &Arc<Topic>,
+        partition: Partition,
+        deadline: Instant,
+    ) -> Result<Site, RouteError> {
         let mut changes = self.settled();
         let mut topic = topic.clone();
         loop {
@@ -207,6 +218,7 @@ impl Node {
 
     /// Waits for as long as a former leader can be expected to respond. After a planned handover it stays in sync
     /// and its response is on the way, so a ping that it misses under load must not fail the request.
+    #[boxed]
     async fn await_former_leader(&self, key: PartitionKey, node: NodeId) {
         let in_sync = self.wait_while(key, |view, record| {
             record.isr.contains(&node) && view.node(node).is_some_and(|it| it.status.is_live())
@@ -229,79 +241,130 @@ impl Node {
         A: Ask<Answer = Result<T, NotLeader>>,
         F: Future<Output = Result<(T, Bytes), NotLeader>>,
     {
-        let deadline = Instant::now() + PATIENCE;
-        let key = PartitionKey {
-            topic: topic.entry.id,
-            partition,
-        };
-        let mut backoff = FIRST_BACKOFF;
+        let mut route = Route::new(self, topic, partition, A::REPEATABLE);
         loop {
-            let name = || topic.name_of(partition);
-            let answered = match self.site_until(topic, partition, deadline).await? {
-                Site::Here(handle) => here(handle).await,
+            let response = match route.site().await? {
+                Site::Here(handle) => here(handle).await.ok(),
                 Site::There(node) => {
-                    let question = ask(key);
-                    let asking = question.at(self.peering(), node, bytes);
-                    let abandoned = async {
-                        self.wait_while(key, |_, it| it.leader == Some(node)).await;
-                        if !A::REPEATABLE {
-                            Box::pin(self.await_former_leader(key, node)).await;
-                        }
-                    };
-                    let asked = tokio::select! {
-                        biased;
-                        asked = asking => asked,
-                        // A node that hangs is replaced long before its connection is given up.
-                        () = abandoned => {
-                            Err(AskError::Lost("another node has become the leader".into()))
-                        }
-                    };
-                    match asked {
-                        Ok((Ok(answer), bytes)) => Ok((answer, bytes)),
-                        Ok((Err(not_leader), _)) => Err(not_leader),
-                        Err(AskError::NotSent(reason)) if deadline <= Instant::now() => {
-                            return Err(RouteError::Unreachable {
-                                partition: name(),
-                                node: self.name_of(node),
-                                reason,
-                            });
-                        }
-                        // Nothing has happened yet: by the time it is asked again, another may lead.
-                        Err(AskError::NotSent(_)) => Err(NotLeader {
-                            leader: None,
-                            epoch: LeaderEpoch::default(),
-                        }),
-                        Err(AskError::Lost(_)) if A::REPEATABLE && Instant::now() < deadline => {
-                            Err(NotLeader {
-                                leader: None,
-                                epoch: LeaderEpoch::default(),
-                            })
-                        }
-                        Err(AskError::Lost(reason)) => {
-                            return Err(RouteError::ConnectionLost {
-                                partition: name(),
-                                node: self.name_of(node),
-                                reason,
-                            });
-                        }
-                    }
+                    let request = ask(route.key());
+                    let sent = route.send(node, request.at(self.peering(), node, bytes));
+                    sent.await?
+                        .and_then(|(response, bytes)| Some((response.ok()?, bytes)))
                 }
             };
-            match answered {
-                Ok(answered) => return Ok(answered),
-                Err(_) if deadline <= Instant::now() => {
-                    return Err(RouteError::NoLeader { partition: name() });
-                }
-                Err(_) => {}
-            }
-            let mut settled = self.settled();
-            settled.mark_unchanged();
-            match tokio::time::timeout(backoff, settled.changed()).await {
-                Ok(Ok(())) => backoff = FIRST_BACKOFF,
-                // The node is closing.
-                Ok(Err(_)) => tokio::time::sleep(MAX_BACKOFF).await,
-                Err(_) => backoff = MAX_BACKOFF.min(2 * backoff),
+            match response {
+                Some(response) => return Ok(response),
+                None => route.back_off().await?,
             }
         }
+    }
+}
+
+/// The attempts of one request to reach a partition's leader. It is not generic, so that it is compiled once.
+pub struct Route<'a> {
+    node: &'a Node,
+    topic: &'a Arc<Topic>,
+    partition: Partition,
+    is_idempotent: bool,
+    deadline: Instant,
+    backoff: Duration,
+}
+
+impl<'a> Route<'a> {
+    pub fn new(
+        node: &'a Node,
+        topic: &'a Arc<Topic>,
+        partition: Partition,
+        is_idempotent: bool,
+    ) -> Self {
+        Self {
+            node,
+            topic,
+            partition,
+            is_idempotent,
+            deadline: Instant::now() + PATIENCE,
+            backoff: FIRST_BACKOFF,
+        }
+    }
+
+    pub fn key(&self) -> PartitionKey {
+        PartitionKey {
+            topic: self.topic.entry.id,
+            partition: self.partition,
+        }
+    }
+
+    /// Where the next attempt goes.
+    pub async fn site(&self) -> Result<Site, RouteError> {
+        self.node
+            .site_until(self.topic, self.partition, self.deadline)
+            .await
+    }
+
+    /// Awaits the response of another node. Returns none if the request has failed and may be retried.
+    pub async fn send<T>(
+        &self,
+        leader: NodeId,
+        request: impl Future<Output = Result<T, AskError>>,
+    ) -> Result<Option<T>, RouteError> {
+        // A node that hangs is replaced long before its connection is given up.
+        match select(pin!(request), self.replaced(leader)).await {
+            Either::Left((Ok(response), _)) => Ok(Some(response)),
+            Either::Left((Err(error), _)) | Either::Right((error, _)) => {
+                self.allow_retry(leader, error).map(|()| None)
+            }
+        }
+    }
+
+    /// Returns once another node leads, and the response of `leader` is no longer worth waiting for.
+    #[boxed]
+    async fn replaced(&self, leader: NodeId) -> AskError {
+        let (node, key) = (self.node, self.key());
+        node.wait_while(key, |_, it| it.leader == Some(leader))
+            .await;
+        if !self.is_idempotent {
+            node.await_former_leader(key, leader).await;
+        }
+        AskError::Lost("another node has become the leader".into())
+    }
+
+    fn allow_retry(&self, leader: NodeId, error: AskError) -> Result<(), RouteError> {
+        let has_time = Instant::now() < self.deadline;
+        let (partition, node) = (
+            self.topic.name_of(self.partition),
+            self.node.name_of(leader),
+        );
+        match error {
+            AskError::NotSent(_) if has_time => Ok(()),
+            AskError::Lost(_) if has_time && self.is_idempotent => Ok(()),
+            AskError::NotSent(reason) => Err(RouteError::Unreachable {
+                partition,
+                node,
+                reason,
+            }),
+            AskError::Lost(reason) => Err(RouteError::ConnectionLost {
+                partition,
+                node,
+                reason,
+            }),
+        }
+    }
+
+    /// Waits until the next attempt is due, or fails if the deadline has passed.
+    #[boxed]
+    pub async fn back_off(&mut self) -> Result<(), RouteError> {
+        if self.deadline <= Instant::now() {
+            let partition = self.topic.name_of(self.partition);
+            return Err(RouteError::NoLeader { partition });
+        }
+        let mut settled = self.node.settled();
+        settled.mark_unchanged();
+        match tokio::time::timeout(self.backoff, settled.changed()).await {
+            Ok(Ok(())) => self.backoff = FIRST_BACKOFF,
+            // The node is closing.
+            Ok(Err(_)) => tokio::time::sleep(MAX_BACKOFF).await,
+            Err(_) => self.backoff = MAX_BACKOFF.min(2 * self.backoff),
+        }
+        Ok(())
     }
 }

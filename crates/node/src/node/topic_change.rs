@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::catalog::EDIT_ATTEMPTS;
 use super::{CatalogError, Node};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Partition, PartitionEpoch, TopicId};
 use pilgrimage_metadata::{
     ApplyError, Catalog, CatalogEdit, Command, Rejected, ReplicaChange, TopicChange,
@@ -20,6 +21,7 @@ pub type EntryEdit<'a> = (
 
 impl Node {
     /// Applies all of `change` and `entry`, or nothing, and waits until this node works by it.
+    #[boxed]
     pub async fn change_topic(
         self: &Arc<Self>,
         mut change: TopicChange,

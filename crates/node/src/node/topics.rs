@@ -164,6 +164,7 @@ impl Node {
     }
 
     /// Changes the metadata, and waits until this node works by it.
+    #[boxed]
     pub async fn change(&self, command: Command) -> Result<Applied, ApplyError> {
         self.change_with(command, Default::default()).await
     }
@@ -191,6 +192,7 @@ impl Node {
     }
 
     /// Waits until this node works by what it knows.
+    #[boxed]
     pub async fn settle(&self) {
         let now = self.view();
         let mut settled = self.settled();

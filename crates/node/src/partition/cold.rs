@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use super::PartitionHandle;
 use pilgrimage_core::record::{largest_compressed, split_batches};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry::OBJECT_STORE_CORRUPT;
 use pilgrimage_core::tier::{Pointer, Upload};
 use pilgrimage_core::types::{Offset, Timestamp};
@@ -224,6 +225,7 @@ impl PartitionHandle {
         store.look(dir, from, read).await
     }
 
+    #[boxed]
     pub(super) async fn read_cold(
         &self,
         from: Offset,

@@ -402,10 +402,10 @@ impl PartitionHandle {
     pub async fn read(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ReadError> {
         self.check_not_trimmed(from)?;
         if self.prefers_store(from) {
-            return Box::pin(self.read_cold(from, max_bytes)).await;
+            return self.read_cold(from, max_bytes).await;
         }
         match self.read_local(from, max_bytes).await {
-            Err(ReadError::Trimmed { .. }) => Box::pin(self.read_cold(from, max_bytes)).await,
+            Err(ReadError::Trimmed { .. }) => self.read_cold(from, max_bytes).await,
             read => read,
         }
     }

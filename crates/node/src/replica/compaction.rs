@@ -14,6 +14,7 @@ use super::Replicas;
 use crate::node::Node;
 use crate::node::rpc::{PartitionKey, ask};
 use crate::partition::{MaintainError, PartitionHandle, chain};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{CleanupSettings, NodeId, Offset, Timestamp};
 use pilgrimage_storage::{
     CompactionRules, CompactionStats, Horizon, INDEX_BYTES, LogOwner, ReadError, Recompressed,
@@ -127,6 +128,7 @@ impl Replicas {
 
     /// Seals and compacts a partition here and on its in-sync followers. Returns this replica's totals.
     /// With `force`, it does not spare the records of uncopied dead letters.
+    #[boxed]
     pub async fn compact_now(
         &self,
         partition: &PartitionHandle,
@@ -157,6 +159,7 @@ impl Replicas {
         Ok(partition.reader().compaction_stats())
     }
 
+    #[boxed]
     pub async fn compact_replica(&self, request: CompactReplica) {
         let Some(partition) = self.node.hosted(request.key) else {
             return;

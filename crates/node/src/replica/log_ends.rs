@@ -15,6 +15,7 @@ use pilgrimage_core::record::Header;
 use pilgrimage_core::replication::control::{self, Extent};
 use pilgrimage_core::replication::heir;
 use pilgrimage_core::replication::restore::awaits_election;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
     Capability, Durability, Incarnation, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord,
     TopicId,
@@ -119,6 +120,7 @@ impl Replicas {
     }
 
     /// How far this node's copies go of what `leader` leads, as an acknowledgement would count them (F5).
+    #[boxed]
     pub async fn follower_ends(&self, leader: NodeId) -> Vec<(PartitionKey, Offset)> {
         let topics = self.node.topics();
         let mut asked = Vec::new();
@@ -138,6 +140,7 @@ impl Replicas {
     }
 
     /// How far the copies go, of those that say so: a log that is not open may have anything.
+    #[boxed]
     pub async fn extents(
         &self,
         topic: TopicId,
@@ -183,6 +186,7 @@ impl Replicas {
     }
 
     /// How far this node's copy of a partition goes: the epoch of its last batch and its end.
+    #[boxed]
     pub async fn extent(&self, question: AskExtent) -> Option<Extent> {
         let handle = self.node.hosted(question.key)?;
         let mut roles = handle.roles();

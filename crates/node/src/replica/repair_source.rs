@@ -13,6 +13,7 @@ use crate::node::Node;
 use crate::node::rpc::{FETCH_BYTES, PartitionKey, ask, bare};
 use crate::partition::PartitionHandle;
 use pilgrimage_core::record::Header;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{NodeId, Offset};
 use pilgrimage_storage::{Damage, Horizon, ReadError};
 
@@ -110,6 +111,7 @@ pub(super) async fn gather(
 
 impl Replicas {
     /// What another copy lacks, from this one, whoever leads.
+    #[boxed]
     pub async fn lacking(&self, ask: Lacking) -> (Source, Bytes) {
         let Some(handle) = self.node.hosted(ask.key) else {
             return bare(Source::Plain(false));

@@ -4,6 +4,7 @@
 use crate::node::Node;
 use crate::node::rpc::PartitionKey;
 use crate::partition::StartEntry;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{LeaderEpoch, Offset, Partition, TopicName};
 use pilgrimage_metadata::tier::entry;
 use pilgrimage_metadata::{ApplyError, CatalogEdit, View};
@@ -20,6 +21,7 @@ impl Node {
     /// another change of the start came first.
     ///
     /// With a start of zero, it only fences the pending commits of earlier epochs.
+    #[boxed]
     pub async fn commit_start(
         &self,
         key: PartitionKey,

@@ -45,6 +45,7 @@ use crate::node::Node;
 use crate::node::rpc::{PartitionKey, ask};
 use crate::partition::{ColdStore, PartitionHandle};
 use crate::replica::Replicas;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tier::Pointer;
 use pilgrimage_core::types::TopicName;
 use pilgrimage_tier::{Bucket, ObjectStoreOptions, StoreError};
@@ -155,6 +156,7 @@ impl Tiering {
     }
 
     /// The same of all nodes that respond, in order.
+    #[boxed]
     pub async fn corrupt_objects(&self) -> Vec<String> {
         let (node, view) = (&self.node, self.node.view());
         let others = view.nodes().filter(|other| {

@@ -12,6 +12,7 @@ use super::upload::{UploadLed, Uploaded};
 use super::{Tiering, is_groups};
 use crate::node::CatalogError;
 use crate::node::rpc::PartitionKey;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tier::Commit;
 use pilgrimage_core::types::{NodeId, Timestamp, TopicId};
 use pilgrimage_metadata::tier::{STATUS, entry};
@@ -110,6 +111,7 @@ impl Tiering {
     }
 
     /// Runs a round from this node. Rounds of different nodes may overlap.
+    #[boxed]
     pub async fn round(self: &Arc<Self>, scope: Scope) -> Result<(), StoreError> {
         let _turn = self.rounds.acquire().await;
         let mut retry = match scope {

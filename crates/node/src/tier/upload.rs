@@ -164,6 +164,7 @@ impl Tiering {
     }
 
     /// Serves [`UploadLed`].
+    #[boxed]
     pub async fn upload_led(self: &Arc<Self>, request: UploadLed) -> Vec<(PartitionKey, Uploaded)> {
         let asked_at = Instant::now();
         let is_current = self
@@ -274,6 +275,7 @@ impl Tiering {
 
     /// Uploads a compacted partition's new records, so that compaction may remove their tombstones. With `afresh`,
     /// replaces all its objects, so that what compaction removed leaves the store too. Failures are only logged.
+    #[boxed]
     pub async fn upload_compacted(self: &Arc<Self>, handle: &PartitionHandle, afresh: bool) {
         let key = PartitionKey::of(handle);
         let is_tiered = self.node.store().catalog().tier_of(key.topic).tiered;

@@ -11,6 +11,7 @@ use pilgrimage_api::v1::{
     DeliveryAttempt, DeliveryAttemptFields, DeliveryAttempts, DeliveryAttemptsFields,
 };
 use pilgrimage_core::auth::Operation;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
     Capability, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
 };
@@ -63,6 +64,7 @@ impl Subscriptions {
     }
 
     /// A page of a subscription's attempts, newest first. Like its description, it shows no key and no value.
+    #[boxed]
     pub async fn subscription_attempts(
         &self,
         user: Option<&Authenticated>,
@@ -134,6 +136,7 @@ impl Subscriptions {
     }
 
     /// The last failed attempt of each of a subscription's messages, as far as it can be found. It checks no rights.
+    #[boxed]
     pub async fn last_errors(
         &self,
         name: &GroupName,

@@ -48,7 +48,7 @@ impl Call<'_> {
         for (index, token) in tokens.into_iter().enumerate() {
             if results[index].is_err()
                 && let Some(token) = token
-                && Box::pin(deliveries.was_accepted(name, token)).await
+                && deliveries.was_accepted(name, token).await
             {
                 results[index] = Err(invalid("the message of this ReceiptHandle was deleted"));
             }
@@ -69,7 +69,7 @@ impl Call<'_> {
         let valid = actions.iter().flatten().cloned().collect();
         let (deliveries, name) = (&self.features.deliveries, &queue.name.queue);
         let outcomes = match queue.profile.is_fifo {
-            true => Box::pin(deliveries.acknowledge_in_time(name, valid)).await,
+            true => deliveries.acknowledge_in_time(name, valid).await,
             false => deliveries.acknowledge(name, valid).await,
         };
         let mut outcomes = outcomes?.into_iter();

@@ -101,7 +101,10 @@ impl Call<'_> {
             && queue.profile.dead_letter_arn.is_some()
             && request.wait.unwrap_or(queue.profile.wait) == 0
         {
-            Box::pin(self.features.dead_letters.await_copies(&queue.name.queue)).await;
+            self.features
+                .dead_letters
+                .await_copies(&queue.name.queue)
+                .await;
         }
         if let Some(user) = self.user {
             user.recheck()?;

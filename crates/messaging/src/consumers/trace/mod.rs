@@ -326,7 +326,9 @@ impl Consumers {
                 searches.push(async move {
                     (
                         name,
-                        Box::pin(self.dead_letters.letters_of(name, topic, source, dead)).await,
+                        self.dead_letters
+                            .letters_of(name, topic, source, dead)
+                            .await,
                     )
                 });
             }

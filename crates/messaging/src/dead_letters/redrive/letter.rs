@@ -7,6 +7,7 @@ use crate::dead_letters::headers::{FIRST, header, is_cut, is_letter_of, message_
 use crate::enforcement::{Checked, refusal};
 use crate::{DEAD_LETTER_HEADERS, FetchError, GroupError};
 use pilgrimage_core::record::{Record, RedrivenCopy, StoredRecord, hash_key};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code, Offset, Partition, TopicName};
 use pilgrimage_node::node::{Topic, TopicError};
 
@@ -46,8 +47,9 @@ impl Redrive<'_> {
                 && self.letters.queues.queue_details(self.queue).await?.0);
         let sent = match &letter.message.key {
             Some(key) if latest_per_key || letter.source.cleanup.compacts() => {
-                Box::pin(self.check_origin(&letter)).await?;
-                Box::pin(self.send_unless_replaced(&letter, key, latest_per_key)).await
+                self.check_origin(&letter).await?;
+                self.send_unless_replaced(&letter, key, latest_per_key)
+                    .await
             }
             _ => {
                 let copy = self.copy_of(&letter, None, Vec::new()).await?;
@@ -121,6 +123,7 @@ impl Redrive<'_> {
     }
 
     /// Refuses a letter whose topic was recreated, and has thus lost the records that may have replaced it.
+    #[boxed]
     async fn check_origin(&self, letter: &Letter) -> Result<(), GroupError> {
         let Some((partition, offset)) = letter.origin else {
             return Ok(());

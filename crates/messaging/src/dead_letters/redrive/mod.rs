@@ -14,6 +14,7 @@ use crate::queues::record_cursor::RecordCursor;
 use crate::queues::refuse;
 use crate::write::validate::RecordLimit;
 use crate::{GroupError, Once, Place, Produce, ProduceError};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry::QUEUE_REDRIVEN;
 use pilgrimage_core::tuning::{self, RarePath, threshold};
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
@@ -69,6 +70,7 @@ fn unavailable(partition: Partition, offset: Offset, why: &str) -> GroupError {
 impl DeadLetters {
     /// Sends up to `max` letters back to their topics. A letter can name any topic; one that fails
     /// `may_write` counts as missing.
+    #[boxed]
     pub async fn redrive(
         &self,
         queue: &GroupName,
@@ -121,7 +123,7 @@ impl<'a> Redrive<'a> {
         for partition in (0..self.letters.reader.partition_count(self.from)?).map(Partition) {
             let progress = &mut progress;
             let sent = match is_ordered {
-                true => Box::pin(self.send_partition_in_order(partition, max, progress)).await,
+                true => self.send_partition_in_order(partition, max, progress).await,
                 false => self.send_partition(partition, max, progress).await,
             };
             failure = failure.or(sent.err());

@@ -12,6 +12,7 @@ use crate::dead_letters::headers::{header, is_cut, is_letter_of};
 use crate::queues::record_cursor::RecordCursor;
 use crate::{DEAD_LETTER_HEADERS, GroupError};
 use pilgrimage_core::record::{StoredRecord, hash_key};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning::{self, RarePath};
 use pilgrimage_core::types::{Capability, Offset, Partition};
 use pilgrimage_engine::group::REMOVED_RUNS;
@@ -33,6 +34,7 @@ struct Pass {
 }
 
 impl Redrive<'_> {
+    #[boxed]
     pub(super) async fn send_partition_in_order(
         &self,
         partition: Partition,

@@ -6,6 +6,7 @@ use crate::coordinators::error::Denial;
 use crate::read::keys::{Search, partitions_of};
 use crate::{FetchError, GroupError};
 use pilgrimage_core::record::{RedrivenCopy, StoredRecord};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry::QUEUE_DISCARDED;
 use pilgrimage_core::types::{GroupName, Offset, Partition};
 use pilgrimage_node::node::RouteError;
@@ -49,6 +50,7 @@ fn compare(
 }
 
 impl Redrive<'_> {
+    #[boxed]
     pub(super) async fn send_unless_replaced(
         &self,
         letter: &Letter,

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::queues::MessageReader;
 use pilgrimage_core::record::{Batch, StoredRecord};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_engine::queue::{Position, Read, ReadKind};
 
 /// Bytes read at a time, unless a batch is larger.
@@ -12,6 +13,7 @@ const READ_BYTES: usize = 32 * 1024;
 impl MessageReader {
     /// The record at each position, unless it is gone or corrupt. None if a partition cannot be read now. The caller
     /// must have charged the records to a budget.
+    #[boxed]
     pub async fn reread(&self, positions: &[Position]) -> Option<Vec<Option<StoredRecord>>> {
         let _share = self.reader.budget.take(READ_BYTES).await;
         let mut found = Vec::with_capacity(positions.len());

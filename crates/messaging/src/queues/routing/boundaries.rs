@@ -10,6 +10,7 @@ use crate::GroupError;
 use crate::coordinators::question;
 use crate::queues::message_reader::AT_ONCE;
 use crate::queues::{Queues, find};
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Partition, TopicName};
 
 /// Returns the spans in which the queue has no message left to deliver. From cluster level 6.
@@ -30,6 +31,7 @@ question!(
 
 impl Queues {
     /// The ends of all writes to these topics that were acknowledged before the call.
+    #[boxed]
     pub async fn log_ends(&self, topics: &BTreeSet<TopicName>) -> Result<LogEnds, GroupError> {
         let (view, mut each) = (self.node.view(), Vec::new());
         for topic in topics.iter().filter_map(|name| view.topic(name)) {

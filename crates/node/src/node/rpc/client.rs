@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use super::Ask;
 use super::append_stream::AppendStreams;
-use pilgrimage_cluster::{Peer, PeerError, Peers, body_of, decode};
-use pilgrimage_core::tasks::Tasks;
+use pilgrimage_cluster::{Body, Lane, Peer, PeerError, Peers, WireError, body_of, decode};
+use pilgrimage_core::tasks::{Tasks, boxed};
 use pilgrimage_core::types::{NodeId, Outcome};
 use pilgrimage_metadata::View;
 
@@ -91,9 +92,23 @@ impl Peering {
         ask: &A,
         bytes: &[Bytes],
     ) -> Result<(A::Answer, Bytes), AskError> {
+        let request = body_of(ask, bytes);
+        decode_response(self.send(node, A::LANE, A::PATH, request).await?)
+    }
+
+    /// Sends an encoded request, and returns the encoded response.
+    #[boxed]
+    pub async fn send(
+        &self,
+        node: NodeId,
+        lane: Lane,
+        path: &str,
+        request: Result<Body, WireError>,
+    ) -> Result<Bytes, AskError> {
         let unknown = || AskError::NotSent("its address is not known".into());
         let peer = self.peer(node).ok_or_else(unknown)?;
-        ask_at(&peer, ask, bytes, REQUEST_TIMEOUT).await
+        let body = request.map_err(|error| AskError::NotSent(error.to_string()))?;
+        Ok(peer.call(lane, path, body, REQUEST_TIMEOUT).await?)
     }
 
     /// Nodes were heard to be at these addresses.
@@ -118,6 +133,10 @@ pub async fn ask_at<A: Ask>(
     patience: Duration,
 ) -> Result<(A::Answer, Bytes), AskError> {
     let body = body_of(ask, bytes).map_err(|error| AskError::NotSent(error.to_string()))?;
-    let frame = peer.call(A::LANE, A::PATH, body, patience).await?;
+    decode_response(peer.call(A::LANE, A::PATH, body, patience).await?)
+}
+
+/// A malformed response counts as a lost one, because the request may have had its effect.
+pub fn decode_response<T: DeserializeOwned>(frame: Bytes) -> Result<(T, Bytes), AskError> {
     decode(frame).map_err(|error| AskError::Lost(error.to_string()))
 }

@@ -15,6 +15,7 @@ pub use append_stream::serve_append_stream;
 pub use client::AskError;
 pub use client::Peering;
 pub use client::ask_at;
+pub use client::decode_response;
 pub use frames::Messages;
 pub use frames::behind;
 pub use frames::body;

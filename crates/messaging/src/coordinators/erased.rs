@@ -1,0 +1,126 @@
+//! Requests to coordinators without their types, so that the code that carries them is compiled once.
+
+use std::any::Any;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::Question;
+use super::error::Denial;
+use crate::objects::{Creator, Growth, creator};
+use pilgrimage_cluster::{Body, WireError, body_of, decode};
+use pilgrimage_node::coordinator::{Desk, Lost};
+use pilgrimage_node::node::rpc::{AskError, NotLeader, PartitionKey, decode_response};
+
+/// The [`Question::Answer`] of a request.
+pub(super) struct AnyResponse(Box<dyn Any + Send>);
+
+impl AnyResponse {
+    /// Fails only for another type than the one that the request has returned.
+    pub(super) fn downcast<T: 'static>(self) -> Result<T, Denial> {
+        match self.0.downcast() {
+            Ok(response) => Ok(*response),
+            Err(_) => Err(Lost::Unknown("the response has the wrong type".into()).into()),
+        }
+    }
+}
+
+/// What a node returns for a request to one of its coordinators.
+pub(super) type Outcome<T = AnyResponse> = Result<Result<T, Denial>, NotLeader>;
+
+/// A request on its way to the node that leads the coordinator's partition.
+#[derive(Serialize, Deserialize)]
+struct ToCoordinator<Q> {
+    key: PartitionKey,
+    question: Q,
+    /// Who is charged for what the request creates. Older binaries ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    creator: Creator,
+}
+
+/// A request from another node.
+pub struct Received {
+    pub(super) key: PartitionKey,
+    pub(super) creator: Creator,
+    pub(super) request: Box<dyn AnyRequest>,
+}
+
+impl Received {
+    pub fn decode<Q: Question>(frame: Bytes) -> Result<Self, WireError> {
+        let (
+            ToCoordinator::<Q> {
+                key,
+                question,
+                creator,
+            },
+            _,
+        ) = decode(frame)?;
+        let request = Box::new(question);
+        Ok(Self {
+            key,
+            creator,
+            request,
+        })
+    }
+}
+
+/// A [`Question`] of any type.
+pub(super) trait AnyRequest: Send + Sync {
+    fn path(&self) -> &'static str;
+    fn is_confirmed(&self) -> bool;
+    fn may_grow(&self) -> bool;
+    fn growth_at(&self, desk: &mut Desk<'_>) -> Option<Growth>;
+    fn duplicate(&self) -> Box<dyn AnyRequest>;
+    fn run(self: Box<Self>, desk: &mut Desk<'_>) -> Result<AnyResponse, Denial>;
+    fn encode(&self, key: PartitionKey) -> Result<Body, WireError>;
+    fn encode_outcome(&self, outcome: Outcome) -> Result<Body, WireError>;
+    fn decode_outcome(&self, frame: Bytes) -> Result<Outcome, AskError>;
+}
+
+impl<Q: Question> AnyRequest for Q {
+    fn path(&self) -> &'static str {
+        Q::PATH
+    }
+
+    fn is_confirmed(&self) -> bool {
+        Q::CONFIRMED
+    }
+
+    fn may_grow(&self) -> bool {
+        Q::GROWTH.is_some()
+    }
+
+    fn growth_at(&self, desk: &mut Desk<'_>) -> Option<Growth> {
+        Q::GROWTH?(self, desk)
+    }
+
+    fn duplicate(&self) -> Box<dyn AnyRequest> {
+        Box::new(self.clone())
+    }
+
+    fn run(self: Box<Self>, desk: &mut Desk<'_>) -> Result<AnyResponse, Denial> {
+        Ok(AnyResponse(Box::new(self.answer(desk)?)))
+    }
+
+    fn encode(&self, key: PartitionKey) -> Result<Body, WireError> {
+        let (question, creator) = (self, self.may_grow().then(creator).flatten());
+        body_of(
+            &ToCoordinator {
+                key,
+                question,
+                creator,
+            },
+            &[],
+        )
+    }
+
+    fn encode_outcome(&self, outcome: Outcome) -> Result<Body, WireError> {
+        let typed: Outcome<Q::Answer> = outcome.map(|response| response?.downcast());
+        body_of(&typed, &[])
+    }
+
+    fn decode_outcome(&self, frame: Bytes) -> Result<Outcome, AskError> {
+        let (typed, _) = decode_response::<Outcome<Q::Answer>>(frame)?;
+        Ok(typed.map(|response| Ok(AnyResponse(Box::new(response?)))))
+    }
+}
