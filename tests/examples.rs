@@ -5,21 +5,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 
-/// Where the examples are built. A whole `cargo test` has built them already, and cargo has nothing
-/// to do here; a run of these tests alone must not run yesterday's programs. `cargo build --examples` would
-/// link each of them anew: it chooses other debug information for a crate that all of them depend on. And what cargo
-/// tells a test about its package is kept from it: `ring` is built again when `CARGO_MANIFEST_DIR` or `OUT_DIR`
-/// changes, and with it everything else.
+/// Where the examples are built. After a whole `cargo test`, Cargo has nothing to do here, but a run of these tests
+/// alone must not use stale programs. The variables that Cargo sets for a test are removed, because `ring` and all
+/// that depends on it are built again when `CARGO_MANIFEST_DIR` or `OUT_DIR` changes.
 static EXAMPLES: LazyLock<PathBuf> = LazyLock::new(|| {
     let tests = std::env::current_exe().unwrap();
     let profile = tests.ancestors().nth(2).unwrap();
     let mut build = Command::new(env!("CARGO"));
-    build.current_dir(env!("CARGO_MANIFEST_DIR")).args([
-        "test",
-        "--workspace",
-        "--no-run",
-        "--locked",
-    ]);
+    build
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .args(["build", "--examples", "--locked"]);
     let told = std::env::vars_os().map(|(name, _)| name);
     let told = told.filter(|name| {
         let name = name.to_string_lossy();
@@ -28,8 +23,8 @@ static EXAMPLES: LazyLock<PathBuf> = LazyLock::new(|| {
     told.for_each(|name| {
         build.env_remove(name);
     });
-    if profile.ends_with("release") {
-        build.arg("--release");
+    if !profile.ends_with("debug") {
+        build.arg("--profile").arg(profile.file_name().unwrap());
     }
     let built = build.output().unwrap();
     assert!(

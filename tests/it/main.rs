@@ -1,4 +1,4 @@
-//! Promises of the real binary: real processes, real sockets, real files.
+//! The system tests, which `.ci/run` runs: the real binary with browsers, outside clients and injected faults.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,

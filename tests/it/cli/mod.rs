@@ -1,13 +1,10 @@
 //! What people type, and what they get: output, exit code, and what is left behind.
 
 mod auth;
-mod autoscaler;
 mod bench;
 mod compression;
 mod definitions;
-mod exact;
 mod guides;
-mod input;
 mod local_cluster;
 pub mod schemas;
 mod sharing;
@@ -465,7 +462,7 @@ async fn a_reader_that_has_seen_enough_is_no_error() {
 #[test]
 fn a_node_that_cannot_be_reached_has_an_exit_code_of_its_own() {
     let dir = tempfile::tempdir().unwrap();
-    let nowhere = format!("http://127.0.0.1:{}", support::free_port());
+    let nowhere = format!("http://127.0.0.1:{}", support::own_port());
     let ran = run(dir.path(), &["topic", "list", "--url", &nowhere]);
     ran.failed(5, &nowhere);
     assert!(ran.err.contains("pilgrimage start"), "{}", ran.err);

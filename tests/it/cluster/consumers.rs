@@ -54,6 +54,7 @@ fn a_pipeline_over_cut_networks_makes_one_record_of_each() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: combines a drill and a workload that have their own tests"]
 async fn a_pipeline_whose_nodes_clocks_jump_makes_one_record_of_each() {
     let dir = tempfile::tempdir().unwrap();
     let seats = clock::seats(dir.path(), false);

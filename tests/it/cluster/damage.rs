@@ -12,8 +12,8 @@ use pilgrimage::types::{Acks, Code, Offset, Partition, TopicName, TopicPatch, Un
 use super::PARTITIONS;
 use super::history::Dice;
 use super::run::Run;
-use crate::storage::crash::read_all;
 use crate::support::cluster::{Cluster, NODES, loopback, rounds};
+use crate::support::drill_topic::read_all;
 use crate::support::wait_until;
 
 /// Nodes that read everything again all the time.
@@ -132,6 +132,7 @@ async fn bits_that_change_on_disks_at_work_are_put_right_by_the_other_copies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a further drill with corrupt files"]
 async fn bits_that_changed_after_a_kill_are_put_right_at_the_next_start() {
     let mut run = Run::start("kill -9 of all, then bits that change", careful().await).await;
     let id = run.cluster.clients()[0].topic(&run.topic).await.unwrap().id;
@@ -178,6 +179,7 @@ async fn fill(client: &Client, topic: &TopicName, records: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a further drill with corrupt files"]
 async fn damage_of_nodes_at_rest_is_undone_to_the_last_byte_and_what_is_lost_is_named() {
     let mut cluster = careful().await;
     let client = cluster.clients()[0].clone();

@@ -77,6 +77,7 @@ async fn distant_cluster(delay: &Delay) -> (Cluster, JoinSet<()>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a further drill with a killed leader"]
 async fn a_leader_that_dies_while_it_sends_ahead_of_its_followers_loses_nothing() {
     let (delays, delay) = watch::channel(Duration::ZERO);
     let (cluster, _relays) = distant_cluster(&delay).await;

@@ -68,7 +68,7 @@ fn full_disks_refuse_and_recover_by_themselves_and_lose_nothing() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "soak: a further drill with a full disk; needs root"]
 fn a_full_disk_is_held_out_and_new_partitions_start_without_it() {
     let name = "cluster::disk::a_full_disk_is_held_out_and_new_partitions_start_without_it";
     apart(name, &["mount", "unshare"], || async {
@@ -93,7 +93,7 @@ fn a_full_disk_is_held_out_and_new_partitions_start_without_it() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "soak: a further drill with a full disk; needs root"]
 fn a_copy_leaves_room_on_its_disk_and_goes_on_when_there_is_more() {
     let name = "cluster::disk::a_copy_leaves_room_on_its_disk_and_goes_on_when_there_is_more";
     apart(name, &["mount", "unshare"], || async {

@@ -52,7 +52,7 @@ async fn write(cluster: &Cluster, node: usize, topic: &TopicName, sent: &mut Sen
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs root"]
+#[ignore = "soak: a further drill with slow disks; needs root"]
 async fn slow_disks_elect_a_successor_when_the_controller_shuts_down() {
     let (mut cluster, topic) = start().await;
     let (former, mut sent) = (cluster.controller().await, Sent::default());

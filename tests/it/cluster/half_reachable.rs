@@ -98,7 +98,7 @@ fn a_node_that_is_behind_takes_no_revoked_key_and_is_not_ready() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "soak: a further kind of network fault; needs root"]
 fn an_isolated_node_denies_nothing_and_serves_what_it_has() {
     let name = "cluster::half_reachable::an_isolated_node_denies_nothing_and_serves_what_it_has";
     apart(name, TOOLS, || async {

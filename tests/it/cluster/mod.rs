@@ -3,7 +3,7 @@
 //! Each run has load that never ends and a number of rounds, in each of which something is done to
 //! the nodes: few rounds in the default run, as many as `PILGRIMAGE_CLUSTER_ROUNDS` says on
 //! demand, such as
-//! `PILGRIMAGE_CLUSTER_ROUNDS=100 .ci/soak cluster::kill`.
+//! `PILGRIMAGE_CLUSTER_ROUNDS=100 .ci/soak crashes cluster::kill`.
 //! Afterwards the copies of every partition must be the same, byte for byte, and hold what was
 //! promised.
 
@@ -45,9 +45,9 @@ use std::process::Stdio;
 use pilgrimage::client::{ProduceOptions, Publish};
 use pilgrimage::types::{Partition, TopicName, TopicPatch};
 
-pub(crate) use crate::storage::crash::PARTITIONS;
-use crate::storage::crash::read_all;
 use crate::support::cluster::Cluster;
+pub(crate) use crate::support::drill_topic::PARTITIONS;
+use crate::support::drill_topic::read_all;
 use crate::support::{Node, command, wait_until};
 pub(crate) use history::Dice;
 

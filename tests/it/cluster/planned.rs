@@ -7,9 +7,9 @@ use super::PARTITIONS;
 use super::network::others;
 use super::strict::{Producers, Sent};
 use super::strict_consumers::{Consumers, QUIET, RESULTS};
-use crate::storage::crash::read_all;
 use crate::support::caller::Caller;
 use crate::support::cluster::{Cluster, NAMES, NODES, replicated, rounds};
+use crate::support::drill_topic::read_all;
 use crate::support::wait_until;
 
 fn topic() -> TopicName {
@@ -17,6 +17,7 @@ fn topic() -> TopicName {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a further planned change"]
 async fn moving_leaders_fails_no_request() {
     let (cluster, topic, mut sent) = (Cluster::start().await, topic(), Sent::default());
     cluster.create(&topic, replicated()).await;
@@ -75,6 +76,7 @@ async fn a_restart_fails_no_request_at_other_nodes_and_is_ready_only_in_sync() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a further drill with restarts"]
 async fn a_restart_fails_no_consumer_or_transaction_at_other_nodes() {
     let (mut cluster, topic, mut sent) = (Cluster::start().await, topic(), Sent::default());
     let results: TopicName = RESULTS.parse().unwrap();
@@ -135,6 +137,7 @@ async fn joining_and_draining_fail_no_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a further drill with a drain"]
 async fn a_node_that_gains_leaderships_as_it_is_drained_fails_no_request() {
     let (cluster, topic, mut sent) = (Cluster::start().await, topic(), Sent::default());
     cluster.create(&topic, replicated()).await;
@@ -160,6 +163,7 @@ async fn a_node_that_gains_leaderships_as_it_is_drained_fails_no_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a further drill with restarts"]
 async fn a_controller_that_stops_fails_no_metadata_change_at_other_nodes() {
     let (mut cluster, topic) = (Cluster::start().await, topic());
     cluster.create(&topic, replicated()).await;

@@ -8,9 +8,9 @@ use pilgrimage::types::TopicName;
 use serde_json::{Value, json};
 
 use super::PARTITIONS;
-use crate::storage::crash::read_all;
 use crate::support::caller::Caller;
 use crate::support::cluster::{Cluster, NODES, replicated};
+use crate::support::drill_topic::read_all;
 use crate::support::{Node, command, wait_until};
 
 fn copy(from: &Path, to: &Path) {

@@ -343,6 +343,7 @@ async fn kill_while_compacting(rounds: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a further drill with killed nodes"]
 async fn kills_during_compaction_leave_the_latest_values_on_every_replica() {
     kill_while_compacting(rounds(2)).await;
 }

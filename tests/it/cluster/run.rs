@@ -113,7 +113,7 @@ impl Run {
         }
         for reader in self.cluster.clients() {
             assert_eq!(
-                crate::storage::crash::read_all(reader, &self.topic).await,
+                crate::support::drill_topic::read_all(reader, &self.topic).await,
                 log
             );
         }

@@ -130,7 +130,7 @@ async fn a_hung_disk_is_held_out_and_its_node_lets_its_clients_go() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs root"]
+#[ignore = "soak: a further drill with a slow disk; needs root"]
 async fn a_disk_that_stalls_again_and_again_is_held_out() {
     let run = Run::start("a stuttering disk", Cluster::start().await).await;
     let (cluster, stuttering) = (&run.cluster, run.cluster.controller().await);
@@ -176,6 +176,7 @@ async fn a_node_that_is_starved_of_cpu_is_held_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a further kind of slow node"]
 async fn a_node_is_held_out_if_it_is_much_further_away_than_the_round_trip() {
     let dir = tempfile::tempdir().unwrap();
     let (mut seats, mut relays) = (loopback(dir.path()), JoinSet::new());
@@ -203,7 +204,7 @@ async fn a_node_is_held_out_if_it_is_much_further_away_than_the_round_trip() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs root"]
+#[ignore = "soak: a further drill with slow disks; needs root"]
 async fn disks_that_are_all_slow_are_reported_and_none_is_held_out() {
     let (cluster, topic) = (Cluster::start().await, "kept".parse().unwrap());
     cluster.create(&topic, replicated()).await;

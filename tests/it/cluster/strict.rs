@@ -12,8 +12,8 @@ use serde_json::json;
 use tokio::task::JoinHandle;
 
 use super::PARTITIONS;
-use crate::storage::crash::read_all;
 use crate::support::caller::{Caller, Reply};
+use crate::support::drill_topic::read_all;
 use crate::support::wait_until;
 
 const SEND_INTERVAL: Duration = Duration::from_millis(10);

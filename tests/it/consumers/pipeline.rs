@@ -17,8 +17,8 @@ use rustix::process::Signal;
 use serde_json::value::RawValue;
 use tokio::sync::watch;
 
-use crate::storage::crash::{PARTITIONS, read_all};
 use crate::support::cluster::{Cluster, NAMES, all_in_sync, replicated, rounds};
+use crate::support::drill_topic::{PARTITIONS, read_all};
 use crate::support::{Node, wait_for, wait_until};
 
 pub(crate) const RECORDS: usize = 600;
@@ -224,6 +224,7 @@ async fn a_pipeline_over_a_node_that_is_killed_makes_one_record_of_each() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: the drill of transactions has the same faults"]
 async fn a_pipeline_over_a_cluster_whose_nodes_die_and_sleep_makes_one_record_of_each() {
     let mut cluster = Cluster::start().await;
     let client = cluster.nodes[0].client();

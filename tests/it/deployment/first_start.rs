@@ -5,12 +5,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use crate::support::{Node, command, free_port};
+use crate::support::{Node, command, own_port};
 
 #[tokio::test]
 async fn a_node_warns_of_a_containers_loopback_and_like_bench_of_an_unoptimised_build() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut start, log, port) = (command(dir.path()), dir.path().join("log"), free_port());
+    let (mut start, log, port) = (command(dir.path()), dir.path().join("log"), own_port());
     start
         .arg("start")
         .env("container", "oci")

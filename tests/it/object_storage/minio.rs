@@ -1,7 +1,6 @@
 //! A MinIO server on loopback, with one bucket.
 
 use std::fs::File;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -24,13 +23,9 @@ impl Minio {
     /// Keeps its objects in `dir/minio`, and its log in `dir/minio.log`.
     pub async fn start(dir: &Path) -> Self {
         std::fs::create_dir_all(dir.join("minio").join(BUCKET)).unwrap();
-        // Below the ports that the kernel assigns, so that it stays free while the server is stopped.
-        // Above 13333, which MinIO reserves for its console even when that is off.
-        let random = || 14_000 + (uuid::Uuid::new_v4().as_u128() % 6_000) as u16;
-        let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
         let mut minio = Self {
             dir: dir.to_owned(),
-            port: std::iter::repeat_with(random).find(is_free).unwrap(),
+            port: crate::support::own_port(),
             process: None,
         };
         minio.run().await;

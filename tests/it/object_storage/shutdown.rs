@@ -148,7 +148,7 @@ async fn a_node_whose_log_pipe_is_full_still_exits() {
     );
     let (_unread, pipe) = std::io::pipe().unwrap();
     start.stderr(pipe);
-    let address = format!("127.0.0.1:{}", crate::support::free_port());
+    let address = format!("127.0.0.1:{}", crate::support::own_port());
     let mut node = crate::support::Node::spawn(start, &site.path("one"), &address);
     let (http, url) = (crate::support::http(), format!("http://{address}/readyz"));
     let request = || {

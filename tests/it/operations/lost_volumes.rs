@@ -36,7 +36,7 @@ async fn filled() -> Cluster {
     all_in_sync(&client, &topic).await;
     for number in 0..RECORDS {
         let options = ProduceOptions {
-            partition: Some(Partition(number % crate::storage::crash::PARTITIONS)),
+            partition: Some(Partition(number % crate::support::drill_topic::PARTITIONS)),
             ..ProduceOptions::default()
         };
         let value = Publish::new(number.to_string());

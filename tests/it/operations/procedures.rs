@@ -10,7 +10,7 @@ use pilgrimage::client::{Client, ProduceOptions, Publish, Read};
 use pilgrimage::types::{TopicName, TopicPatch};
 use rustix::process::Signal;
 
-use crate::support::{Node, command, free_port, wait_until};
+use crate::support::{Node, command, own_port, wait_until};
 
 /// Every record of a topic as JSON, as a reader gets them.
 async fn everything(node: &Node, topic: &TopicName) -> String {
@@ -135,7 +135,7 @@ async fn the_compose_files_nodes_form_a_healthy_cluster_that_answers_for_its_own
     let secret = dir.path().join("cluster.key").display().to_string();
 
     // What Docker does with addresses and names, done with ports on one machine.
-    let ports = [(); 3].map(|()| (free_port(), free_port()));
+    let ports = [(); 3].map(|()| (own_port(), own_port()));
     let common = settings(&compose, "x-environment: &environment");
     assert_eq!(common.len(), 8);
     let mut nodes = Vec::new();

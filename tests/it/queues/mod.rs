@@ -9,7 +9,5 @@ mod messages;
 mod parked;
 mod redrive;
 mod restarts;
-mod runs;
 mod settings;
 pub mod timers;
-mod trace;

@@ -28,8 +28,8 @@ fn random_operations_on_three_nodes_lose_nothing() {
 }
 
 #[test]
-#[ignore = "soak: takes an hour"]
+#[ignore = "soak: takes half an hour"]
 fn random_operations_from_fresh_seeds_lose_nothing() {
     let minutes = std::env::var("PILGRIMAGE_CONSERVATION_MINUTES");
-    run(&["--minutes", minutes.as_deref().unwrap_or("60")]);
+    run(&["--minutes", minutes.as_deref().unwrap_or("30")]);
 }

@@ -12,8 +12,8 @@ use pilgrimage::record::Record;
 use pilgrimage::types::{Code, Outcome, Partition, TopicName, TopicPatch};
 use tokio::sync::watch;
 
-use crate::storage::crash::{PARTITIONS, read_all};
 use crate::support::cluster::{Cluster, NAMES, all_in_sync, replicated, rounds};
+use crate::support::drill_topic::{PARTITIONS, read_all};
 use crate::support::{Node, wait_until};
 
 /// Senders of each kind.
@@ -245,6 +245,7 @@ impl Load {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: the same drill runs on three nodes"]
 async fn kill_9_of_a_node_under_senders_that_repeat_loses_nothing_and_doubles_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let storage = dir.path().join("data");

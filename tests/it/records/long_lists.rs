@@ -45,6 +45,7 @@ async fn post(node: &Node, headers: &str, body: &[u8]) -> (u16, Value) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: the same overload as with long messages"]
 async fn a_node_passes_on_more_lists_than_it_could_hold() {
     const LISTS: usize = 10;
     const RECORDS: usize = 64;

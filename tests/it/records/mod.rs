@@ -2,7 +2,6 @@
 
 mod compression;
 mod conservation;
-mod exact_input;
 mod faces;
 mod idempotence;
 pub mod long_bodies;

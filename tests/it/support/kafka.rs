@@ -12,6 +12,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::caller::Caller;
+use super::wait_for;
+
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The latest version, except that fetches name their topics.
@@ -255,4 +258,15 @@ pub fn values(fetched: &FetchResponsePartition) -> Vec<String> {
     let all = messages(fetched).into_iter();
     all.map(|(_, it)| String::from_utf8(it.value.unwrap()).unwrap())
         .collect()
+}
+
+/// The advertised address of the node that `http` calls.
+pub async fn kafka_address(http: &Caller) -> String {
+    wait_for("the Kafka listener", || async {
+        let cluster = http.get("/v1/cluster").await.success().json();
+        let mut nodes = cluster["nodes"].as_array().unwrap().iter();
+        let own = nodes.find(|node| node["id"] == cluster["node"]).unwrap();
+        own["kafka_address"].as_str().map(str::to_owned)
+    })
+    .await
 }

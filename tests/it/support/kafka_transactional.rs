@@ -8,8 +8,7 @@ use pilgrimage_kafka_wire::{
     BatchWriter, Compression, ErrorCode, Producer, Record, RequestBody, TimestampType,
 };
 
-use super::kafka::{Connection, produce, produced};
-use crate::kafka::wire::kafka_address;
+use super::kafka::{Connection, kafka_address, produce, produced};
 use crate::support::caller::Caller;
 use crate::support::wait_for;
 

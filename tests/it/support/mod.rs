@@ -1,12 +1,15 @@
 //! What the tests share. This file starts the real binary and waits for conditions.
 
+mod addresses;
 pub mod api;
 pub mod caller;
 pub mod cluster;
+pub mod drill_topic;
 pub mod fake_clock;
 pub mod kafka;
 pub mod kafka_transactional;
 pub mod receiver;
+pub mod released;
 pub mod server;
 pub mod shell;
 pub mod tls_site;
@@ -19,6 +22,8 @@ use std::time::{Duration, Instant};
 
 use pilgrimage::client::Client;
 use rustix::process::{Pid, Signal, kill_process};
+
+pub use addresses::{own_address, own_port};
 
 /// The binary under test.
 pub const BINARY: &str = env!("CARGO_BIN_EXE_pilgrimage");
@@ -211,14 +216,7 @@ impl Node {
 
     /// SIGTERM, and the exit status that follows.
     pub fn terminate(&mut self) -> ExitStatus {
-        let pid = self.pid().to_string();
-        assert!(
-            Command::new("kill")
-                .args(["-TERM", &pid])
-                .status()
-                .unwrap()
-                .success()
-        );
+        self.signal(Signal::TERM);
         self.wait_end()
     }
 
@@ -268,15 +266,6 @@ fn isolated(mut command: Command, dir: &Path) -> Command {
 pub fn http() -> reqwest::Client {
     let builder = reqwest::Client::builder().no_proxy();
     builder.build().unwrap()
-}
-
-/// A port that nobody listens on at the moment.
-pub fn free_port() -> u16 {
-    std::net::TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap()
-        .port()
 }
 
 /// Polls until `condition` holds; fails with `what` when it takes too long.

@@ -26,7 +26,13 @@ impl Shell {
         run(self.dir.path(), line)
     }
 
-    /// The same with something on stdin.
+    /// As [`Self::run`], for a line whose words contain no spaces.
+    #[allow(dead_code, reason = "only the smoke tests use it")]
+    pub fn line(&self, line: &str) -> Ran {
+        self.run(&Vec::from_iter(line.split(' ')))
+    }
+
+    /// Runs a command with something on stdin.
     pub fn feed(&self, line: &[&str], input: &[u8]) -> Ran {
         let mut child = command(self.dir.path())
             .args(line)

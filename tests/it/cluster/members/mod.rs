@@ -388,6 +388,7 @@ async fn a_group_finishes_everything_once_whoever_dies_sleeps_or_repeats_itself(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a further drill with a paused node"]
 async fn a_coordinator_that_slept_gives_nobody_again_what_was_finished_meanwhile() {
     let (cluster, topic) = cluster().await;
     let group: GroupName = "readers".parse().unwrap();

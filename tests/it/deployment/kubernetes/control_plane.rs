@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::support::shell::{self, Ran};
-use crate::support::{free_port, wait_until};
+use crate::support::{own_port, wait_until};
 
 pub const NAMESPACE: &str = "logs";
 const ADMIN_TOKEN: &str = "token-of-the-test";
@@ -81,7 +81,7 @@ pub fn trusting(ca: &str) -> reqwest::ClientBuilder {
 impl ControlPlane {
     /// Starts it with a namespace that admits only pods of the restricted security standard.
     pub async fn start() -> Self {
-        let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
+        let (dir, port) = (tempfile::tempdir().unwrap(), own_port());
         let write = |name: &str, text: String| fs::write(dir.path().join(name), text).unwrap();
         shell::run(dir.path(), &["tls", "init"]).ok();
         let signer = rcgen::KeyPair::generate().unwrap();
@@ -106,7 +106,7 @@ impl ControlPlane {
             dir,
         };
 
-        let [etcd, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", free_port()));
+        let [etcd, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", own_port()));
         plane.spawn(&format!(
             "etcd --data-dir etcd --listen-client-urls {etcd} --advertise-client-urls {etcd} \
              --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} --initial-cluster default={peer}"

@@ -9,7 +9,7 @@ use tokio::sync::Mutex;
 
 use super::control_plane::{ControlPlane, NAMESPACE, trusting};
 use super::kubelet::{Kubelet, MAX_PODS, pod_address, pod_host, pod_name, secret};
-use crate::support::{free_port, wait_until};
+use crate::support::{own_port, wait_until};
 
 pub struct Release {
     // Dropped before the directory of the control plane.
@@ -27,7 +27,7 @@ impl Release {
     /// Starts no pod yet.
     pub async fn install() -> Self {
         let plane = ControlPlane::start().await;
-        let (port, peer, kafka_port) = (free_port(), free_port(), free_port());
+        let (port, peer, kafka_port) = (own_port(), own_port(), own_port());
         let arguments = format!(
             "pilgrimage CHART --set image=pilgrimage,masterKey.enabled=true,settings.partitions=10 \
              --set ports.http={port},ports.peer={peer},kafka.enabled=true,kafka.port={kafka_port}"

@@ -36,7 +36,8 @@ use tempfile::TempDir;
 
 use crate::support::caller::Caller;
 use crate::support::kafka::Connection;
-use crate::support::{Node, command, wait_for, wait_until};
+pub(crate) use crate::support::kafka::kafka_address;
+use crate::support::{Node, command, wait_until};
 
 /// A node with a Kafka listener, whose log is kept.
 struct Server {
@@ -109,15 +110,4 @@ impl Server {
             .parse()
             .unwrap()
     }
-}
-
-/// The advertised address of the node that `http` calls.
-pub(crate) async fn kafka_address(http: &Caller) -> String {
-    wait_for("the Kafka listener", || async {
-        let cluster = http.get("/v1/cluster").await.success().json();
-        let mut nodes = cluster["nodes"].as_array().unwrap().iter();
-        let own = nodes.find(|node| node["id"] == cluster["node"]).unwrap();
-        own["kafka_address"].as_str().map(str::to_owned)
-    })
-    .await
 }

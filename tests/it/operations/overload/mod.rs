@@ -80,6 +80,7 @@ impl Trial {
 }
 
 #[tokio::test]
+#[ignore = "soak: needs the whole machine for minutes"]
 async fn one_user_cannot_take_a_node_from_another() {
     let trial = Trial::start(192 << 20, 12).await;
     // The objects stay, so that the next kind is soon refused, and the requests meet a full node.

@@ -3,12 +3,13 @@
 use futures_util::future::join_all;
 use pilgrimage_kafka_wire::ErrorCode;
 
-use super::{extract, reserve_peers};
+use super::reserve_peers;
 use crate::kafka::wire::consumer_groups::join;
 use crate::kafka::wire::kafka_address;
 use crate::support::api::Api;
 use crate::support::caller::Caller;
 use crate::support::kafka::{Connection, Message, batch, text};
+use crate::support::released::extract;
 use crate::support::{Node, command, own_address, wait_for, wait_until};
 use pilgrimage_kafka_wire::messages::FindCoordinatorRequest;
 

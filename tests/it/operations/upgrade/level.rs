@@ -4,10 +4,11 @@ use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::json;
 
-use super::{extract, reserve_peers};
+use super::reserve_peers;
 use crate::console::cluster::shows;
 use crate::support::api::Api;
 use crate::support::caller::{Caller, Reply};
+use crate::support::released::extract;
 use crate::support::webdriver::Browser;
 use crate::support::{Node, command, own_address};
 

@@ -5,9 +5,6 @@ use std::path::Path;
 use pilgrimage_kafka_wire::{Batches, ErrorCode};
 use serde_json::{Value, json};
 
-use super::{
-    assert_fields, assert_logs_valid, assert_partitions, assert_topics, extract, list, text,
-};
 use crate::kafka::wire::kafka_address;
 use crate::sqs::AccessKey;
 use crate::support::Node;
@@ -15,6 +12,9 @@ use crate::support::api::Api;
 use crate::support::caller::Caller;
 use crate::support::kafka::Connection;
 use crate::support::kafka_transactional::Transactional;
+use crate::support::released::{
+    assert_fields, assert_logs_valid, assert_partitions, assert_topics, extract, list, text,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kafka_transactions_and_sqs_queues_of_0a894cf_continue() {

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::{assert_logs_valid, extract, list};
 use crate::support::caller::Caller;
+use crate::support::released::{assert_logs_valid, extract, list};
 use crate::support::{Node, wait_for, wait_until};
 
 const QUEUE: &str = "/v1/queues/reminders";

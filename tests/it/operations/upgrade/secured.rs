@@ -4,13 +4,13 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::{
-    assert_fields, assert_logs_valid, assert_partitions, assert_records, assert_topics,
-    expect_appended, extract, is_younger, list, text,
-};
 use crate::support::api::Api;
 use crate::support::caller::Caller;
 use crate::support::receiver::{Receiver, status};
+use crate::support::released::{
+    assert_fields, assert_logs_valid, assert_partitions, assert_records, assert_topics,
+    expect_appended, extract, is_younger, list, text,
+};
 use crate::support::{Node, wait_for, wait_until};
 
 const SUBSCRIPTION: &str = "/v1/subscriptions/billing";

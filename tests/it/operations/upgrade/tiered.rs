@@ -4,11 +4,11 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::{
+use crate::support::api::Api;
+use crate::support::released::{
     assert_fields, assert_logs_valid, assert_partitions, assert_topics, expect_appended, extract,
     list,
 };
-use crate::support::api::Api;
 use crate::support::{Node, command};
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,10 +4,11 @@ use futures_util::future::join_all;
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::{extract, reserve_peers};
+use super::reserve_peers;
 use crate::support::api::Api;
 use crate::support::caller::Caller;
 use crate::support::receiver::Receiver;
+use crate::support::released::extract;
 use crate::support::server::ADMIN_PASSWORD;
 use crate::support::{Node, command, own_address};
 

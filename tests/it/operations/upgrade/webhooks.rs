@@ -4,12 +4,12 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::{
+use crate::support::api::Api;
+use crate::support::receiver::{Receiver, status};
+use crate::support::released::{
     assert_fields, assert_logs_valid, assert_partitions, assert_topics, extract, is_younger, list,
     sorted,
 };
-use crate::support::api::Api;
-use crate::support::receiver::{Receiver, status};
 use crate::support::{Node, wait_until};
 
 const SUBSCRIPTION: &str = "/v1/subscriptions/billing";

@@ -19,8 +19,8 @@ use tokio::task::JoinHandle;
 
 use crate::cluster::Dice;
 use crate::consumers::pipeline::{Nodes, RECORDS, audited, clients, fill, may_pass, node};
-use crate::storage::crash::PARTITIONS;
 use crate::support::cluster::rounds;
+use crate::support::drill_topic::PARTITIONS;
 use crate::support::{Node, wait_until};
 use history::{Letter, Seen, broken_promises};
 
@@ -290,6 +290,7 @@ impl Work {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: the same drill runs on three nodes"]
 async fn a_queue_over_a_node_that_is_killed_hands_out_everything_until_it_is_done() {
     let dir = tempfile::tempdir().unwrap();
     let storage = dir.path().join("data");

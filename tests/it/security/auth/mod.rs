@@ -1,7 +1,5 @@
 //! Authentication, authorisation, audit and quotas, as an HTTP client sees them.
 
-mod accounts;
-mod acls;
 pub mod audit;
 mod bodies;
 pub mod browser_tokens;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::support::tls_site::{Process, Site};
-use crate::support::{BINARY, free_port, wait_until};
+use crate::support::{BINARY, own_port, wait_until};
 
 const PASSWORD: &str = "compose-password";
 
@@ -40,7 +40,7 @@ async fn the_override_runs_three_nodes_with_authentication_and_tls() {
     }
     assert!(!site.path("tls/ca-key.pem").exists());
 
-    let ports = [(); 3].map(|()| (free_port(), free_port()));
+    let ports = [(); 3].map(|()| (own_port(), own_port()));
     let mut nodes = Vec::new();
     for (number, (http, peer)) in (1..).zip(ports) {
         let mut start = site.command(&format!("start --storage data{number}"));

@@ -13,7 +13,7 @@ use std::process::Command;
 use pilgrimage::cluster::ClusterSecret;
 
 use crate::support::tls_site::{Process, Site, TLS};
-use crate::support::{BINARY, free_port, wait_until};
+use crate::support::{BINARY, own_port, wait_until};
 
 /// curl's exit code for a certificate that it does not trust.
 const UNTRUSTED: i32 = 60;
@@ -107,7 +107,7 @@ async fn a_node_that_waits_for_its_cluster_responds_over_tls() {
     let site = Site::new();
     ClusterSecret::read_or_create(&site.path("tls")).unwrap();
     let silent_peer = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (peer, port) = (silent_peer.local_addr().unwrap(), free_port());
+    let (peer, port) = (silent_peer.local_addr().unwrap(), own_port());
     let line = format!(
         "start --auth {TLS} --listen {port} --join {peer} --cluster-secret-file tls/cluster.key"
     );

@@ -14,9 +14,9 @@ use pilgrimage::types::{GroupName, TopicName};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::storage::crash::PARTITIONS;
 use crate::support::api::Api;
 use crate::support::caller::Caller;
+use crate::support::drill_topic::PARTITIONS;
 use crate::support::server::ADMIN_PASSWORD;
 use crate::support::{Node, command, isolated, wait_for};
 pub use seat::{PEERS, Seat, loopback, loopback_for};

@@ -1,12 +1,12 @@
 //! Where a node of a cluster runs: a loopback address that it keeps when it restarts, and a directory.
 
-use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 
 use pilgrimage::types::RoundTrip;
 
 use super::NAMES;
 use crate::support::BINARY;
+use crate::support::addresses::own_subnet;
 use crate::support::server::ADMIN_PASSWORD;
 
 const CLIENTS: u16 = 8080;
@@ -76,21 +76,7 @@ pub fn loopback(dir: &Path) -> Vec<Seat> {
 
 /// As [`loopback`], for nodes of these names.
 pub fn loopback_for(dir: &Path, names: &[&str]) -> Vec<Seat> {
-    let subnet = reserve_subnet();
+    let subnet = own_subnet();
     let seat = |(name, number)| Seat::new(dir, name, format!("{subnet}.{number}"));
     names.iter().copied().zip(1..).map(seat).collect()
-}
-
-/// Reserves a /24 of loopback until this process ends, by binding a socket in it. Tests run in
-/// parallel processes, so only the kernel can arbitrate.
-fn reserve_subnet() -> String {
-    const SUBNETS: u32 = 1 << 14;
-    // Starting at the process id avoids nodes that an interrupted run left behind.
-    let numbers = (0..SUBNETS).map(|n| (std::process::id() + n) % SUBNETS);
-    let mut subnets = numbers.map(|n| format!("127.{}.{}", 64 + (n >> 8), n & 255));
-    let free = subnets.find(|subnet| {
-        let socket = UdpSocket::bind(format!("{subnet}.254:{PEERS}"));
-        socket.map(std::mem::forget).is_ok()
-    });
-    free.expect("a free loopback subnet")
 }

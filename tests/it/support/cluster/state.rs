@@ -6,7 +6,7 @@ use pilgrimage::record::partition_for_key;
 use pilgrimage::types::{GroupName, TopicName, TopicPatch, limits};
 
 use super::{Cluster, NAMES, NODES};
-use crate::storage::crash::PARTITIONS;
+use crate::support::drill_topic::PARTITIONS;
 use crate::support::{wait_for, wait_until};
 
 impl Cluster {

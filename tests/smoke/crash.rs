@@ -11,13 +11,13 @@ use pilgrimage::client::{Client, ProduceOptions, Publish, Read};
 use pilgrimage::types::{Outcome, Partition, TopicName, TopicPatch};
 
 use crate::support::Node;
+use crate::support::drill_topic::{PARTITIONS, read_all};
 
-pub(crate) const PRODUCERS: usize = 8;
-pub(crate) const PARTITIONS: u32 = 3;
+const PRODUCERS: usize = 8;
 
 /// What became of one send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Sent {
+enum Sent {
     /// Acknowledged at this partition and offset.
     Acknowledged(u32, u64),
     /// Nobody knows.
@@ -27,7 +27,7 @@ pub(crate) enum Sent {
 }
 
 /// Everything one producer sent, in order. Values are `producer-sequence`.
-pub(crate) type History = Vec<(String, Sent)>;
+type History = Vec<(String, Sent)>;
 
 async fn produce(
     client: Client,
@@ -63,39 +63,8 @@ async fn produce(
     history
 }
 
-/// The whole log: by partition, values in offset order.
-pub(crate) async fn read_all(client: &Client, topic: &TopicName) -> BTreeMap<u32, Vec<String>> {
-    let mut log = BTreeMap::new();
-    for partition in 0..PARTITIONS {
-        let mut values = Vec::new();
-        let mut read = Read {
-            limit: Some(10_000),
-            ..Read::default()
-        };
-        loop {
-            let page = client
-                .read(topic, Some(Partition(partition)), &read)
-                .await
-                .unwrap();
-            if page.records.is_empty() {
-                break;
-            }
-            for record in page.records {
-                assert_eq!(record.offset, values.len() as u64, "offsets are dense");
-                values.push(serde_json::from_str::<String>(record.value.unwrap().get()).unwrap());
-            }
-            read.from = page.next.parse().unwrap();
-        }
-        log.insert(partition, values);
-    }
-    log
-}
-
 /// The checker: every broken promise, in words.
-pub(crate) fn broken_promises(
-    histories: &[History],
-    log: &BTreeMap<u32, Vec<String>>,
-) -> Vec<String> {
+fn broken_promises(histories: &[History], log: &BTreeMap<u32, Vec<String>>) -> Vec<String> {
     let mut broken = Vec::new();
     let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
     for value in log.values().flatten() {

@@ -225,7 +225,7 @@ async fn a_transaction_reports_the_append_time_that_its_topic_stores() {
     let node = Node::start().await;
     let api = Caller::anonymous(&node);
     let settings = json!({"cleanup": "delete", "timestamp_type": "append"});
-    api.create_compacted("t", settings).await;
+    api.create("t", settings).await;
     let records = json!({"records": {"t": [{"value": 1, "timestamp": 1000}, {"value": 2}]}});
     let written = api.post("/v1/transactions", records).await.ok();
 

@@ -1,0 +1,8 @@
+//! The data of the last release opens whole and takes new writes.
+
+use crate::support::released::single_node_opens;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_opens_what_a651178_stored() {
+    single_node_opens("store-a651178").await;
+}

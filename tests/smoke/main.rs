@@ -1,0 +1,34 @@
+//! The tests of the real binary that `cargo test` runs: each feature and protocol, `kill -9`, a failover, and the last
+//! release's data. They start no other program, need no privileges, and do not depend on the machine's speed.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::print_stdout,
+    unreachable_pub
+)]
+
+mod accounts;
+mod acls;
+mod autoscaler;
+mod cli_input;
+mod cli_output;
+mod consumers;
+mod crash;
+mod failover;
+mod http_input;
+mod kafka;
+mod last_release;
+mod log;
+mod operations;
+mod schemas;
+mod security;
+mod sqs;
+mod storage;
+mod trace;
+
+#[path = "../it/support/mod.rs"]
+#[allow(dead_code, unused_imports, reason = "the system tests use the rest")]
+mod support;
