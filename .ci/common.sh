@@ -4,7 +4,7 @@
 # shellcheck source=path.sh
 source .ci/path.sh
 
-# Nextest runs the union of its filtersets, and run_tests passes one that selects nearly everything.
+# Nextest runs the union of its filtersets, and run_tests passes one of its own.
 for argument in "$@"; do
   if [[ $argument == -E* || $argument == --filterset* ]]; then
     echo "error: a filterset would not narrow this run; name the tests instead, as in cluster::kill" >&2
@@ -15,10 +15,8 @@ done
 cache=$(realpath -m "${XDG_CACHE_HOME:-$HOME/.cache}/pilgrimage")
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-$cache/target}")
 export CARGO_TARGET_DIR
-# Both make a build slower, and the cache several times as large.
-export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} CARGO_PROFILE_DEV_DEBUG=false
-# With huge pages for their allocator, rustc, Clippy and rustdoc run faster.
-export MALLOC_CONF=${MALLOC_CONF:-thp:always,metadata_thp:always}
+# Incremental builds are slower the first time, and make the cache several times as large.
+export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 
 step_times=()
 test_report=
@@ -64,26 +62,30 @@ ignored_tests() {
     '
 }
 
-# usage: run_tests [NEXTEST_OPTION...]
-# Runs every test that this user can run, and names the others. Root runs those that are ignored with
-# "needs root", and .ci/soak those whose reason starts with "soak:".
-run_tests() {
-  local filter='all()' name reason
-  echo
+# usage: marked REGEX
+# Prints a filterset of the tests whose reason matches.
+marked() {
+  local name reason names=()
   while read -r name reason; do
-    case $reason in
-      'needs root') ((EUID == 0)) && continue ;;
-      soak:*'needs root') [[ -v PILGRIMAGE_SOAK ]] && ((EUID == 0)) && continue ;;
-      soak:*) [[ -v PILGRIMAGE_SOAK ]] && continue ;;
-    esac
-    echo "SKIP $name ($reason)"
-    filter+=" - test(/(^|::)$name\$/)"
+    [[ ! $reason =~ $1 ]] || names+=("$name")
   done < <(ignored_tests)
-  if ((EUID != 0)) && ! unshare --user --map-root-user --mount true 2>/dev/null; then
-    echo "SKIP storage::disk_full::* (needs root where unprivileged user namespaces are forbidden)"
-    filter+=' - (binary(it) & test(/^storage::disk_full::/))'
+  local IFS='|'
+  echo "test(/(^|::)(${names[*]})\$/)"
+}
+
+# usage: run_tests FILTERSET NEXTEST_OPTION...
+# Runs those of the tests that this user can run, and names the others.
+run_tests() {
+  local filter=$1 privileged
+  shift
+  if ((EUID != 0)); then
+    privileged=$(marked 'needs root$')
+    unshare --user --map-root-user --mount true 2>/dev/null || privileged+=' | test(/^storage::disk_full::/)'
+    printf '\n== SKIPPED, because they need root\n'
+    cargo nextest list --workspace --locked --test it --run-ignored all -E "($filter) & ($privileged)"
+    filter="($filter) - ($privileged)"
   fi
   # Each run starts without this folder, because the copy leaves out what Git ignores.
   test_report=target/nextest/${NEXTEST_PROFILE:-default}/junit.xml
-  step cargo nextest run --workspace --locked --run-ignored all -E "$filter" "$@"
+  step cargo nextest run --workspace --locked "$@" --run-ignored all -E "$filter"
 }

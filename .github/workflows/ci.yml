@@ -25,12 +25,25 @@ jobs:
             ~/.cargo/registry
             ~/.cargo/bin/cargo-nextest
             ~/.cache/pilgrimage
-          key: cargo-${{ runner.os }}-${{ hashFiles('Cargo.lock') }}
+          key: cargo-${{ runner.os }}-${{ github.sha }}
           restore-keys: cargo-${{ runner.os }}-
       # As root: networks are cut and disks filled in namespaces of their own.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
       # The cache is saved by the runner's own user.
       - run: sudo chown -R "$USER" ~/.cache/pilgrimage ~/.cargo
+
+  # The README's commands, for a user without root who has only Rust and a C compiler.
+  newcomer:
+    runs-on: ubuntu-latest
+    container: rust:1-slim-bookworm
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: useradd --create-home newcomer && chown -R newcomer .
+      - run: runuser -u newcomer -- cargo run -- start --test-mode
+      - run: runuser -u newcomer -- cargo test
 
   # The full suite needs Linux, so this tests the code that differs and starts a node.
   macos:
@@ -40,7 +53,6 @@ jobs:
     timeout-minutes: 90
     env:
       CARGO_INCREMENTAL: 0
-      CARGO_PROFILE_DEV_DEBUG: false
     steps:
       - uses: actions/checkout@v5
         with:

@@ -1,4 +1,4 @@
-# Every push to main is tested; when its commits ask for a release (the rule is in .ci/release), the version is
+# Every push to main is tested and soaked; when its commits ask for a release (the rule is in .ci/release), the version is
 # raised, committed, tagged and pushed, and the notes and the packages of that tag become a GitHub release. Nothing
 # goes to PyPI, npm or an image registry. Publishing to crates.io is optional and comes last.
 name: release
@@ -21,8 +21,12 @@ jobs:
     if: "${{ !startsWith(github.event.head_commit.message, 'chore: release v') }}"
     uses: ./.github/workflows/ci.yml
 
-  version:
+  soak:
     needs: test
+    uses: ./.github/workflows/soak.yml
+
+  version:
+    needs: soak
     runs-on: ubuntu-latest
     timeout-minutes: 10
     permissions:

@@ -277,11 +277,8 @@ fn option<'a>(command: &[&'a str], name: &str) -> Option<&'a str> {
 fn the_readme_opens_with_the_commands_that_run_a_node_and_the_tests() {
     let readme = read("README.md");
     let mut commands = commands(&readme).into_iter().skip(1);
-    assert_eq!(
-        commands.next().unwrap(),
-        ["cargo", "run", "--profile", "quick", "--", "start"]
-    );
-    assert_eq!(commands.next().unwrap(), [".ci/run"]);
+    assert_eq!(commands.next().unwrap(), ["cargo", "run", "--", "start"]);
+    assert_eq!(commands.next().unwrap(), ["cargo", "test"]);
 }
 
 /// The clients' own tests run their READMEs.

@@ -12,6 +12,8 @@ mod protocol;
 mod rules;
 #[path = "tidy/source.rs"]
 mod source;
+#[path = "tidy/tiers.rs"]
+mod tiers;
 
 use rules::*;
 use source::Source;

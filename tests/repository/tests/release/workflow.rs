@@ -20,6 +20,13 @@ fn script(step: &str) -> String {
 }
 
 #[test]
+fn no_version_is_tagged_before_the_gate_and_the_soak_have_passed() {
+    let soak = "\n  soak:\n    needs: test\n    uses: ./.github/workflows/soak.yml\n";
+    assert!(WORKFLOW.contains(soak));
+    assert!(WORKFLOW.contains("\n  version:\n    needs: soak\n"));
+}
+
+#[test]
 fn publishing_to_crates_io_is_optional_and_comes_after_the_release() {
     let (before, last_job) = WORKFLOW.split_once("\n  crates:\n").unwrap();
     assert!(before.contains("gh release create"));

@@ -1,10 +1,12 @@
 //! Source files, and as much of Rust's grammar as the rules need.
 
 use std::path::Path;
+use std::sync::LazyLock;
 
 use super::ROOT;
 
 /// A Rust file, in the forms that rules look at.
+#[derive(Clone)]
 pub(super) struct Source {
     /// From the root of the repository, with `/`.
     pub(super) path: String,
@@ -47,6 +49,11 @@ impl Source {
 
 /// Every Rust file of the project, by path.
 pub(super) fn all() -> Vec<Source> {
+    static ALL: LazyLock<Vec<Source>> = LazyLock::new(read_all);
+    ALL.clone()
+}
+
+fn read_all() -> Vec<Source> {
     let mut found = Vec::new();
     for path in [
         "src", "crates", "cli/src", "tests", "examples", "benches", "build.rs",
