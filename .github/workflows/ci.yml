@@ -25,7 +25,8 @@ jobs:
             ~/.cargo/registry
             ~/.cargo/bin/cargo-nextest
             ~/.cache/pilgrimage
-          key: cargo-${{ runner.os }}-${{ github.sha }}
+          # A pull request finds the cache of its base, so it saves none that could evict those of main.
+          key: cargo-${{ runner.os }}-${{ github.event.pull_request.base.sha || github.sha }}
           restore-keys: cargo-${{ runner.os }}-
       # As root: networks are cut and disks filled in namespaces of their own.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run

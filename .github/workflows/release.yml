@@ -21,8 +21,26 @@ jobs:
     if: "${{ !startsWith(github.event.head_commit.message, 'chore: release v') }}"
     uses: ./.github/workflows/ci.yml
 
-  soak:
+  # A push that releases nothing needs no soak.
+  plan:
     needs: test
+    runs-on: ubuntu-latest
+    timeout-minutes: 5
+    outputs:
+      verdict: ${{ steps.plan.outputs.verdict }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - id: plan
+        run: |
+          plan=$(.ci/release --dry-run)
+          echo "verdict=${plan%% *}" >>"$GITHUB_OUTPUT"
+
+  soak:
+    needs: plan
+    if: ${{ needs.plan.outputs.verdict == 'release' }}
     uses: ./.github/workflows/soak.yml
 
   version:

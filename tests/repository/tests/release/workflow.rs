@@ -21,9 +21,13 @@ fn script(step: &str) -> String {
 
 #[test]
 fn no_version_is_tagged_before_the_gate_and_the_soak_have_passed() {
-    let soak = "\n  soak:\n    needs: test\n    uses: ./.github/workflows/soak.yml\n";
-    assert!(WORKFLOW.contains(soak));
-    assert!(WORKFLOW.contains("\n  version:\n    needs: soak\n"));
+    for [before, job] in [["test", "plan"], ["plan", "soak"], ["soak", "version"]] {
+        assert!(
+            WORKFLOW.contains(&format!("\n  {job}:\n    needs: {before}\n")),
+            "{job}"
+        );
+    }
+    assert!(WORKFLOW.contains("uses: ./.github/workflows/soak.yml"));
 }
 
 #[test]
