@@ -202,7 +202,16 @@ mod tests {
     use super::*;
 
     pub(crate) fn parse(line: &str) -> Result<Cli, clap::Error> {
-        Cli::try_parse_from(std::iter::once("pilgrimage").chain(line.split_whitespace()))
+        let words = std::iter::once("pilgrimage").chain(line.split_whitespace());
+        let matches = without_environment(Cli::command()).try_get_matches_from(words)?;
+        clap::FromArgMatches::from_arg_matches(&matches)
+    }
+
+    /// The developer may have set variables such as `PILGRIMAGE_URL`.
+    fn without_environment(command: clap::Command) -> clap::Command {
+        command
+            .mut_args(|arg| arg.env(None::<&str>))
+            .mut_subcommands(without_environment)
     }
 
     #[test]

@@ -12,8 +12,12 @@ fn config(dir: &std::path::Path) -> Config {
     Config::load(options, None).unwrap()
 }
 
+fn http() -> reqwest::Client {
+    reqwest::Client::builder().no_proxy().build().unwrap()
+}
+
 async fn post(at: SocketAddr, path: &str, body: &'static str) -> String {
-    let client = reqwest::Client::new();
+    let client = http();
     let request = client
         .post(format!("http://{at}{path}"))
         .header("content-type", "application/json")
@@ -84,10 +88,15 @@ async fn readers_that_wait_do_not_hold_up_the_end() {
     )
     .await;
     let url = format!("http://{}/v1/topics/t/records", running.address());
-    let follow = reqwest::get(format!("{url}?follow=true")).await.unwrap();
-    let wait = tokio::spawn(reqwest::get(format!("{url}?from=latest&wait=60s")));
+    let follow = http()
+        .get(format!("{url}?follow=true"))
+        .send()
+        .await
+        .unwrap();
+    let wait = tokio::spawn(http().get(format!("{url}?from=latest&wait=60s")).send());
+    let began = std::time::Instant::now();
     running.shutdown().await.unwrap();
-    // A stream that the shutdown had waited for and then cut off would end with an error.
+    assert!(began.elapsed() < DRAIN, "it waited for the readers");
     assert!(follow.text().await.unwrap().contains("\"offset\":0"));
     // The wait was answered, or had not been accepted yet.
     if let Ok(answer) = wait.await.unwrap() {
@@ -100,6 +109,7 @@ async fn one_port_speaks_http2_too_and_its_requests_are_measured() {
     let dir = tempfile::tempdir().unwrap();
     let running = Running::start(config(dir.path())).await.unwrap();
     let client = reqwest::Client::builder()
+        .no_proxy()
         .http2_prior_knowledge()
         .build()
         .unwrap();
@@ -135,7 +145,9 @@ async fn the_documentation_loads_only_files_that_the_node_serves() {
     let dir = tempfile::tempdir().unwrap();
     let running = Running::start(config(dir.path())).await.unwrap();
     for page in ["/docs/", "/docs/problems"] {
-        let page = reqwest::get(format!("http://{}{page}", running.address()));
+        let page = http()
+            .get(format!("http://{}{page}", running.address()))
+            .send();
         let page = page.await.unwrap();
         let (url, text) = (page.url().clone(), page.text().await.unwrap());
         let files = text
@@ -144,7 +156,7 @@ async fn the_documentation_loads_only_files_that_the_node_serves() {
         for file in files.clone() {
             let file = url.join(file).unwrap();
             assert_eq!(file.origin(), url.origin());
-            let status = reqwest::get(file.clone()).await.unwrap().status();
+            let status = http().get(file.clone()).send().await.unwrap().status();
             assert_eq!(status, 200, "{file}");
         }
         assert!(2 < files.count(), "{text}");

@@ -65,7 +65,7 @@ fn consume(shell: &Shell, line: &str) -> Ran {
 
 /// The status, content type and bytes of the first ten records.
 async fn stored(shell: &Shell, topic: &str) -> Vec<(u16, String, Vec<u8>)> {
-    let (http, url) = (reqwest::Client::new(), shell.node.url());
+    let (http, url) = (crate::support::http(), shell.node.url());
     let mut records = Vec::new();
     for offset in 0..10 {
         let url = format!("{url}/v1/topics/{topic}/partitions/0/records/{offset}");

@@ -1,5 +1,5 @@
 //! The tests of the real binary that `cargo test` runs: each feature and protocol, `kill -9`, a failover, and the last
-//! release's data. They start no other program, need no privileges, and do not depend on the machine's speed.
+//! release's data. They need no installed tool and no privileges, and do not depend on the machine's speed.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,

@@ -29,7 +29,7 @@ impl Secured {
         let node = Node::start_as(start, &dir.path().join("data"), "127.0.0.1:0").await;
         let secured = Self {
             node,
-            http: reqwest::Client::new(),
+            http: crate::support::http(),
             _dir: dir,
         };
         for topic in ["orders", "salaries"] {

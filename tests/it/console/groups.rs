@@ -23,7 +23,7 @@ fn name(text: &str) -> GroupName {
 /// Posts as a consumer does, and gives what the node answers.
 async fn post(node: &Node, path: &str, body: Value) -> Value {
     let url = format!("{}/v1/{path}", node.url());
-    let request = reqwest::Client::new().post(url).json(&body);
+    let request = crate::support::http().post(url).json(&body);
     let answer = request.send().await.unwrap();
     let status = answer.status();
     let text = answer.text().await.unwrap();

@@ -49,7 +49,7 @@ const PAYLOADS: [&str; 20] = [
 
 pub(crate) async fn put(node: &Node, topic: &str, settings: Value) {
     let url = format!("{}/v1/topics/{topic}", node.url());
-    let answer = reqwest::Client::new()
+    let answer = crate::support::http()
         .put(url)
         .json(&settings)
         .send()
@@ -60,7 +60,7 @@ pub(crate) async fn put(node: &Node, topic: &str, settings: Value) {
 
 pub(crate) async fn produce(node: &Node, topic: &str, records: Value) {
     let url = format!("{}/v1/topics/{topic}/records", node.url());
-    let answer = reqwest::Client::new()
+    let answer = crate::support::http()
         .post(url)
         .json(&json!({ "records": records }))
         .send()
@@ -71,7 +71,14 @@ pub(crate) async fn produce(node: &Node, topic: &str, records: Value) {
 
 pub(crate) async fn records(node: &Node, topic: &str) -> Vec<Value> {
     let url = format!("{}/v1/topics/{topic}/records?from=earliest", node.url());
-    let mut page: Value = reqwest::get(url).await.unwrap().json().await.unwrap();
+    let mut page: Value = crate::support::http()
+        .get(url)
+        .send()
+        .await
+        .unwrap()
+        .json()
+        .await
+        .unwrap();
     let Value::Array(mut records) = page["records"].take() else {
         panic!("no records in {page}")
     };
@@ -348,7 +355,7 @@ async fn a_refused_request_is_shown_in_the_words_of_the_node() {
     let node = Node::start().await;
     let browser = Browser::start().await;
     let url = format!("{}/v1/topics/orders", node.url());
-    let answer = reqwest::Client::new()
+    let answer = crate::support::http()
         .put(url)
         .json(&json!({ "partitions": 0 }))
         .send()

@@ -65,7 +65,9 @@ async fn every_node_reports_a_stuck_group_until_it_commits() {
             findings.iter().any(|it| it.starts_with(stuck)),
             "{findings:?}"
         );
-        let metrics = reqwest::get(node.url() + "/metrics")
+        let metrics = crate::support::http()
+            .get(node.url() + "/metrics")
+            .send()
             .await
             .unwrap()
             .text()

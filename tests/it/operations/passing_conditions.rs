@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::support::{BINARY, Node, wait_until};
 
 async fn post(node: &Node, path: &str, body: Value) -> Value {
-    let request = reqwest::Client::new().post(format!("{}{path}", node.url()));
+    let request = crate::support::http().post(format!("{}{path}", node.url()));
     let response = request.json(&body).send().await.unwrap();
     let (status, body) = (response.status(), response.json().await.unwrap());
     assert!(status.is_success(), "{path}: {body}");
@@ -15,12 +15,16 @@ async fn post(node: &Node, path: &str, body: Value) -> Value {
 }
 
 async fn get(node: &Node, path: &str) -> Value {
-    let response = reqwest::get(format!("{}{path}", node.url())).await.unwrap();
+    let response = crate::support::http()
+        .get(format!("{}{path}", node.url()))
+        .send()
+        .await
+        .unwrap();
     response.json().await.unwrap()
 }
 
 async fn put_topic(node: &Node, settings: Value) {
-    let request = reqwest::Client::new().put(format!("{}/v1/topics/t", node.url()));
+    let request = crate::support::http().put(format!("{}/v1/topics/t", node.url()));
     assert_eq!(request.json(&settings).send().await.unwrap().status(), 201);
 }
 
@@ -67,7 +71,7 @@ async fn idle_connections_leave_the_log_its_file_descriptors() {
     limited.env("PILGRIMAGE_STATE_DIR", dir.path().join("state"));
     let node = Node::start_as(limited, &dir.path().join("data"), "127.0.0.1:0").await;
     put_topic(&node, json!({"segment_bytes": 4096})).await;
-    let producer = reqwest::Client::new();
+    let producer = crate::support::http();
     let publish = async || {
         let request = producer.post(format!("{}/v1/topics/t/publish", node.url()));
         let response = request.body("x".repeat(3_000)).send().await.unwrap();
@@ -97,7 +101,9 @@ async fn a_short_retention_empties_a_quiet_topic() {
 #[tokio::test]
 async fn counters_for_alerts_exist_from_the_start() {
     let node = Node::start().await;
-    let response = reqwest::get(format!("{}/metrics", node.url()))
+    let response = crate::support::http()
+        .get(format!("{}/metrics", node.url()))
+        .send()
         .await
         .unwrap();
     let metrics = response.text().await.unwrap();

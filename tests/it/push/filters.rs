@@ -53,7 +53,11 @@ async fn assert_got(caller: &Caller, receiver: &Receiver, name: &str, expected: 
 
 /// The number of records that coordinators have written.
 pub(super) async fn queue_writes(node: &Node) -> u64 {
-    let metrics = reqwest::get(node.url() + "/metrics").await.unwrap();
+    let metrics = crate::support::http()
+        .get(node.url() + "/metrics")
+        .send()
+        .await
+        .unwrap();
     let (text, series) = (
         metrics.text().await.unwrap(),
         r#"pilgrimage_topic_records_total{topic="__groups"} "#,

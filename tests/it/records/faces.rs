@@ -7,7 +7,7 @@ use crate::support::wait_until;
 
 async fn post(shell: &Shell, path: &str, headers: &[(&str, &str)], body: &str) -> (u16, Value) {
     let url = format!("{}{path}", shell.node.url());
-    let mut request = reqwest::Client::new().post(url).body(body.to_owned());
+    let mut request = crate::support::http().post(url).body(body.to_owned());
     for (name, value) in headers {
         request = request.header(*name, *value);
     }
@@ -17,7 +17,10 @@ async fn post(shell: &Shell, path: &str, headers: &[(&str, &str)], body: &str) -
 }
 
 async fn get(shell: &Shell, path: &str) -> String {
-    let answer = reqwest::get(format!("{}{path}", shell.node.url())).await;
+    let answer = crate::support::http()
+        .get(format!("{}{path}", shell.node.url()))
+        .send()
+        .await;
     answer.unwrap().text().await.unwrap()
 }
 
@@ -156,7 +159,9 @@ async fn events_are_the_same_in_both_modes_and_come_back_as_they_were() {
         "/v1/topics/ce/partitions/{}/records/1",
         records[0]["partition"]
     );
-    let raw = reqwest::get(format!("{}{at}", shell.node.url()))
+    let raw = crate::support::http()
+        .get(format!("{}{at}", shell.node.url()))
+        .send()
         .await
         .unwrap();
     assert_eq!(raw.headers()["ce-subject"], "Z%C3%BCrich");
@@ -177,7 +182,7 @@ async fn a_long_page_arrives_whole_also_when_it_is_packed() {
         "{}/v1/topics/long/records?max_bytes=8388608",
         shell.node.url()
     );
-    let ask = reqwest::Client::new().get(url);
+    let ask = crate::support::http().get(url);
     let packed = ask.header("accept-encoding", "gzip").send().await.unwrap();
     assert_eq!(packed.headers()["content-encoding"], "gzip");
     let packed = packed.bytes().await.unwrap();

@@ -306,8 +306,12 @@ async fn a_process_that_is_killed_is_missed_at_once_and_found_again_when_it_is_b
     let error = outcome.unwrap_err();
     assert!(matches!(error, PeerError::Broken { .. }), "{error}");
     assert_eq!(error.outcome(), Outcome::Unknown);
+    // Before a keep-alive could tell.
     let lost = link.wait_for(|link| matches!(link, Link::Lost(_)));
-    tokio::time::timeout(PATIENCE, lost).await.unwrap().unwrap();
+    tokio::time::timeout(crate::link::KEEP_ALIVE, lost)
+        .await
+        .unwrap()
+        .unwrap();
 
     // A dying process may lose its listener a little later than its connections.
     let gone = async {
