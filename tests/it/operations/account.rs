@@ -138,6 +138,7 @@ async fn a_full_node_refuses_every_new_object_and_keeps_those_that_it_has_workin
 }
 
 #[tokio::test]
+#[ignore = "soak: stores 170 MB of schemas, which takes minutes"]
 async fn a_node_that_has_stored_more_than_its_limit_still_takes_records() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = Node::start_in(&dir.path().join("data"), &[]).await;
