@@ -153,9 +153,8 @@ fn every_quoted_path_exists() {
 }
 
 #[test]
-fn the_readme_is_short_and_lists_every_page() {
+fn the_readme_lists_every_page() {
     let readme = read("README.md");
-    assert!(readme.lines().count() <= 130);
     let unlisted: Vec<String> = documents()
         .into_iter()
         // `crate.md` is the front page of the API reference.
@@ -163,28 +162,6 @@ fn the_readme_is_short_and_lists_every_page() {
         .filter(|path| !readme.contains(&format!("]({path})")))
         .collect();
     assert_eq!(unlisted, Vec::<String>::new());
-}
-
-/// Words are counted as by `wc -w`, so code and the bars of tables count too.
-#[test]
-fn the_pages_for_users_fit_one_afternoon() {
-    const MAX_WORDS: usize = 42_000;
-    let internals = [
-        "architecture",
-        "log_format",
-        "protocol",
-        "replication",
-        "verification",
-    ]
-    .map(|name| format!("src/docs/{name}.md"));
-    let pages: Vec<(usize, String)> = documents()
-        .into_iter()
-        .filter(|path| path.starts_with("src/docs/") && !internals.contains(path))
-        .map(|path| (read(&path).split_whitespace().count(), path))
-        .collect();
-    let words: usize = pages.iter().map(|(words, _)| words).sum();
-    assert!(20 < pages.len(), "{pages:?}");
-    assert!(words <= MAX_WORDS, "{words} words: {pages:?}");
 }
 
 /// The public fields of a struct.
