@@ -46,6 +46,9 @@ pub mod push {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("schedules.md"))]
 pub mod schedules {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("tracing.md"))]
+pub mod tracing {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("compaction.md"))]
 pub mod compaction {}
 
@@ -134,6 +137,12 @@ pub mod kafka_transactions {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("storage.md"))]
 pub mod storage {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("sharing.md"))]
+pub mod sharing {}
+
+#[cfg_attr(any(doc, doctest), doc = include_str!("levels.md"))]
+pub mod levels {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("guarantees.md"))]
 pub mod guarantees {}
 
@@ -147,6 +156,18 @@ pub mod architecture {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("replication.md"))]
 pub mod replication {}
+
+#[cfg_attr(any(doc, doctest), doc = include_str!("coordinators.md"))]
+pub mod coordinators {}
+
+#[cfg_attr(any(doc, doctest), doc = include_str!("push_internals.md"))]
+pub mod push_internals {}
+
+#[cfg_attr(any(doc, doctest), doc = include_str!("key_reads.md"))]
+pub mod key_reads {}
+
+#[cfg_attr(any(doc, doctest), doc = include_str!("cryptography.md"))]
+pub mod cryptography {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("protocol.md"))]
 pub mod protocol {}
