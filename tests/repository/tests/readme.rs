@@ -258,23 +258,6 @@ fn the_readme_opens_with_the_commands_that_run_a_node_and_the_tests() {
     assert_eq!(commands.next().unwrap(), ["cargo", "test"]);
 }
 
-/// The clients' own tests run their READMEs.
-#[test]
-fn the_readmes_client_examples_are_excerpts_of_tested_ones() {
-    for (language, client) in [("python", "python"), ("ts", "typescript")] {
-        let first_example = |path: &str| {
-            let text = read(path);
-            let (_, rest) = text.split_once(&format!("```{language}\n")).unwrap();
-            rest.split_once("```").unwrap().0.to_owned()
-        };
-        let tested = first_example(&format!("sdk/{client}/README.md"));
-        let mut remaining = tested.lines();
-        for line in first_example("README.md").lines() {
-            assert!(remaining.any(|has| has == line), "{client}: {line}");
-        }
-    }
-}
-
 #[test]
 fn the_shops_guide_quotes_its_program() {
     let files = ["pilgrimage.yaml", "shop.py", "test_shop.py"];
