@@ -72,6 +72,9 @@ fn documents() -> Vec<String> {
         "cli/README.md",
         "sdk/python/README.md",
         "sdk/typescript/README.md",
+        ".ci/README.md",
+        "tests/README.md",
+        "tests/conservation/README.md",
         "tests/fixtures/README.md",
     ];
     manual
