@@ -364,6 +364,10 @@ impl World {
                 }
             }
             Step::Truncate { to } | Step::Restart { start: to } => {
+                let committed = follower.log().high_watermark;
+                self.history.expect(committed <= to, "16", || {
+                    format!("{id} cuts {partition} to {to}, below its high watermark {committed}")
+                });
                 let to = to.0 as usize;
                 let epoch = follower.record().leader_epoch;
                 self.history.cuts(partition, id, epoch, &log.entries, to);
