@@ -135,7 +135,7 @@ impl Cli {
             Command::Autoscaler(args) => autoscaler::run(args, &target, output).await,
             Command::Backup(args) => backup::backup(args, &target, output).await,
             Command::Restore(args) => {
-                target.refuse_named("this command writes the directory of --storage")?;
+                target.warn_if_named("this command writes the directory of --storage");
                 backup::restore(args, output).await
             }
             Command::Context(args) => context::run(args, &target.tls, output),

@@ -62,10 +62,7 @@ enum Action {
 pub(crate) async fn run(args: ClusterArgs, target: &Target, output: Output) -> Result<(), Failure> {
     let client = || target.client();
     match args.action.unwrap_or(Action::Status) {
-        Action::Recover(args) => {
-            target.refuse_named("this command changes the directory of --storage")?;
-            recover::run(args, output).await
-        }
+        Action::Recover(args) => recover::run(args, target, output).await,
         Action::Status => {
             let client = client()?;
             let (cluster, level, store, memory) = tokio::join!(

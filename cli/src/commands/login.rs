@@ -131,6 +131,7 @@ fn context_for(
         return Ok((Some(name.clone()), normalize(contexts.url(name)?)?));
     }
     if !target.has_url_flag()
+        || target.url.as_deref() == Some("")
         || contexts.current.is_some()
         || contexts.contexts.contains_key(FIRST_CONTEXT)
     {

@@ -1,12 +1,14 @@
 //! `cluster recover`: for a cluster that has lost most of its voters for good.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 use pilgrimage::metadata::{Remains, Survivor};
 use serde_json::json;
 use uuid::Uuid;
 
+use crate::connection::target::Target;
 use crate::failure::Failure;
 use crate::input;
 use crate::output::{self, Output};
@@ -23,6 +25,9 @@ nothing is lost then. The new cluster refuses an abandoned node that comes back.
 --follow takes effect at the node's next start. If the cluster at --join was not recovered directly from the node's
 own, that start fails, --follow is cancelled, and the node keeps its metadata and its replicas. --cluster overrides
 this check, for a cluster that was recovered by an earlier release or in several steps.";
+
+/// How long the cluster of `--url` may take to give its id. It is usually down.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 const UNCHANGED: &str = "nothing was changed";
 
@@ -54,12 +59,19 @@ pub(crate) struct RecoverArgs {
 }
 
 /// Runs `cluster recover`.
-pub(crate) async fn run(args: RecoverArgs, output: Output) -> Result<(), Failure> {
+pub(crate) async fn run(args: RecoverArgs, target: &Target, output: Output) -> Result<(), Failure> {
     let failed = |error: &dyn std::fmt::Display| Failure::failed(format!("recover: {error}"));
     let path = args.storage.join("metadata.db");
     let survivor = Survivor::open(&path)
         .await
         .map_err(|error| failed(&error))?;
+    if !args.follow
+        && !args.dry_run
+        && let Ok(remains) = survivor.remains().await
+    {
+        refuse_another_cluster(target, remains.cluster_id).await?;
+    }
+    target.warn_if_named("this command works on the directory of --storage");
     if args.follow {
         if let Some(cluster) = args.cluster
             && let Ok(remains) = survivor.remains().await
@@ -114,6 +126,21 @@ pub(crate) async fn run(args: RecoverArgs, output: Output) -> Result<(), Failure
     output.one(&done, || {
         format!("The node is the only voter of cluster {cluster}. Start it as before.")
     })
+}
+
+/// Fails if the command line names a cluster that responds and is not the directory's.
+async fn refuse_another_cluster(target: &Target, own: Uuid) -> Result<(), Failure> {
+    let Some(Ok(client)) = target.is_named().then(|| target.client()) else {
+        return Ok(());
+    };
+    match tokio::time::timeout(PROBE_TIMEOUT, client.cluster()).await {
+        Ok(Ok(named)) if named.cluster_id != own.to_string() => Err(Failure::usage(format!(
+            "{} is cluster {}, but the directory of --storage belongs to cluster {own}: {UNCHANGED}",
+            client.url(),
+            named.cluster_id
+        ))),
+        _ => Ok(()),
+    }
 }
 
 fn told(remains: &Remains) -> serde_json::Value {

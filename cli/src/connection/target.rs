@@ -61,16 +61,23 @@ pub(crate) struct Address {
     pub(crate) context: Option<String>,
 }
 
+impl Contexts {
+    fn has_all(&self, name: &str, urls: &[String]) -> bool {
+        let own = self.url(name).and_then(normalize);
+        own.is_ok_and(|own| urls.iter().all(|url| own.contains(url)))
+    }
+}
+
 impl Address {
     /// A list of URLs. They belong to the current context if it has all of them.
     fn of(list: &str) -> Result<Self, Failure> {
         let urls = normalize(list)?;
         // `--url` works even if the file of contexts is corrupt.
         let contexts = Contexts::load().unwrap_or_default();
-        let context = contexts.current.clone().filter(|name| {
-            let own = contexts.url(name).and_then(normalize);
-            own.is_ok_and(|own| urls.iter().all(|url| own.contains(url)))
-        });
+        let context = contexts
+            .current
+            .clone()
+            .filter(|name| contexts.has_all(name, &urls));
         Ok(Self { urls, context })
     }
 
@@ -109,13 +116,15 @@ impl Target {
         self.url.is_some() && (is_typed || std::env::var(URL_VARIABLE).ok() != self.url)
     }
 
-    /// Refuses `--url` and `--context` for a command that would not reach the cluster that they name.
-    pub(crate) fn refuse_named(&self, why: &str) -> Result<(), Failure> {
-        match self.has_url_flag() || self.context.is_some() {
-            true => Err(Failure::usage(format!(
-                "--url and --context do not apply: {why}"
-            ))),
-            false => Ok(()),
+    /// Whether the command line has `--url` or `--context`.
+    pub(crate) fn is_named(&self) -> bool {
+        self.has_url_flag() || self.context.is_some()
+    }
+
+    /// For a command that reaches no cluster. Scripts pass these options to every command, so they are no error.
+    pub(crate) fn warn_if_named(&self, why: &str) {
+        if self.is_named() {
+            output::warn(&format!("--url and --context have no effect: {why}"));
         }
     }
 
@@ -133,20 +142,27 @@ impl Target {
 
     /// What the user named, if anything.
     fn named(&self) -> Result<Option<Address>, Failure> {
-        // A script's unset variable must not lead to the current context.
-        if self.has_url_flag() && self.url.as_deref() == Some("") {
-            return Err(Failure::usage("--url is empty"));
-        }
-        if let Some(url) = self.url.as_ref().filter(|url| !url.is_empty()) {
-            match &self.context {
-                None => return Address::of(url).map(Some),
-                Some(_) if self.has_url_flag() => {
-                    return Err(Failure::usage("give --url or --context, not both"));
-                }
-                Some(_) => {}
-            }
+        let url = self.url.as_deref().filter(|url| !url.is_empty());
+        if let (Some(url), None) = (url, &self.context) {
+            return Address::of(url).map(Some);
         }
         let contexts = Contexts::load()?;
+        match (url, &self.context, &contexts.current) {
+            _ if !self.has_url_flag() => {}
+            (Some(url), Some(name), _) if contexts.has_all(name, &normalize(url)?) => {}
+            (Some(_), ..) => return Err(Failure::usage("give --url or --context, not both")),
+            // A script's unset variable must not lead to the current context.
+            (None, None, Some(name)) => {
+                let why = format!("--url is empty, so the command would go to the context {name}");
+                return Err(
+                    Failure::usage(why).hint(format!("if you mean that, add --context {name}"))
+                );
+            }
+            (None, ..) => {
+                static WARNED: std::sync::Once = std::sync::Once::new();
+                WARNED.call_once(|| output::warn("--url is empty, and has no effect"));
+            }
+        }
         let Some(name) = self.context.as_ref().or(contexts.current.as_ref()) else {
             return Ok(None);
         };

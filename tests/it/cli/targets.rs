@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::support::Node;
 use crate::support::shell::{Ran, Shell, command};
+use crate::support::{Node, own_address, released};
 
 fn with_url(dir: &Path, url: &str, line: &[&str]) -> Ran {
     let ran = command(dir).env("PILGRIMAGE_URL", url).args(line).output();
@@ -77,16 +77,33 @@ async fn what_overrides_a_context_is_named_and_so_is_the_cluster_of_a_deletion()
     shell
         .run(&["whoami", "--url", ""])
         .failed(2, "--url is empty");
-    let recover = [
-        "cluster",
-        "recover",
-        "-s",
-        "data",
-        "--yes",
-        "--context",
-        "staging",
-    ];
-    shell.run(&recover).failed(2, "do not apply");
+    for url in [staging.as_str(), ""] {
+        shell
+            .run(&["whoami", "--url", url, "--context", "staging"])
+            .ok();
+    }
+}
+
+#[tokio::test]
+async fn a_script_may_pass_its_url_to_commands_that_work_on_a_directory() {
+    let (shell, other) = (Shell::start(&[]).await, Node::start().await);
+    let (own, other) = (shell.node.url(), other.url());
+    let warns = |ran: Ran| {
+        ran.ok();
+        assert!(ran.err.contains("no effect"), "{}", ran.err);
+    };
+    warns(shell.run(&["whoami", "--url", ""]));
+    shell.line(&format!("--url {own} backup saved")).ok();
+    warns(shell.line(&format!("--url {own} restore saved --storage restored")));
+
+    let (stopped, _) = released::extract("store-a651178", "cluster");
+    let recover = format!("cluster recover -s {}/cluster/n1", stopped.path().display());
+    warns(shell.line(&format!("--url {other} {recover} --dry-run")));
+    shell
+        .line(&format!("--url {other} {recover} --yes"))
+        .failed(2, "belongs to cluster");
+    let down = own_address();
+    warns(shell.line(&format!("--url http://{down} {recover} --yes")));
 }
 
 #[tokio::test]

@@ -167,7 +167,7 @@ pub(super) async fn run(args: &ConsumersArgs, target: &Target) -> Result<Vec<Fig
         .clone()
         .unwrap_or_else(|| temporary.path().join("node"));
     if args.spawn {
-        target.refuse_named("--spawn starts its own node")?;
+        target.warn_if_named("--spawn starts its own node");
     }
     let node = match args.spawn {
         true => Some(Spawned::start(&storage, 1).await?),

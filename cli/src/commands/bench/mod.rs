@@ -151,7 +151,7 @@ impl Bench {
     async fn prepare(common: Common, target: &Target) -> Result<Self, Failure> {
         let load = common.load()?;
         if common.spawn {
-            target.refuse_named("--spawn starts its own nodes")?;
+            target.warn_if_named("--spawn starts its own nodes");
         }
         let (dir, temporary) = place(common.storage.clone())?;
         let node = if common.spawn {
