@@ -14,6 +14,13 @@ pub(crate) fn to_kafka(epoch: LeaderEpoch) -> i32 {
     epoch.0.try_into().unwrap_or(UNKNOWN)
 }
 
+/// The epoch that metadata gives. An epoch begins for clients only once they can be told its leader, which a node that
+/// has just started may be before it has announced its address. librdkafka 2.4 to 2.6 takes a leader only with a new epoch.
+pub(crate) fn in_metadata(record: &PartitionRecord, names_leader: bool) -> i32 {
+    let is_withheld = record.leader.is_some() && !names_leader;
+    (to_kafka(record.leader_epoch) - i32::from(is_withheld)).max(UNKNOWN)
+}
+
 /// Compares the leader epoch that a client knows with the current one. Some clients that know none send 0.
 pub(crate) fn check(partition: &LedPartition, known: i32) -> Result<(), Failure> {
     if known <= 0 {
@@ -61,6 +68,27 @@ pub(crate) fn earliest_at(record: &PartitionRecord, offset: Offset) -> LeaderEpo
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_partition_without_a_leader_gets_one_only_with_a_new_epoch() {
+        let told = |leader: Option<u32>, epoch, names_leader| {
+            let record = PartitionRecord {
+                leader: leader.map(pilgrimage_core::types::NodeId),
+                leader_epoch: LeaderEpoch(epoch),
+                ..PartitionRecord::default()
+            };
+            in_metadata(&record, names_leader)
+        };
+        assert_eq!(
+            [
+                told(None, 3, false),
+                told(Some(1), 4, false),
+                told(Some(1), 4, true)
+            ],
+            [3, 3, 4]
+        );
+        assert_eq!(told(Some(1), 0, false), UNKNOWN);
+    }
 
     #[test]
     fn only_an_unclean_election_or_a_new_topic_invalidates_positions() {

@@ -143,7 +143,7 @@ fn partition(
         isr_nodes: in_sync.filter_map(|node| brokers.id(node)).collect(),
         offline_replicas: offline.filter_map(|node| brokers.id(node)).collect(),
         leader_epoch: match has_epochs {
-            true => epochs::to_kafka(record.leader_epoch),
+            true => epochs::in_metadata(record, leader.is_some()),
             false => epochs::UNKNOWN,
         },
     }
