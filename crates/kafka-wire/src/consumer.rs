@@ -1,12 +1,13 @@
 //! What consumers put into the opaque bytes of JoinGroup and SyncGroup.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
-use crate::DecodeError;
 use crate::declare::messages;
 use crate::field::Field;
 use crate::limits::CONSUMER_ELEMENTS;
 use crate::reader::Reader;
+use crate::writer::Writer;
+use crate::{DecodeError, EncodeError};
 
 /// The protocol type of the groups that use these formats. Others, such as Kafka Connect's, have their own.
 pub const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
@@ -38,6 +39,11 @@ impl Subscription {
         // Some clients write their assignor's version in front of the fields of version 0.
         decode(bytes, i16::MAX).or_else(|_| decode(bytes, 0))
     }
+
+    /// Encodes version 1, the first that has the owned partitions.
+    pub fn encode(&self) -> Result<Bytes, EncodeError> {
+        encode(self, 1)
+    }
 }
 
 impl Assignment {
@@ -48,6 +54,21 @@ impl Assignment {
         }
         decode(bytes, i16::MAX)
     }
+
+    /// Encodes version 0, which every client reads.
+    pub fn encode(&self) -> Result<Bytes, EncodeError> {
+        encode(self, 0)
+    }
+}
+
+fn encode(value: &impl Field, version: i16) -> Result<Bytes, EncodeError> {
+    let mut writer = Writer::new(version);
+    version.write(&mut writer);
+    value.write(&mut writer);
+    let mut frame = writer.finish()?;
+    // These bytes have no length prefix of their own.
+    frame.advance(size_of::<i32>());
+    Ok(frame.copy_to_bytes(frame.remaining()))
 }
 
 fn decode<T: Field>(bytes: &Bytes, max_version: i16) -> Result<T, DecodeError> {

@@ -76,4 +76,7 @@ capabilities! {
     6 PushSettings      "A subscription's `pause_after`, and the alternatives of its filter."
     6 TopicChanges      "One entry that changes the settings, replicas and configs of a topic, and the pause for it."
     6 TopicOwners       "Reminders that leave a topic's keys as they are, and compaction by force."
+
+    7 JavaLz4           "Java consumers get lz4 instead of gzip by default, if the cluster was founded at this level."
+    7 MixedGroups       "Classic members in a group that uses KIP-848."
 }

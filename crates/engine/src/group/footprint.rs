@@ -3,9 +3,9 @@
 use pilgrimage_core::types::memory::cost;
 use pilgrimage_core::types::{Partition, Shape, TopicId, TopicName};
 
-pub use super::classic::footprint::{of_join, of_sync};
+pub use super::classic::footprint::of_sync;
 
-use super::classic::{self, Commits, offset_metadata};
+use super::classic::{self, Commits, Join, offset_metadata};
 use super::consumer::{self, Heartbeat};
 use super::{Group, Offsets, Poll, Topics};
 
@@ -52,6 +52,23 @@ pub fn of_heartbeat(group: &Group, heartbeat: &Heartbeat, topics: &Topics) -> us
     let pattern = heartbeat.pattern.iter().filter(|_| is_new);
     let matched = pattern.flat_map(|_| topics.values());
     usize::from(is_new) * cost::MEMBER + of_topics(group, named.chain(matched))
+}
+
+/// The bytes that this join of a classic member adds to the group.
+pub fn of_join(group: &Group, join: &Join, topics: &Topics) -> usize {
+    if !group.has_consumers() {
+        return classic::footprint::of_join(group, join);
+    }
+    let known = join
+        .member
+        .parse()
+        .ok()
+        .and_then(|id| group.members.get(&id));
+    let sent: usize = join.protocols.iter().map(|it| it.metadata.len()).sum();
+    let named = consumer::mixed::subscribed(&join.protocols).unwrap_or_default();
+    known.map_or(cost::MEMBER + sent, |it| {
+        sent.saturating_sub(it.consumer_bytes())
+    }) + of_topics(group, named.iter().filter_map(|name| topics.get(name)))
 }
 
 fn of_topics<'a>(group: &Group, topics: impl Iterator<Item = &'a Shape>) -> usize {

@@ -66,7 +66,7 @@ pub struct Group {
     pub(super) shared: BTreeMap<TopicId, Shared>,
     #[serde(rename = "o", default)]
     pub(super) offsets: BTreeMap<TopicId, Finished>,
-    /// Members in Kafka's classic protocol. A group has those or `members`, never both.
+    /// The members of a classic Kafka group. A group has those or `members`, never both.
     #[serde(rename = "k", default, skip_serializing_if = "classic::is_unstored")]
     pub(super) classic: Option<Box<Classic>>,
     /// Set only in the hidden group of a schedule.
@@ -128,7 +128,7 @@ pub struct Member {
     /// Where it begins in partitions for which the group has no offset.
     #[serde(rename = "b", default, skip_serializing_if = "Start::is_earliest")]
     pub(super) start: Start,
-    /// Present if it uses Kafka's consumer protocol (KIP-848). Then so do all members.
+    /// Present in all members of a group that uses Kafka's consumer protocol (KIP-848).
     #[serde(rename = "k", default, skip_serializing_if = "Option::is_none")]
     pub(super) consumer: Option<Box<Consumer>>,
     /// The partitions that it owns; complete once the group has resumed.

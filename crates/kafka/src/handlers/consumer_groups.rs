@@ -16,7 +16,8 @@ use pilgrimage_engine::group::consumer::{
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 
-/// The `member_type` of a member that uses this protocol.
+/// The values of `member_type`.
+const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
 /// Kafka's name for the state of such a group.
@@ -157,7 +158,11 @@ fn described_group(described: Described) -> ConsumerGroupDescribeResponseGroup {
         subscribed_topic_regex: Some(it.regex.unwrap_or_default()),
         assignment: assignment(it.owned),
         target_assignment: assignment(it.target),
-        member_type: CONSUMER_MEMBER,
+        member_type: if it.is_classic {
+            CLASSIC_MEMBER
+        } else {
+            CONSUMER_MEMBER
+        },
     });
     ConsumerGroupDescribeResponseGroup {
         group_state: state(described.is_stable).into(),

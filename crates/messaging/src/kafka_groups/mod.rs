@@ -108,11 +108,17 @@ impl<'a> KafkaGroups<'a> {
     pub async fn join(&self, group: &str, join: Join) -> Result<Joined, KafkaGroupError> {
         let fresh = MemberId(Uuid::new_v4().as_u64_pair().1);
         let growth = |desk: &mut Desk<'_>, name: &GroupName, join: &Join| {
-            Growth::of_group(desk, name, |group, _| footprint::of_join(group, join))
+            Growth::of_group(desk, name, |group, topics| {
+                footprint::of_join(group, join, topics)
+            })
         };
-        let run = move |group: &mut ClassicGroup<'_>, ticket, join: &Join, _: &Topics| {
-            group.join(ticket, join, fresh)
-        };
+        let may_mix = self.node.allows(Capability::MixedGroups);
+        let run =
+            move |group: &mut ClassicGroup<'_>, ticket, join: &Join, topics: &Topics| match may_mix
+            {
+                true => group.join_any(ticket, join, fresh, topics),
+                false => group.join(ticket, join, fresh),
+            };
         match self.wait(group, join, growth, run).await? {
             Reply::Joined(joined) => Ok(joined),
             Reply::Refused(refusal) => Err(refusal.into()),

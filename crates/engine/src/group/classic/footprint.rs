@@ -18,8 +18,8 @@ pub(in crate::group) fn of_members(classic: &Classic) -> usize {
     members * cost::MEMBER + COPIES * joined.sum::<usize>().max(stored.sum())
 }
 
-/// The bytes that this join adds to the group.
-pub fn of_join(group: &Group, join: &Join) -> usize {
+/// The bytes that this join adds to a classic group.
+pub(in crate::group) fn of_join(group: &Group, join: &Join) -> usize {
     let sent: usize = join.protocols.iter().map(|it| it.metadata.len()).sum();
     let known = group
         .classic

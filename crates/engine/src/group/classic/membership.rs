@@ -15,6 +15,10 @@ use crate::group::{MemberId, Topics};
 
 const SESSION_MS: RangeInclusive<u64> = 1_000..=3_600_000;
 
+pub(in crate::group) const NO_COMMON_PROTOCOL: Refusal = Refusal::InconsistentProtocol(
+    "none of the member's protocols is supported by all other members",
+);
+
 /// A client's text that is only shown, also on terminals.
 pub(in crate::group) fn printable(text: &str) -> String {
     let chars = text.chars().filter(|it| !it.is_control());
@@ -22,7 +26,7 @@ pub(in crate::group) fn printable(text: &str) -> String {
 }
 
 /// The member that a join describes.
-fn validate(join: &Join) -> Result<Member, Refusal> {
+pub(in crate::group) fn validate(join: &Join) -> Result<Member, Refusal> {
     let session_ms = u64::try_from(join.session_timeout_ms).ok();
     let session_ms = session_ms.filter(|ms| SESSION_MS.contains(ms));
     let session_ms = session_ms.ok_or(Refusal::InvalidSessionTimeout)?;
@@ -83,11 +87,7 @@ impl Classic {
         };
         self.check_fits(&join.protocol_type, &member, previous)?;
         if join.member.is_empty() && instance.is_none() && join.require_member_id {
-            if limits::GROUP_MEMBERS <= self.pending.len() {
-                return Err(Refusal::Full);
-            }
-            self.pending.insert(id, now + member.session_ms);
-            return Err(Refusal::MemberIdRequired(id));
+            return Err(self.offer_id(id, now + member.session_ms));
         }
 
         self.pending.remove(&id);
@@ -148,6 +148,21 @@ impl Classic {
         Ok(())
     }
 
+    /// The refusal that gives a new member the id with which it may join until `expires`.
+    pub(in crate::group) fn offer_id(&mut self, id: MemberId, expires: u64) -> Refusal {
+        if limits::GROUP_MEMBERS <= self.pending.len() {
+            return Refusal::Full;
+        }
+        self.pending.insert(id, expires);
+        Refusal::MemberIdRequired(id)
+    }
+
+    /// Uses up that id, if it was offered.
+    pub(in crate::group) fn take_offered_id(&mut self, member: &str) -> Option<MemberId> {
+        let id = member.parse().ok()?;
+        self.pending.remove(&id).map(|_| id)
+    }
+
     /// Whether `member` can be in the group, in place of `previous`.
     fn check_fits(
         &self,
@@ -163,8 +178,7 @@ impl Classic {
         }
         let is_common = |it: &Protocol| others.clone().all(|o| o.metadata(&it.name).is_some());
         if !member.protocols.iter().any(is_common) {
-            let why = "none of the member's protocols is supported by all other members";
-            return Err(Refusal::InconsistentProtocol(why));
+            return Err(NO_COMMON_PROTOCOL);
         }
         if previous.is_none() && limits::GROUP_MEMBERS <= self.members.len() {
             return Err(Refusal::Full);
@@ -186,15 +200,15 @@ impl Classic {
         effects: &mut Effects,
     ) -> Result<(), Refusal> {
         let id = self.check_sender(&sync.sender)?;
+        if self.state() == State::PreparingRebalance {
+            return Err(Refusal::RebalanceInProgress);
+        }
         let differs = |sent: &Option<String>, own: &str| sent.as_ref().is_some_and(|it| it != own);
         if differs(&sync.protocol_type, &self.protocol_type)
             || differs(&sync.protocol, &self.protocol)
         {
             let why = "the group has selected another protocol";
             return Err(Refusal::InconsistentProtocol(why));
-        }
-        if self.state() == State::PreparingRebalance {
-            return Err(Refusal::RebalanceInProgress);
         }
         if self.phase == Phase::Completing && self.leader == Some(id) {
             self.assign(sync, topics)?;
@@ -252,8 +266,7 @@ impl Classic {
     }
 
     fn remove(&mut self, who: &Leaving, now: u64, effects: &mut Effects) -> Result<(), Refusal> {
-        let pending = who.member.parse().ok();
-        if pending.and_then(|id| self.pending.remove(&id)).is_some() {
+        if self.take_offered_id(&who.member).is_some() {
             return Ok(());
         }
         let id = match who.instance.as_deref() {

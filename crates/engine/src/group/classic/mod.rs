@@ -8,6 +8,7 @@
 //! that was under way. No reply may be sent before all [`Effects`] so far are committed.
 
 pub(super) mod footprint;
+mod handover;
 mod membership;
 mod messages;
 mod offsets;
@@ -17,17 +18,18 @@ mod stored;
 mod tests;
 mod view;
 
-pub(super) use membership::printable;
+pub(super) use membership::{NO_COMMON_PROTOCOL, printable, validate};
 pub use messages::{
     Assignment, CommitDetails, Commits, Committed, Described, DescribedMember, Join, Joined,
     JoinedMember, Leaving, Protocol, Refusal, Sender, State, Summary, SyncRequest, Synced,
 };
 pub use offsets::{apply_details, commits_in, offset_metadata};
 pub(super) use rebalance::Classic;
-pub(super) use stored::{Generation, is_unstored};
+pub(super) use stored::{Assigned, Generation, Member, is_unstored};
 pub(super) use view::client_text;
 pub use view::{describe, has_offset_metadata, summary};
 
+use super::consumer::mixed::MixedGroup;
 use super::{Change, Group, MemberId, PendingChange, Topics, consumer};
 
 /// Identifies a join or sync until its reply.
@@ -85,14 +87,27 @@ impl<'a> ClassicGroup<'a> {
             let classic = self.group.classic.get_or_insert_default();
             classic.join(ticket, join, fresh, self.now, &mut self.effects)
         } else {
-            let why = "the group has members that use HTTP or group.protocol=consumer";
+            let why = "the group has members that use HTTP or, below cluster level 7, group.protocol=consumer";
             Err(Refusal::InconsistentProtocol(why))
         };
         self.refuse(ticket, joined);
     }
 
+    /// The same, also into a group whose members use KIP-848. From cluster level 7.
+    pub fn join_any(&mut self, ticket: Ticket, join: &Join, fresh: MemberId, topics: &Topics) {
+        if !self.group.has_consumers() {
+            return self.join(ticket, join, fresh);
+        }
+        let joined = self.mixed().join(join, fresh, topics);
+        self.reply(ticket, joined.map(Reply::Joined));
+    }
+
     /// Requests a member's assignment. Of the partitions named for display, only those in `topics` are kept.
     pub fn sync(&mut self, ticket: Ticket, sync: &SyncRequest, topics: &Topics) {
+        if self.group.has_consumers() {
+            let synced = self.mixed().sync(sync);
+            return self.reply(ticket, synced.map(Reply::Synced));
+        }
         let synced = match &mut self.group.classic {
             Some(classic) => classic.sync(ticket, sync, topics, self.now, &mut self.effects),
             None => Err(Refusal::UnknownMember),
@@ -105,16 +120,34 @@ impl<'a> ClassicGroup<'a> {
     /// # Errors
     /// [`Refusal::RebalanceInProgress`] tells the member to rejoin, and also renews its session.
     pub fn heartbeat(&mut self, sender: &Sender) -> Result<(), Refusal> {
+        if self.group.has_consumers() {
+            return self.mixed().heartbeat(sender);
+        }
         let classic = self.group.classic.as_mut().ok_or(Refusal::UnknownMember)?;
         classic.heartbeat(sender, self.now)
     }
 
     /// Removes members, with one rebalance for all, and gives a result for each.
     pub fn leave(&mut self, members: &[Leaving]) -> Vec<Result<(), Refusal>> {
+        if self.group.has_consumers() {
+            return self.mixed().leave(members);
+        }
         match &mut self.group.classic {
             Some(classic) => classic.leave(members, self.now, &mut self.effects),
             None => vec![Err(Refusal::UnknownMember); members.len()],
         }
+    }
+
+    /// Converts a classic group that this heartbeat is about to join, and keeps its members. From cluster level 7.
+    ///
+    /// # Errors
+    /// [`Refusal::InconsistentProtocol`] unless its members are plain consumers.
+    pub fn upgrade_for(
+        &mut self,
+        heartbeat: &consumer::Heartbeat,
+        topics: &Topics,
+    ) -> Result<(), Refusal> {
+        self.mixed().upgrade_for(heartbeat, topics)
     }
 
     /// Handles a heartbeat of KIP-848. See [`consumer`].
@@ -148,9 +181,22 @@ impl<'a> ClassicGroup<'a> {
         self.effects
     }
 
+    fn mixed(&mut self) -> MixedGroup<'_> {
+        MixedGroup {
+            group: self.group,
+            now: self.now,
+            effects: &mut self.effects,
+        }
+    }
+
+    fn reply(&mut self, ticket: Ticket, result: Result<Reply, Refusal>) {
+        let reply = result.unwrap_or_else(Reply::Refused);
+        self.effects.replies.push((ticket, reply));
+    }
+
     fn refuse(&mut self, ticket: Ticket, result: Result<(), Refusal>) {
         if let Err(refusal) = result {
-            self.effects.replies.push((ticket, Reply::Refused(refusal)));
+            self.reply(ticket, Err(refusal));
         }
     }
 }

@@ -22,9 +22,9 @@ pub(in crate::group) struct Classic {
     /// While the group is stable or empty, this is the current generation.
     pub(in crate::group) stored: Generation,
     pub(super) phase: Phase,
-    pub(super) generation: i32,
-    pub(super) protocol_type: String,
-    pub(super) protocol: String,
+    pub(in crate::group) generation: i32,
+    pub(in crate::group) protocol_type: String,
+    pub(in crate::group) protocol: String,
     pub(super) leader: Option<MemberId>,
     pub(super) members: BTreeMap<MemberId, Session>,
     /// Ids from [`Refusal::MemberIdRequired`], and when they expire. A rebalance does not wait for them.
@@ -93,6 +93,8 @@ impl From<Generation> for Classic {
         let members = members.map(|(id, member)| (*id, Session::new(member.clone())));
         Self {
             phase: match stored.has_members() {
+                // It has just returned from KIP-848 (G12).
+                true if stored.leader.is_none() => Phase::Preparing,
                 true => Phase::Stable,
                 false => Phase::Empty,
             },

@@ -25,35 +25,35 @@ pub(in crate::group) struct Generation {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Member {
+pub(in crate::group) struct Member {
     #[serde(rename = "i", default, skip_serializing_if = "Option::is_none")]
-    pub(super) instance: Option<String>,
+    pub(in crate::group) instance: Option<String>,
     #[serde(rename = "c")]
-    pub(super) client_id: String,
+    pub(in crate::group) client_id: String,
     #[serde(rename = "h")]
-    pub(super) host: String,
+    pub(in crate::group) host: String,
     #[serde(rename = "s")]
-    pub(super) session_ms: u64,
+    pub(in crate::group) session_ms: u64,
     #[serde(rename = "r")]
-    pub(super) rebalance_ms: u64,
+    pub(in crate::group) rebalance_ms: u64,
     /// All of them, so that a new coordinator can tell whether a join changes anything.
     #[serde(rename = "p")]
-    pub(super) protocols: Vec<Protocol>,
+    pub(in crate::group) protocols: Vec<Protocol>,
     #[serde(rename = "a")]
-    pub(super) assigned: Assigned,
+    pub(in crate::group) assigned: Assigned,
     /// A static member that was kept in a generation which it did not join.
     #[serde(rename = "x", default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) missed_rebalance: bool,
+    pub(in crate::group) missed_rebalance: bool,
 }
 
 /// A member's assignment.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Assigned {
+pub(in crate::group) struct Assigned {
     #[serde(rename = "b", with = "base64_bytes")]
-    pub(super) bytes: Bytes,
+    pub(in crate::group) bytes: Bytes,
     /// What `bytes` mean; none if that is unknown.
     #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
-    pub(super) topics: Option<BTreeMap<TopicId, (TopicName, BTreeSet<Partition>)>>,
+    pub(in crate::group) topics: Option<BTreeMap<TopicId, (TopicName, BTreeSet<Partition>)>>,
 }
 
 impl Generation {

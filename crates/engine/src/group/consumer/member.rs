@@ -6,6 +6,7 @@ use pilgrimage_core::types::{Shape, TopicName, limits};
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_128;
 
+use super::mixed::ClassicMember;
 use super::{Heartbeat, Pattern, RANGE_ASSIGNOR, SESSION_MS};
 use crate::group::classic::{Refusal, client_text, printable};
 use crate::group::state::Member;
@@ -31,6 +32,9 @@ pub(in crate::group) struct Consumer {
     /// It asks for the `range` assignor. From cluster level 5.
     #[serde(rename = "a", default, skip_serializing_if = "std::ops::Not::not")]
     wants_range: bool,
+    /// Present if the member itself uses the classic protocol. From cluster level 7.
+    #[serde(rename = "k", default, skip_serializing_if = "Option::is_none")]
+    pub(super) classic: Option<ClassicMember>,
 }
 
 /// Its subscription. A [`Subscription`] has fewer names and no regular expression, and only shows this one over HTTP.
@@ -96,6 +100,7 @@ impl Member {
             wanted: Wanted::default(),
             has_left: false,
             wants_range: false,
+            classic: None,
         };
         let member = Self {
             joined: generation,
@@ -155,7 +160,7 @@ impl Member {
     }
 
     /// Text counts twice, because it is stored twice or JSON may escape it.
-    pub(super) fn consumer_bytes(&self) -> usize {
+    pub(in crate::group) fn consumer_bytes(&self) -> usize {
         let Some(consumer) = &self.consumer else {
             return 0;
         };
@@ -164,6 +169,8 @@ impl Member {
         let pattern = pattern.as_ref().and_then(|it| serde_json::to_vec(it).ok());
         let texts = [&consumer.id, &consumer.client_id, &consumer.host];
         let texts = texts.into_iter().chain(&self.instance).map(String::len);
-        2 * names.chain(texts).sum::<usize>() + pattern.map_or(0, |json| json.len())
+        2 * names.chain(texts).sum::<usize>()
+            + pattern.map_or(0, |json| json.len())
+            + self.classic().map_or(0, ClassicMember::bytes)
     }
 }

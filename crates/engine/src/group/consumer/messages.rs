@@ -120,13 +120,15 @@ pub struct Described {
     pub names: BTreeMap<TopicId, TopicName>,
 }
 
-/// A member that uses KIP-848.
+/// A member of such a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribedMember {
     /// The member id.
     pub member: String,
     /// The name of a static member.
     pub instance: Option<String>,
+    /// Whether it uses the classic protocol.
+    pub is_classic: bool,
     /// The last epoch that it has confirmed.
     pub epoch: i32,
     /// The client's name for itself.

@@ -5,6 +5,7 @@
 
 mod member;
 mod messages;
+pub(super) mod mixed;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -78,7 +79,7 @@ fn named<'a>(group: &'a Group, instance: Option<&str>) -> Option<(MemberId, &'a 
 }
 
 fn identify(group: &Group, member: &str, instance: Option<&str>) -> Result<MemberId, Refusal> {
-    let id = member_id(member);
+    let id = mixed::find(group, member).map_or_else(|| member_id(member), |(id, _)| id);
     let consumer = group.members.get(&id).and_then(|it| it.consumer.as_ref());
     match named(group, instance) {
         Some((other, _)) if other != id => Err(Refusal::FencedInstance),
@@ -96,6 +97,9 @@ pub(super) fn heartbeat(
     changes: &mut Vec<Change>,
 ) -> Result<Assigned, Refusal> {
     heartbeat.validate()?;
+    if mixed::find(group, &heartbeat.member).is_some() {
+        return Err(Refusal::InvalidHeartbeat("a classic member has this id"));
+    }
     let mut call = Call {
         group,
         heartbeat,
@@ -119,6 +123,11 @@ pub(super) fn check_commit(
     now: u64,
 ) -> Result<Commits, Refusal> {
     let id = identify(group, &sender.member, sender.instance.as_deref())?;
+    if let Some((_, member)) = mixed::find(group, &sender.member) {
+        member.check_commit(group, id, sender.generation, commits)?;
+        group.hear(id, now);
+        return Ok(commits.clone());
+    }
     let seen = generation_of(group, id, sender.generation).ok_or(Refusal::StaleEpoch)?;
     let slot = |(topic, at): &(TopicId, Partition)| group.slots(*topic).get(at.0 as usize);
     if commits.keys().filter_map(slot).any(|it| seen < it.since) {
@@ -136,6 +145,52 @@ pub(super) fn check_commit(
     commits.retain(|key, _| !is_withheld(key));
     group.hear(id, now);
     Ok(commits)
+}
+
+/// The change that stores a member which is new or has changed, and assigns the partitions again.
+fn admit(
+    group: &Group,
+    (id, member): (MemberId, Member),
+    predecessor: Option<MemberId>,
+    topics: &Topics,
+) -> Result<Option<Change>, Refusal> {
+    let is_new = predecessor.is_none() && !group.members.contains_key(&id);
+    if is_new && limits::GROUP_MEMBERS <= group.members.len() {
+        return Err(Refusal::Full);
+    }
+    let others = stored_bytes(group, predecessor.or(Some(id)));
+    if limits::CLASSIC_GROUP_BYTES < others + member.consumer_bytes() {
+        return Err(Refusal::TooLarge);
+    }
+    Ok(group.share_out(topics, Vec::from_iter(predecessor), Some((id, member))))
+}
+
+/// The first generation that revoked a partition which the member may still be reading.
+fn first_unconfirmed(group: &Group, id: MemberId, claims: &Claims) -> Option<u64> {
+    let slots = group.slots_of(id);
+    let claimed = slots.filter(|(topic, at, _)| claims.partitions.contains(&(*topic, *at)));
+    claimed.filter_map(|(.., it)| Some(it.next?.from)).min()
+}
+
+/// G10: hands over the revoked partitions that the member cannot be reading. Returns whether others remain.
+fn release(
+    group: &mut Group,
+    member: MemberId,
+    claims: &Claims,
+    changes: &mut Vec<Change>,
+    now: u64,
+) -> bool {
+    let unconfirmed = first_unconfirmed(group, member, claims);
+    let seen = unconfirmed.map_or(group.generation, |from| from - 1);
+    let is_given_up = |(.., slot): (_, _, &Slot)| slot.is_given_up(seen);
+    let releases = group.slots_of(member).any(is_given_up);
+    let released = releases.then_some(Change::Released {
+        generation: group.generation + 1,
+        member,
+        seen,
+    });
+    group.take(released, changes, now);
+    unconfirmed.is_some()
 }
 
 /// One heartbeat and its group.
@@ -157,20 +212,16 @@ impl Call<'_> {
         let (group, id) = (&*self.group, member_id(&self.heartbeat.member));
         if 0 < classic::member_count(group) || !(group.members.is_empty() || group.has_consumers())
         {
-            let why =
-                "the group has members that use HTTP or group.protocol=classic: stop them first";
+            let why = "the group has members that use HTTP or, below cluster level 7, group.protocol=classic: stop them first";
             return Err(Refusal::InconsistentProtocol(why));
         }
         let predecessor = named(group, self.heartbeat.instance.as_deref());
         let predecessor = match predecessor.filter(|(other, _)| *other != id) {
-            Some((other, member)) if member.has_left() => Some(other),
+            // A static member of the classic protocol never says that it leaves.
+            Some((other, member)) if member.has_left() || member.classic().is_some() => Some(other),
             Some(_) => return Err(Refusal::UnreleasedInstance),
             None => None,
         };
-        let is_new = predecessor.is_none() && !group.members.contains_key(&id);
-        if is_new && limits::GROUP_MEMBERS <= group.members.len() {
-            return Err(Refusal::Full);
-        }
         let member = Member::joining(self.heartbeat, group.generation + 1, predecessor)?;
         self.store(id, member, predecessor)?;
         // A member that joins again has dropped its partitions.
@@ -184,7 +235,7 @@ impl Call<'_> {
         match member.filter(stays) {
             Some(member) => {
                 self.store(id, member.leaving(), None)?;
-                self.release(id, &Claims::default());
+                release(self.group, id, &Claims::default(), self.changes, self.now);
             }
             None => self.changes.extend(self.group.lose(vec![id], self.now)),
         }
@@ -224,7 +275,7 @@ impl Call<'_> {
             claims.partitions = self.may_be_read(id, owned, &claims);
         }
         let is_overdue = claims.deadline.is_some_and(|it| it <= self.now);
-        if is_overdue && self.first_unconfirmed(id, &claims).is_some() {
+        if is_overdue && first_unconfirmed(self.group, id, &claims).is_some() {
             self.changes.extend(self.group.lose(vec![id], self.now));
             let why = "the member did not give up partitions within max.poll.interval.ms";
             return Err(Refusal::FencedEpoch(why));
@@ -255,48 +306,20 @@ impl Call<'_> {
         read.map(|(topic, at, _)| (topic, at)).collect()
     }
 
-    /// Stores a member that is new or has changed, and assigns the partitions again.
     fn store(
         &mut self,
         id: MemberId,
         member: Member,
         predecessor: Option<MemberId>,
     ) -> Result<(), Refusal> {
-        let others = stored_bytes(self.group, predecessor.or(Some(id)));
-        if limits::CLASSIC_GROUP_BYTES < others + member.consumer_bytes() {
-            return Err(Refusal::TooLarge);
-        }
-        let left = Vec::from_iter(predecessor);
-        let shared = self.group.share_out(self.topics, left, Some((id, member)));
-        self.group.take(shared, self.changes, self.now);
+        let change = admit(self.group, (id, member), predecessor, self.topics)?;
+        self.group.take(change, self.changes, self.now);
         Ok(())
-    }
-
-    /// The first generation that revoked a partition which the member may still be reading.
-    fn first_unconfirmed(&self, id: MemberId, claims: &Claims) -> Option<u64> {
-        let slots = self.group.slots_of(id);
-        let claimed = slots.filter(|(topic, at, _)| claims.partitions.contains(&(*topic, *at)));
-        claimed.filter_map(|(.., it)| Some(it.next?.from)).min()
-    }
-
-    /// G10: hands over the revoked partitions that the member cannot be reading. Returns whether others remain.
-    fn release(&mut self, member: MemberId, claims: &Claims) -> bool {
-        let unconfirmed = self.first_unconfirmed(member, claims);
-        let seen = unconfirmed.map_or(self.group.generation, |from| from - 1);
-        let is_given_up = |(.., slot): (_, _, &Slot)| slot.is_given_up(seen);
-        let releases = self.group.slots_of(member).any(is_given_up);
-        let released = releases.then_some(Change::Released {
-            generation: self.group.generation + 1,
-            member,
-            seen,
-        });
-        self.group.take(released, self.changes, self.now);
-        unconfirmed.is_some()
     }
 
     /// Releases what can be released, and builds the response.
     fn reconcile(&mut self, id: MemberId, mut claims: Claims, always_send: bool) -> Assigned {
-        let is_revoking = self.release(id, &claims);
+        let is_revoking = release(self.group, id, &claims, self.changes, self.now);
         let group = &mut *self.group;
         let consumer = group.members.get(&id).and_then(|it| it.consumer.as_ref());
         let deadline = self.now + consumer.map_or(0, |it| it.rebalance_ms);

@@ -6,11 +6,11 @@ use pilgrimage_core::types::{Offset, Shape};
 use uuid::Uuid;
 
 use super::*;
-use crate::group::classic::{ClassicGroup, Committed};
+use crate::group::classic::{ClassicGroup, Committed, Reply, Ticket};
 use crate::group::{Poll, Subscription};
 
-const ORDERS: TopicId = TopicId(Uuid::from_u128(1));
-const REBALANCE_MS: u32 = 10_000;
+pub(super) const ORDERS: TopicId = TopicId(Uuid::from_u128(1));
+pub(super) const REBALANCE_MS: u32 = 10_000;
 
 fn topics(all: &[(&str, u32)]) -> Topics {
     let all = all.iter().zip(1..).map(|(&(name, partitions), id)| {
@@ -20,12 +20,12 @@ fn topics(all: &[(&str, u32)]) -> Topics {
     all.collect()
 }
 
-fn orders(partitions: impl IntoIterator<Item = u32>) -> Partitions {
+pub(super) fn orders(partitions: impl IntoIterator<Item = u32>) -> Partitions {
     let partitions: BTreeSet<_> = partitions.into_iter().map(Partition).collect();
     Partitions::from_iter((!partitions.is_empty()).then_some((ORDERS, partitions)))
 }
 
-fn beat(member: &str, epoch: i32, owned: Option<Partitions>) -> Heartbeat {
+pub(super) fn beat(member: &str, epoch: i32, owned: Option<Partitions>) -> Heartbeat {
     Heartbeat {
         member: member.into(),
         epoch,
@@ -34,7 +34,7 @@ fn beat(member: &str, epoch: i32, owned: Option<Partitions>) -> Heartbeat {
     }
 }
 
-fn join(member: &str) -> Heartbeat {
+pub(super) fn join(member: &str) -> Heartbeat {
     Heartbeat {
         rebalance_timeout_ms: Some(REBALANCE_MS),
         topics: Some(["orders".parse().unwrap()].into()),
@@ -43,20 +43,22 @@ fn join(member: &str) -> Heartbeat {
 }
 
 /// A group and its log.
-struct Coordinator {
-    group: Group,
+pub(super) struct Coordinator {
+    pub(super) group: Group,
     log: Group,
     topics: Topics,
     now: u64,
+    pub(super) replies: BTreeMap<Ticket, Reply>,
 }
 
 impl Coordinator {
-    fn new(partitions: u32) -> Self {
+    pub(super) fn new(partitions: u32) -> Self {
         Self {
             group: Group::default(),
             log: Group::default(),
             topics: topics(&[("orders", partitions)]),
             now: 0,
+            replies: BTreeMap::new(),
         }
     }
 
@@ -67,25 +69,44 @@ impl Coordinator {
         assert_eq!(self.group, self.log, "memory and log differ");
     }
 
-    fn run<T>(&mut self, request: impl FnOnce(&mut ClassicGroup<'_>, &Topics) -> T) -> T {
+    pub(super) fn run<T>(
+        &mut self,
+        request: impl FnOnce(&mut ClassicGroup<'_>, &Topics) -> T,
+    ) -> T {
         let mut group = ClassicGroup::new(&mut self.group, self.now);
         let response = request(&mut group, &self.topics);
-        let changes = group.finish().changes;
-        self.append(&changes);
+        let effects = group.finish();
+        match effects.store {
+            true => {
+                self.log =
+                    serde_json::from_slice(&serde_json::to_vec(&self.group).unwrap()).unwrap()
+            }
+            false => self.append(&effects.changes),
+        }
+        self.log.resume(0);
+        self.replies.extend(effects.replies);
         response
     }
 
-    fn send(&mut self, heartbeat: &Heartbeat) -> Result<Assigned, Refusal> {
-        self.run(|group, topics| group.consumer_heartbeat(heartbeat, topics))
+    pub(super) fn send(&mut self, heartbeat: &Heartbeat) -> Result<Assigned, Refusal> {
+        self.run(|group, topics| {
+            group.upgrade_for(heartbeat, topics)?;
+            group.consumer_heartbeat(heartbeat, topics)
+        })
     }
 
     /// The epoch and the partitions of a response that has them.
-    fn assigned(&mut self, heartbeat: &Heartbeat) -> (i32, Partitions) {
+    pub(super) fn assigned(&mut self, heartbeat: &Heartbeat) -> (i32, Partitions) {
         let assigned = self.send(heartbeat).unwrap();
         (assigned.epoch, assigned.partitions.unwrap())
     }
 
-    fn commit(&mut self, member: &str, generation: i32, partition: u32) -> Result<(), Refusal> {
+    pub(super) fn commit(
+        &mut self,
+        member: &str,
+        generation: i32,
+        partition: u32,
+    ) -> Result<(), Refusal> {
         let sender = Sender {
             member: member.into(),
             instance: None,
@@ -100,15 +121,16 @@ impl Coordinator {
         self.run(|group, _| group.commit(&sender, &commits))
     }
 
-    fn pass(&mut self, ms: u64) {
+    pub(super) fn pass(&mut self, ms: u64) {
         for _ in 0..ms / 100 {
             self.now += 100;
+            self.run(|group, _| group.tick());
             let changes = self.group.tick(self.now, None, |_| None);
             self.append(&changes);
         }
     }
 
-    fn fail_over(&mut self) {
+    pub(super) fn fail_over(&mut self) {
         self.group = serde_json::from_slice(&serde_json::to_vec(&self.log).unwrap()).unwrap();
         self.group.resume(self.now);
     }
@@ -316,16 +338,16 @@ fn a_recreated_topic_is_assigned_once_the_old_one_is_given_up() {
 
 /// A client that takes its time to follow an assignment, and lists its partitions only when they change or after an error.
 #[derive(Default)]
-struct Client {
+pub(super) struct Client {
     epoch: i32,
     target: Partitions,
-    reads: Partitions,
-    must_list: bool,
+    pub(super) reads: Partitions,
+    pub(super) must_list: bool,
     has_news: bool,
 }
 
 impl Client {
-    fn heartbeat(&mut self, name: &str, coordinator: &mut Coordinator, is_lost: bool) {
+    pub(super) fn heartbeat(&mut self, name: &str, coordinator: &mut Coordinator, is_lost: bool) {
         let heartbeat = match self.epoch {
             JOIN => join(name),
             epoch => beat(name, epoch, self.must_list.then(|| self.reads.clone())),
@@ -342,7 +364,7 @@ impl Client {
     }
 
     /// It begins no new assignment before the coordinator has answered its last list.
-    fn follow(&mut self) {
+    pub(super) fn follow(&mut self) {
         if self.has_news && !self.must_list {
             (self.reads, self.has_news, self.must_list) = (self.target.clone(), false, true);
         }

@@ -31,6 +31,7 @@ pub fn describe(group: &Group) -> Option<Described> {
         Some(DescribedMember {
             member: consumer.id.clone(),
             instance: member.instance.clone(),
+            is_classic: consumer.classic.is_some(),
             epoch: match member.has_left() {
                 true => LEAVE_STATIC,
                 false => epoch_of(seen.max(member.joined)),
