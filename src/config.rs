@@ -30,6 +30,7 @@ use pilgrimage_core::types::{
 pub use kafka::KafkaListener;
 pub use node_config::{NodeConfig, NodeConfigError, NodeOptions};
 pub(crate) use nodes::PEER_PORT;
+pub use pilgrimage_kafka::{FollowerReads, JavaCodec};
 
 /// How log lines look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{Config, KafkaListener, NodeConfig, PEER_PORT};
+use crate::config::{Config, FollowerReads, JavaCodec, KafkaListener, NodeConfig, PEER_PORT};
 use pilgrimage_broker::autoscaler::{Provider, Unsupervised, provider_of};
 use pilgrimage_broker::shutdown::{DEFAULT_TIMEOUT, Step};
 use pilgrimage_broker::{
@@ -127,6 +127,8 @@ struct KafkaSettings {
     max_transaction_timeout: Duration,
     read_uncommitted: bool,
     fetch_as_stored: bool,
+    follower_reads: FollowerReads,
+    java_codec: JavaCodec,
 }
 
 impl Running {
@@ -177,6 +179,8 @@ impl Running {
             kafka_max_transaction_timeout,
             kafka_read_uncommitted,
             kafka_fetch_as_stored,
+            kafka_follower_reads,
+            kafka_java_codec,
             object_store,
             shutdown_timeout,
             memory_limit,
@@ -219,6 +223,8 @@ impl Running {
                 max_transaction_timeout: kafka_max_transaction_timeout,
                 read_uncommitted: kafka_read_uncommitted,
                 fetch_as_stored: kafka_fetch_as_stored,
+                follower_reads: kafka_follower_reads,
+                java_codec: kafka_java_codec,
             },
             tls,
             is_secured,
@@ -364,6 +370,8 @@ impl Running {
                 max_transaction_timeout: kafka_settings.max_transaction_timeout,
                 read_uncommitted: kafka_settings.read_uncommitted,
                 fetch_as_stored: kafka_settings.fetch_as_stored,
+                follower_reads: kafka_settings.follower_reads,
+                java_codec: kafka_settings.java_codec,
                 tls: tls.clone(),
 
                 allow_anonymous: config.allow_anonymous,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::str::FromStr;
 use std::time::Duration;
 
 use super::NodeConfigError::{self, Invalid, Requires};
@@ -29,6 +30,15 @@ impl KafkaListener {
         let advertise = None;
         Self { listen, advertise }
     }
+}
+
+/// A setting that has one of a few words as its value.
+pub(super) fn choice<T: Default + FromStr<Err = String>>(
+    setting: &'static str,
+    text: Option<&str>,
+) -> Result<T, NodeConfigError> {
+    let chosen = text.map_or(Ok(T::default()), str::parse);
+    chosen.map_err(|why| Invalid { setting, why })
 }
 
 /// The listeners by name; the one without a name has the empty one.

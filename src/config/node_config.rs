@@ -11,8 +11,8 @@ use toml::Spanned;
 use toml::de::{DeTable, Deserializer};
 
 use super::{
-    Config, ConfigError, KafkaListener, Options, kafka, memory, object_store, scaler, security,
-    units,
+    Config, ConfigError, FollowerReads, JavaCodec, KafkaListener, Options, kafka, memory,
+    object_store, scaler, security, units,
 };
 use pilgrimage_broker::autoscaler::Scaler;
 use pilgrimage_broker::shutdown::{DEFAULT_TIMEOUT, MAX_TIMEOUT};
@@ -91,6 +91,10 @@ pub struct NodeOptions {
     pub kafka_read_uncommitted: Option<bool>,
     /// Whether every Kafka consumer gets batches with the codec of their producer or topic, as from Kafka. Default false.
     pub kafka_fetch_as_stored: Option<bool>,
+    /// Which Kafka consumers read from a follower in their rack: `auto`, `all` or `off`. See [`FollowerReads`].
+    pub kafka_follower_reads: Option<String>,
+    /// The codec of converted batches for Java consumers: `auto`, `lz4` or `gzip`. See [`JavaCodec`].
+    pub kafka_java_codec: Option<String>,
     /// Where records and metadata are uploaded: `s3://BUCKET/PREFIX` or `file:///DIR`. Default: nowhere.
     pub object_store: Option<String>,
     /// Rebuilds the cluster from the object store, if this node would otherwise found one. Default false.
@@ -141,6 +145,8 @@ const OWN_KEYS: &[&str] = &[
     "kafka_max_transaction_timeout",
     "kafka_read_uncommitted",
     "kafka_fetch_as_stored",
+    "kafka_follower_reads",
+    "kafka_java_codec",
     "object_store",
     "restore",
     "upload_interval",
@@ -232,6 +238,8 @@ impl NodeOptions {
                 .or(below.kafka_max_transaction_timeout),
             kafka_read_uncommitted: self.kafka_read_uncommitted.or(below.kafka_read_uncommitted),
             kafka_fetch_as_stored: self.kafka_fetch_as_stored.or(below.kafka_fetch_as_stored),
+            kafka_follower_reads: self.kafka_follower_reads.or(below.kafka_follower_reads),
+            kafka_java_codec: self.kafka_java_codec.or(below.kafka_java_codec),
             object_store: self.object_store.or(below.object_store),
             restore: self.restore.or(below.restore),
             upload_interval: self.upload_interval.or(below.upload_interval),
@@ -330,6 +338,10 @@ pub struct NodeConfig {
     pub kafka_read_uncommitted: bool,
     /// See [`NodeOptions::kafka_fetch_as_stored`].
     pub kafka_fetch_as_stored: bool,
+    /// See [`NodeOptions::kafka_follower_reads`].
+    pub kafka_follower_reads: FollowerReads,
+    /// See [`NodeOptions::kafka_java_codec`].
+    pub kafka_java_codec: JavaCodec,
     /// The object store, if there is one.
     pub object_store: Option<ObjectStoreOptions>,
     /// See [`NodeOptions::shutdown_timeout`].
@@ -375,6 +387,14 @@ impl NodeConfig {
             kafka_max_transaction_timeout: kafka::max_transaction_timeout(&options)?,
             kafka_read_uncommitted: options.kafka_read_uncommitted.unwrap_or(false),
             kafka_fetch_as_stored: options.kafka_fetch_as_stored.unwrap_or(false),
+            kafka_follower_reads: kafka::choice(
+                "kafka_follower_reads",
+                options.kafka_follower_reads.as_deref(),
+            )?,
+            kafka_java_codec: kafka::choice(
+                "kafka_java_codec",
+                options.kafka_java_codec.as_deref(),
+            )?,
             object_store: object_store::options(&options, memory)?,
             memory_limit: memory.limit(),
             process_memory_limit: None,
@@ -477,6 +497,8 @@ impl From<Config> for NodeConfig {
             kafka_max_transaction_timeout: kafka::MAX_TRANSACTION_TIMEOUT,
             kafka_read_uncommitted: false,
             kafka_fetch_as_stored: false,
+            kafka_follower_reads: FollowerReads::default(),
+            kafka_java_codec: JavaCodec::default(),
             object_store: None,
             shutdown_timeout: DEFAULT_TIMEOUT,
             memory_limit: None,

@@ -1,7 +1,8 @@
-//! Which compressed batches a consumer can be sent. Kafka's protocol does not say, and some clients need further
-//! libraries for most codecs, so it follows from the name that a client gives in ApiVersions.
+//! Which compressed batches a consumer can be sent. Some clients need further libraries for most codecs.
 
 use pilgrimage_kafka_wire::Compression::{self, Gzip, Lz4, Snappy, Zstd};
+
+use crate::client::Library;
 
 const ALL: &[Compression] = &[Zstd, Lz4, Snappy, Gzip];
 
@@ -24,21 +25,20 @@ pub(crate) struct Offer {
 }
 
 impl Codecs {
-    /// Takes note of a client's software name. Earlier versions of the request have none.
-    pub(crate) fn learn(&mut self, software: &str) {
-        let (usual, built_in): (&[_], &[_]) = match software {
-            "" => return,
+    /// With `java_has_lz4`, no Java consumer has excluded the lz4 library that its client depends on.
+    pub(crate) fn of(library: Library, java_has_lz4: impl FnOnce() -> bool) -> Self {
+        let (usual, built_in): (&[_], &[_]) = match library {
             // The other two need native code, which it cannot load without a writable temporary directory.
-            "apache-kafka-java" => (&[Gzip, Lz4], &[Gzip]),
+            Library::Java if java_has_lz4() => (&[Gzip, Lz4], &[Lz4, Gzip]),
+            Library::Java => (&[Gzip, Lz4], &[Gzip]),
             // A build may lack the libraries for the other two.
-            "librdkafka" => (&[Snappy, Lz4], &[Lz4]),
-            _ if software.starts_with("confluent-kafka-") => (ALL, &[Lz4]),
-            // franz-go calls itself kgo.
-            "kgo" | "sarama" => (ALL, ALL),
-            "kafka-python" => (&[Gzip], &[Gzip]),
-            _ => (&[], &[]),
+            Library::Librdkafka => (&[Snappy, Lz4], &[Lz4]),
+            Library::Confluent => (ALL, &[Lz4]),
+            Library::FranzGo | Library::Sarama => (ALL, ALL),
+            Library::KafkaPython => (&[Gzip], &[Gzip]),
+            Library::Unknown => (&[], &[]),
         };
-        *self = Self { usual, built_in };
+        Self { usual, built_in }
     }
 
     /// The offer for a topic with this `compression.type`, which may be all that its consumers can load. With `as_stored`,

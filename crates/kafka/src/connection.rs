@@ -47,7 +47,7 @@ pub(crate) async fn serve(
         if shared.admission.requires_auth() {
             let first = login.first(
                 certificate.as_deref(),
-                &mut fetches.codecs,
+                &mut fetches.client,
                 (&mut input, &mut output),
             );
             user = Some(in_time(&closing, first.boxed()).await?);

@@ -9,6 +9,7 @@
 mod acls;
 mod admit;
 mod assignments;
+mod client;
 mod codecs;
 mod configs;
 mod connection;
@@ -24,6 +25,8 @@ mod records;
 mod response;
 mod sasl;
 mod server;
+mod settings;
 mod telemetry;
 
 pub use server::{Options, Server};
+pub use settings::{FollowerReads, JavaCodec};

@@ -444,8 +444,7 @@ mod tests {
         let value =
             |n: u64| format!("{:x} ", (seed + n).wrapping_mul(0x9e37_79b9_7f4a_7c15)).repeat(60);
         let records: Vec<_> = (0..600).map(|n| Record::text(value(n))).collect();
-        let mut codecs = Codecs::default();
-        codecs.learn("apache-kafka-java");
+        let codecs = Codecs::of(crate::client::Library::Java, || false);
         let excerpt = Excerpt {
             offer: codecs.offer(None, false),
             needs_one: true,

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::connection;
 use crate::frames::{BUFFER_BYTES, Closed, Stream};
 use crate::limits::{DRAIN_TIMEOUT, LOGIN_TIMEOUT};
+use crate::settings::{FollowerReads, JavaCodec};
 use crate::telemetry::Telemetry;
 use pilgrimage_broker::connections::accept;
 use pilgrimage_broker::{Admission, KafkaAddress, KafkaFeatures};
@@ -43,6 +44,10 @@ pub struct Options {
     pub read_uncommitted: bool,
     /// Whether every consumer is taken to have the codecs of its producers and topics.
     pub fetch_as_stored: bool,
+    /// Which consumers are sent to followers.
+    pub follower_reads: FollowerReads,
+    /// What batches are converted to for Java consumers.
+    pub java_codec: JavaCodec,
 }
 
 /// What all connections share.

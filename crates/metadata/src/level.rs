@@ -9,6 +9,9 @@ use pilgrimage_core::types::Capability;
 /// The catalog entry that holds the level.
 pub const KEY: &str = "cluster/level";
 
+/// The catalog entry that holds the level at which the cluster was founded, if that was 7 or later.
+pub const FOUNDED_KEY: &str = "cluster/founded-level";
+
 /// The level of a cluster that has no such entry, and of a node that names none.
 const FIRST: u32 = 2;
 
@@ -60,6 +63,12 @@ impl Catalog {
 
     pub fn allows(&self, capability: Capability) -> bool {
         capability.level() <= self.level()
+    }
+
+    /// Whether the cluster has always had it, so that no client can depend on an earlier default.
+    pub fn was_founded_with(&self, capability: Capability) -> bool {
+        let level = self.get(FOUNDED_KEY).and_then(|level| level.parse().ok());
+        capability.level() <= level.unwrap_or(FIRST)
     }
 }
 

@@ -55,7 +55,7 @@ class Cluster:
             flags += ["--object-store", Path("bucket").resolve().as_uri(), "--upload-interval", "2s"]
         if len(self.nodes) > 1:
             # The long round trip keeps a busy machine from causing elections of its own.
-            flags += ["--round-trip-ms", "800ms", "--rack", node.name]
+            flags += ["--round-trip-ms", "800ms", "--rack", node.name, "--kafka-follower-reads", "all"]
         if node is not self.nodes[0]:
             flags += ["--join", self.nodes[0].peers, "--cluster-secret-file", "one/cluster.key"]
         node.running = Process(node.name, [BINARY, "start", "--id", node.name, "--storage", node.name, *flags])

@@ -1,7 +1,7 @@
 """Kafka's protocol, through librdkafka."""
 
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from itertools import cycle
 from typing import Any, TypeVar
 
@@ -25,7 +25,7 @@ from drivers.waiting import NotYet, eventually, expect
 T = TypeVar("T")
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 # The node converts batches for these names to lz4, gzip, zstd, lz4 and no codec.
-SOFTWARE = ["confluent-kafka-python", "apache-kafka-java", "kgo", "librdkafka", "unknown"]
+SOFTWARE = ["confluent-kafka-python", "kafka-python", "kgo", "apache-kafka-java", "unknown"]
 
 
 def retry(call: Callable[[], T]) -> T:
@@ -145,6 +145,27 @@ class Kafka:
             expect(not any(it.error for it in results), "a Kafka commit keeps failing", results)
 
         retry(attempt)
+
+    def commit_while_changing_protocol(self, group: str, topic: str, offsets: dict[int, int]) -> None:
+        """A classic member commits after a member with the consumer protocol has joined its group."""
+        members, assigned = [], set()
+
+        def poll() -> None:
+            for member in members:
+                member.consume(1000, 0.05)
+            expect(len(assigned) == len(members), "a Kafka member gets no assignment", assigned)
+
+        def attempt() -> None:
+            poll()
+            results = members[0].commit(offsets=[TopicPartition(topic, *it) for it in offsets.items()], asynchronous=False)
+            expect(not any(it.error for it in results), "a Kafka commit keeps failing", results)
+
+        with ExitStack() as stack:
+            for own in [{"heartbeat.interval.ms": 100}, {"group.protocol": "consumer"}]:
+                members.append(stack.enter_context(closing(Consumer(self.settings | own | {"group.id": group, "enable.auto.commit": False}))))
+                members[-1].subscribe([topic], on_assign=lambda member, _: assigned.add(id(member)))
+                eventually(poll)
+            retry(attempt)
 
     def seek(self, topic: str, partition: int, timestamp: int, isolation: str) -> int:
         """Falls back to the end if no record is that new, as Flink and Kafka's tools do."""

@@ -5,6 +5,7 @@ from contextlib import suppress
 
 from confluent_kafka import OFFSET_STORED
 from drivers.http import Refused, from_json
+from drivers.waiting import eventually, expect
 from model.consumer import Consumer
 from model.records import Seen
 from world import STARTS, Skip, World, start_text
@@ -13,9 +14,11 @@ from operations.members import GROUP, TOPIC
 from operations.registry import operation
 
 GROUPS = ["http", "kafka"]
+# A Kafka poll with this limit commits in a group that has members of both protocols.
+MIXED_LIMIT = 20
 
 
-@operation(4, group=GROUPS, limit=[3, 20, 1000], commits=[True, True, False])
+@operation(4, group=GROUPS, limit=[3, MIXED_LIMIT, 1000], commits=[True, True, False])
 def poll(world: World, group: str, limit: int = 1000, commits: bool = True) -> object:
     world.log(TOPIC)
     asked_at = time.time()
@@ -45,8 +48,12 @@ def poll_kafka(world: World, group: str, limit: int, commits: bool) -> tuple[lis
     partitions = world.log(TOPIC).settings["partitions"]
     with world.kafka.consumer(group) as consumer:
         found, offsets = world.kafka.read(consumer, TOPIC, partitions, dict.fromkeys(range(partitions), OFFSET_STORED))
-        if commits:
-            world.kafka.commit(consumer, TOPIC, offsets | dict(it.position for it in reversed(found[limit:])))
+        offsets |= dict(it.position for it in reversed(found[limit:]))
+        if commits and limit == MIXED_LIMIT:
+            world.kafka.commit_while_changing_protocol(group, TOPIC, offsets)
+            eventually(lambda: expect(not world.http.call("GET", f"/v1/groups/{group}")["members"], "a Kafka member has not left"))
+        elif commits:
+            world.kafka.commit(consumer, TOPIC, offsets)
     return found[:limit], commits
 
 

@@ -410,6 +410,14 @@ fn arguments(config: &NodeConfig) -> Vec<OsString> {
             "kafka-fetch-as-stored",
             config.kafka_fetch_as_stored.to_string().into(),
         );
+        say(
+            "kafka-follower-reads",
+            config.kafka_follower_reads.to_string().into(),
+        );
+        say(
+            "kafka-java-codec",
+            config.kafka_java_codec.to_string().into(),
+        );
     }
     if let Some(bytes) = config.memory_limit {
         say("memory-limit", bytes.to_string().into());

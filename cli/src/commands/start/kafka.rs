@@ -36,6 +36,24 @@ pub(super) struct KafkaArgs {
     /// Send every consumer batches with the codec of their producer or topic, as Kafka does. It must have that codec.
     #[arg(long, env = "PILGRIMAGE_KAFKA_FETCH_AS_STORED", hide_env_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set)]
     kafka_fetch_as_stored: Option<bool>,
+    /// Which consumers with a client.rack read from a follower in that rack: auto (clients that are known to recover
+    /// when the follower fails), all or off [default: auto].
+    #[arg(
+        long,
+        value_name = "WHICH",
+        env = "PILGRIMAGE_KAFKA_FOLLOWER_READS",
+        hide_env_values = true
+    )]
+    kafka_follower_reads: Option<String>,
+    /// The codec of batches that are converted for Java consumers: lz4, gzip, or auto, which keeps gzip on a cluster
+    /// that was founded before version 0.6.0 [default: auto].
+    #[arg(
+        long,
+        value_name = "CODEC",
+        env = "PILGRIMAGE_KAFKA_JAVA_CODEC",
+        hide_env_values = true
+    )]
+    kafka_java_codec: Option<String>,
 }
 
 impl KafkaArgs {
@@ -45,5 +63,7 @@ impl KafkaArgs {
         options.kafka_max_transaction_timeout = self.kafka_max_transaction_timeout;
         options.kafka_read_uncommitted = self.kafka_read_uncommitted;
         options.kafka_fetch_as_stored = self.kafka_fetch_as_stored;
+        options.kafka_follower_reads = self.kafka_follower_reads.clone();
+        options.kafka_java_codec = self.kafka_java_codec.clone();
     }
 }

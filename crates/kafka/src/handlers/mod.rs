@@ -36,7 +36,7 @@ pub(crate) async fn handle(
 ) -> Result<Reply, Closed> {
     match request {
         Request::ApiVersions(it) => {
-            fetches.codecs.learn(&it.client_software_name);
+            fetches.client.learn(&it);
             call.respond(WithFeatures(ApiVersionsResponse::supported()))
         }
         Request::Metadata(it) => call.respond(metadata::metadata(&call, it).await),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 
 use self::mechanisms::{MECHANISMS, Progress, Step};
-use crate::codecs::Codecs;
+use crate::client::Client;
 use crate::frames::{Closed, Input, Output};
 use crate::limits::SMALL_FRAME_BYTES;
 use crate::response::{Decoded, Response, decode, encode};
@@ -50,7 +50,7 @@ impl<'a> Login<'a> {
     pub(crate) async fn first(
         &mut self,
         certificate: Option<&str>,
-        codecs: &mut Codecs,
+        client: &mut Client,
         (input, output): Io<'_, '_>,
     ) -> Result<Authenticated, Closed> {
         let logins = self.shared.admission.logins(self.peer);
@@ -69,7 +69,7 @@ impl<'a> Login<'a> {
                     send(output, response).await?
                 }
                 Decoded::Request(header, Request::ApiVersions(request)) => {
-                    codecs.learn(&request.client_software_name);
+                    client.learn(&request);
                     let response = WithFeatures(ApiVersionsResponse::supported());
                     self.respond(output, &header, response).await?;
                 }

@@ -116,6 +116,11 @@ impl LocalTopics {
         self.node.allows(capability)
     }
 
+    /// See [`Catalog::was_founded_with`].
+    pub fn was_founded_with(&self, capability: Capability) -> bool {
+        self.node.store().catalog().was_founded_with(capability)
+    }
+
     /// The configs that Kafka clients have set on a topic, as the listener has encoded them.
     pub fn kafka_configs(&self, id: TopicId) -> Option<Arc<str>> {
         let catalog = self.node.store().catalog();

@@ -50,13 +50,19 @@ async fn of_node(local: &Node, id: NodeId) -> Option<Levels> {
 
 /// Raises the cluster to the highest level of this binary. The caller has checked that all nodes support it.
 pub async fn raise(local: &Node) -> Result<(), CatalogError> {
+    write_level(local, false).await
+}
+
+async fn write_level(local: &Node, has_founded: bool) -> Result<(), CatalogError> {
     let decide = |catalog: Arc<Catalog>| {
-        let write = (
-            level::KEY.to_owned(),
-            Some(Levels::OWN.max.to_string().into()),
-        );
-        let writes = (catalog.level() < Levels::OWN.max).then_some(write);
-        std::future::ready(Ok((Vec::from_iter(writes), ())))
+        let raised = (catalog.level() < Levels::OWN.max).then_some(level::KEY);
+        // A cluster that was restored from its object store has a level already.
+        let is_new = has_founded && catalog.get(level::KEY).is_none();
+        let keys = raised
+            .into_iter()
+            .chain(is_new.then_some(level::FOUNDED_KEY));
+        let writes = keys.map(|key| (key.to_owned(), Some(Levels::OWN.max.to_string().into())));
+        std::future::ready(Ok((writes.collect(), ())))
     };
     local.edit_catalog(level::KEY, decide).await
 }
@@ -65,7 +71,7 @@ pub async fn raise(local: &Node) -> Result<(), CatalogError> {
 pub(super) async fn raise_if_alone(local: &Node, has_founded: bool) {
     let view = local.view();
     let is_due = view.catalog.level() < Levels::OWN.max && (has_founded || view.nodes().len() == 1);
-    if is_due && let Err(error) = raise(local).await {
+    if is_due && let Err(error) = write_level(local, has_founded).await {
         tracing::warn!(%error, "cannot raise the cluster level: run `pilgrimage cluster finalize`");
     }
 }

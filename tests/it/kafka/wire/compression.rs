@@ -14,7 +14,7 @@ use super::admin::create;
 use super::alter::edit;
 use crate::support::kafka::{Connection, Message, batch, fetch, fetched, messages, text, values};
 use crate::support::kafka_transactional::Transactional;
-use crate::support::{shell, wait_for};
+use crate::support::{released, shell, wait_for};
 
 /// A client that has every codec.
 const SARAMA: &str = "sarama";
@@ -190,7 +190,7 @@ async fn a_client_gets_only_the_codecs_that_it_is_known_to_have() {
     for (software, expected) in [
         ("confluent-kafka-python", &CODECS[..]),
         ("librdkafka", &[Lz4, Snappy, Lz4, Lz4]),
-        ("apache-kafka-java", &[Gzip, Gzip, Lz4, Gzip]),
+        ("apache-kafka-java", &[Gzip, Lz4, Lz4, Lz4]),
         ("kafka-python", &[Gzip; 4]),
         ("", &[None]),
     ] {
@@ -202,8 +202,8 @@ async fn a_client_gets_only_the_codecs_that_it_is_known_to_have() {
         );
     }
     let converted = r#"pilgrimage_kafka_converted_batches_total{on="fetch"}"#;
-    // Two to lz4, three to gzip, and four that are sent uncompressed.
-    assert_eq!(server.metric(converted).await, 9);
+    // Three to lz4, three to gzip, and four that are sent uncompressed.
+    assert_eq!(server.metric(converted).await, 10);
 
     assert_eq!(
         codecs(&fetched(kafka.call_in(10, &fetch("t", 0, 0)).await)),
@@ -227,6 +227,36 @@ async fn with_the_setting_every_client_gets_the_codec_of_the_producer_or_the_top
         .await;
     let mut java = client(&server, "apache-kafka-java").await;
     assert_eq!(codecs(&java.fetch("t", 0).await), [Compression::Snappy; 4]);
+}
+
+#[tokio::test]
+async fn an_upgraded_cluster_sends_java_gzip_until_its_operator_chooses() {
+    use Compression::{Gzip, Lz4};
+    let upgraded = || {
+        let (dir, _) = released::extract("store-a651178", "single");
+        std::fs::rename(dir.path().join("single"), dir.path().join("data")).unwrap();
+        dir
+    };
+    for (dir, flags, expected) in [
+        (upgraded(), &[][..], Gzip),
+        (upgraded(), &["--kafka-java-codec", "lz4"], Lz4),
+        (upgraded(), &["--kafka-fetch-as-stored"], Lz4),
+        (
+            tempfile::tempdir().unwrap(),
+            &["--kafka-java-codec", "gzip"],
+            Gzip,
+        ),
+    ] {
+        let server = Server::start_in(dir, &[&["--id", "single"], flags].concat()).await;
+        server.http.topic("t", &[]).await;
+        let mut java = client(&server, "apache-kafka-java").await;
+        fill(&mut java, "t", true).await;
+        // A batch is converted if the fetch starts inside it.
+        assert_eq!(codecs(&java.fetch("t", 1).await)[0], expected, "{flags:?}");
+        java.call(&edit("t", &[("compression.type", 0, Some("gzip"))]))
+            .await;
+        assert_eq!(codecs(&java.fetch("t", 1).await), [Gzip; 4], "{flags:?}");
+    }
 }
 
 #[tokio::test]

@@ -207,6 +207,36 @@ async fn read_backlogs(server: Server) {
 }
 
 #[tokio::test]
+async fn a_backlog_starves_no_partition_of_a_client_without_a_session() {
+    let server = Server::start().await;
+    create(&server, 4).await;
+    for partition in 0..2 {
+        write(&server, partition, &backlog("a")).await;
+    }
+    // The first of these exceeds the limit for a partition, so it is sent only at the start of a response.
+    write(&server, 2, &["large".repeat(30_000)]).await;
+    write(&server, 3, &backlog("b")[..1]).await;
+    for max_bytes in [1, 110_000, 1 << 20] {
+        let (mut kafka, mut positions) = (server.connect().await, [(0, 0), (1, 0), (2, 0), (3, 0)]);
+        for _ in 0..4 {
+            let response = kafka
+                .call(&FetchRequest {
+                    max_bytes,
+                    ..at(&positions)
+                })
+                .await;
+            for (part, (_, next)) in response.responses[0].partitions.iter().zip(&mut positions) {
+                *next += values(part).len() as i64;
+            }
+        }
+        assert!(
+            positions.iter().all(|(_, next)| *next != 0),
+            "{max_bytes}: {positions:?}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn what_was_read_ahead_is_not_returned_after_a_change() {
     let server = Server::start().await;
     create(&server, 1).await;

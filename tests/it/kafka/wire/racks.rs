@@ -2,7 +2,7 @@
 
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::{
-    FetchRequest, FetchResponsePartition, FindCoordinatorRequest,
+    ApiVersionsRequest, FetchRequest, FetchResponsePartition, FindCoordinatorRequest,
 };
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -12,6 +12,8 @@ use crate::support::cluster::{Cluster, NAMES};
 use crate::support::kafka::{Connection, Message, batch, fetch, fetched, messages, text, values};
 use crate::support::kafka_transactional::Transactional;
 use crate::support::{wait_for, wait_until};
+
+const JAVA: &str = "apache-kafka-java";
 
 /// Three nodes with listeners, each in a rack of its own name.
 pub(crate) async fn in_racks(flags: &[&str]) -> Cluster {
@@ -59,7 +61,17 @@ impl Scene {
     }
 
     async fn connect(&self, node: usize) -> Connection {
-        Connection::open(&kafka_address(&self.cluster.caller(node)).await).await
+        self.connect_as(node, JAVA).await
+    }
+
+    async fn connect_as(&self, node: usize, name: &str) -> Connection {
+        let mut kafka = Connection::open(&kafka_address(&self.cluster.caller(node)).await).await;
+        let request = ApiVersionsRequest {
+            client_software_name: name.into(),
+            client_software_version: "4.3.1".into(),
+        };
+        kafka.call(&request).await;
+        kafka
     }
 
     fn request(&self, offset: i64) -> FetchRequest {
@@ -105,6 +117,35 @@ const SERVED: (i16, i32) = (0, -1);
 
 fn replicated() -> Value {
     json!({"partitions": 1, "replication_factor": 3, "min_insync_replicas": 2})
+}
+
+#[tokio::test]
+async fn only_the_clients_that_the_setting_names_are_sent_to_a_follower() {
+    let clients = [JAVA, "kgo", ""];
+    for (setting, sent) in [("auto", &clients[..1]), ("all", &clients), ("off", &[])] {
+        let scene = Scene::new(&["--kafka-follower-reads", setting], replicated()).await;
+        scene.write("k", "a").await;
+        for client in clients {
+            let expected = if sent.contains(&client) {
+                (0, scene.near_id)
+            } else {
+                SERVED
+            };
+            // A busy machine may leave the follower out of sync for a moment.
+            wait_until(
+                &format!("{expected:?} for {client:?} with {setting}"),
+                || async {
+                    let mut leader = scene.connect_as(scene.leader, client).await;
+                    let fetched = fetched(leader.call(&scene.request(0)).await);
+                    (outcome(&fetched), fetched.high_watermark) == (expected, 1)
+                },
+            )
+            .await;
+        }
+        if sent.is_empty() {
+            assert_ne!(outcome(&scene.fetch(scene.near, 0).await), SERVED);
+        }
+    }
 }
 
 #[tokio::test]

@@ -2,6 +2,8 @@
 
 mod racks;
 mod read_ahead;
+mod response;
+mod rotation;
 mod session;
 
 use std::cell::LazyCell;
@@ -16,9 +18,12 @@ use uuid::Uuid;
 
 use self::racks::Moves;
 use self::read_ahead::ReadAhead;
+use self::response::{Offsets, respond};
+use self::rotation::Rotation;
 use self::session::FetchSession;
 use super::{Call, Reply};
 use crate::admit::BRIEF_DELAY;
+use crate::client::Client;
 use crate::codecs::{Codecs, Offer};
 use crate::configs::topic_codec;
 use crate::epochs;
@@ -26,6 +31,7 @@ use crate::error::Failure;
 use crate::frames::Closed;
 use crate::limits::{FETCH_BYTES, FETCH_WAIT, SHORTAGE_TIMEOUT};
 use crate::records::{Excerpt, Written};
+use crate::settings::{FollowerReads, JavaCodec};
 use crate::telemetry::count_converted;
 use pilgrimage_broker::budget::{
     BRIEF_TIMEOUT, Budget, ConvertedBatches, Decompression, RESPONSE_TIMEOUT, ReadBudget,
@@ -34,10 +40,10 @@ use pilgrimage_broker::budget::{
 use pilgrimage_broker::{LedPartition, LocalTopic};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::largest_compressed;
-use pilgrimage_core::types::{NodeId, Offset, TopicId};
+use pilgrimage_core::types::{Capability, NodeId, Offset, Partition, TopicId};
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::{
-    FetchRequest, FetchRequestPartition, FetchResponse, FetchResponsePartition, FetchResponseTopic,
+    FetchRequest, FetchRequestPartition, FetchResponse, FetchResponseTopic,
 };
 
 /// Clients of earlier versions, such as kafka-go and kafka-python 2.0, rewind or crash on a batch without records.
@@ -54,8 +60,9 @@ const INLINE_FETCH_BYTES: usize = 1024 * 1024;
 pub(crate) struct Fetches {
     session: FetchSession,
     moves: Moves,
+    rotation: Rotation,
     pub(crate) ahead: ReadAhead,
-    pub(crate) codecs: Codecs,
+    pub(crate) client: Client,
 }
 
 /// One partition, and what has been read of it.
@@ -82,7 +89,11 @@ struct Cursor {
     end: Offset,
     /// Its batches were read ahead, and stand for the next read.
     is_prepared: bool,
+    /// It was read without being cut short by the records of other partitions.
+    had_turn: bool,
 }
+
+type Key = (TopicId, Partition);
 
 /// A partition's index, and its cursor unless it is not served.
 type Part = (i32, Result<Cursor, Refusal>);
@@ -100,7 +111,7 @@ type Topic = (Named, Vec<Part>);
 enum Refusal {
     Failed(Failure),
     /// The consumer is to fetch from this node.
-    Redirect(NodeId),
+    Redirect(NodeId, Offsets),
 }
 
 impl From<Failure> for Refusal {
@@ -146,8 +157,17 @@ pub(super) async fn fetch(
     let deadline = Instant::now() + wait.min(FETCH_WAIT);
     let reads_committed = request.isolation_level != 0;
     let rack = Some(request.rack_id.as_str()).filter(|it| !it.is_empty());
-    let is_near = rack.is_some_and(|it| call.topics().is_in_rack(it));
-    let (codecs, max_bytes) = (kept.codecs, size(request.max_bytes));
+    let follower_reads = call.session.shared.options.follower_reads;
+    // A follower serves any client, because a leader with another version or setting may have sent it.
+    let is_near =
+        follower_reads != FollowerReads::Off && rack.is_some_and(|it| call.topics().is_in_rack(it));
+    let may_redirect = match follower_reads {
+        FollowerReads::Auto => kept.client.returns_from_followers(),
+        FollowerReads::All => true,
+        FollowerReads::Off => false,
+    };
+    let codecs = Codecs::of(kept.client.library, || java_has_lz4(&call));
+    let max_bytes = size(request.max_bytes);
     let (mut topics, mut progress) = (Vec::new(), Vec::new());
     if by_id {
         let ids = request.topics.iter().map(|it| TopicId(it.topic_id));
@@ -169,7 +189,11 @@ pub(super) async fn fetch(
                     match is_near {
                         true => Box::pin(racks::follow(&call, topic, &at, open)).await,
                         // This node may have changed its rack since the consumer was sent here.
-                        false => Err(racks::send_back(racks::leader(&call, topic, &at), failure)),
+                        false => Err(racks::send_back(
+                            racks::leader(&call, topic, &at),
+                            Offsets::UNKNOWN,
+                            failure,
+                        )),
                     }
                 }
                 (led, _) => led.and_then(open).map_err(Refusal::from),
@@ -184,10 +208,10 @@ pub(super) async fn fetch(
         Some(_) if is_near => {
             Box::pin(kept.moves.release_stalled(&mut topics, max_partitions)).await
         }
-        Some(rack) => kept
+        Some(rack) if may_redirect => kept
             .moves
             .redirect(&call, rack, &mut topics, max_partitions),
-        None => {}
+        _ => {}
     }
     let budgets = call.session.shared.admission.budgets();
     let (reads, memory) = (&budgets.reads, budgets.responses.of_caller());
@@ -205,7 +229,7 @@ pub(super) async fn fetch(
     };
     kept.ahead.hand_over(&mut topics, &mut total);
     loop {
-        read_all(&mut topics, &mut total).await;
+        read_all(kept.rotation.order(&mut topics), &mut total).await;
         let is_enough = total.is_due || total.is_full || size(request.min_bytes) <= total.bytes;
         let is_needed_elsewhere = total.bytes != 0 && total.memory.is_short();
         let now = Instant::now();
@@ -230,7 +254,8 @@ pub(super) async fn fetch(
         .throttle
         .max(pause.unwrap_or_default())
         .min(BRIEF_DELAY);
-    kept.ahead.plan(&topics, &total);
+    kept.rotation.advance(&topics);
+    kept.ahead.plan(&topics, &total, kept.rotation);
     let brokers = LazyCell::new(|| call.brokers());
     let broker_id = |node| brokers.reachable(node).map(|(id, _)| id);
     let responses = topics.into_iter().map(|(topic, parts)| FetchResponseTopic {
@@ -255,6 +280,17 @@ async fn readable_by_id(call: &Call<'_>, id: TopicId) -> Result<LocalTopic, Fail
     let resource = Resource::Topic(topic.entry().name.clone());
     call.authorize(Operation::Read, &resource).await?;
     Ok(topic)
+}
+
+fn java_has_lz4(call: &Call<'_>) -> bool {
+    let options = &call.session.shared.options;
+    match options.java_codec {
+        JavaCodec::Auto => {
+            options.fetch_as_stored || call.topics().was_founded_with(Capability::JavaLz4)
+        }
+        JavaCodec::Lz4 => true,
+        JavaCodec::Gzip => false,
+    }
 }
 
 fn random_id() -> i32 {
@@ -287,17 +323,15 @@ async fn recheck_rights(call: &Call<'_>, topics: &mut [Topic]) {
     }
 }
 
-async fn read_all(topics: &mut [Topic], total: &mut Total<'_>) {
-    for (_, parts) in topics {
-        for (_, part) in parts {
-            if let Ok(cursor) = part
-                && !total.is_full
-                && let Err(failure) = cursor.read(total).await
-            {
-                *part = Err(cursor.refuse(failure));
-            }
-            total.is_due |= part.is_err();
+async fn read_all(parts: Vec<&mut Part>, total: &mut Total<'_>) {
+    for (_, part) in parts {
+        if let Ok(cursor) = part
+            && !total.is_full
+            && let Err(failure) = cursor.read(total).await
+        {
+            *part = Err(cursor.refuse(failure));
         }
+        total.is_due |= part.is_err();
     }
     total.share = total.share.split(total.bytes);
 }
@@ -365,7 +399,15 @@ impl Cursor {
             batches: Vec::new(),
             records: 0,
             is_prepared: false,
+            had_turn: false,
         })
+    }
+
+    fn key(&self) -> Key {
+        (
+            self.partition.topic().entry().id,
+            self.partition.name().partition,
+        )
     }
 
     async fn read(&mut self, total: &mut Total<'_>) -> Result<(), Failure> {
@@ -380,6 +422,7 @@ impl Cursor {
         let mut _reading = Share::default();
         let mut limit = total_left.min(self.max_bytes.saturating_sub(self.batches.len()));
         let (from, needs_one) = (self.next, total.bytes == 0);
+        self.had_turn |= needs_one;
         if from < self.partition.known_end() {
             if limit == 0 && !needs_one {
                 total.is_due = true;
@@ -434,6 +477,7 @@ impl Cursor {
         let written = self.write(excerpt, total).await?;
         count_converted("fetch", written.converted);
         (self.next, self.records) = (written.next, self.records + written.records);
+        self.had_turn |= from < written.next && self.max_bytes <= before + total_left;
         total.bytes += self.batches.len() - before;
         total.is_due |= written.next < fetched.high_watermark;
         total.is_full |= written.next < next && limit == total_left;
@@ -459,51 +503,5 @@ impl Cursor {
         let (written, batches) = write.await.map_err(failed)?;
         self.batches = batches;
         written
-    }
-}
-
-fn respond(
-    (partition_index, cursor): Part,
-    broker_id: impl Fn(NodeId) -> Option<i32>,
-) -> FetchResponsePartition {
-    let cursor = match cursor {
-        Ok(cursor) => cursor,
-        Err(refusal) => {
-            let elsewhere = ErrorCode::NOT_LEADER_OR_FOLLOWER;
-            let (error_code, preferred_read_replica) = match refusal {
-                Refusal::Failed(failure) => (failure.code_or(elsewhere), -1),
-                Refusal::Redirect(node) => {
-                    broker_id(node).map_or((elsewhere, -1), |id| (ErrorCode::NONE, id))
-                }
-            };
-            return FetchResponsePartition {
-                partition_index,
-                error_code,
-                preferred_read_replica,
-                high_watermark: -1,
-                ..FetchResponsePartition::default()
-            };
-        }
-    };
-    let partition = cursor.partition;
-    partition.count_returned(cursor.records, cursor.batches.len() as u64);
-    let hidden_end = partition.hidden_end().filter(|_| cursor.takes_empty_batch);
-    // With read_uncommitted, clients count their lag to the high watermark, and Streams waits for all of it.
-    let hidden_end = hidden_end.map(|it| match cursor.reads_committed {
-        true => it,
-        false => it.min(cursor.next),
-    });
-    let end = cursor.end.0.cast_signed();
-    FetchResponsePartition {
-        partition_index,
-        high_watermark: hidden_end.map_or(end, |it| end.max(it.0.cast_signed())),
-        last_stable_offset: end.min(partition.last_stable_offset().0.cast_signed()),
-        // librdkafka seeks to the beginning by this offset.
-        log_start_offset: match partition.knows_log_start() {
-            true => partition.log_start().min(cursor.end).0.cast_signed(),
-            false => -1,
-        },
-        records: Some(cursor.batches.into()),
-        ..FetchResponsePartition::default()
     }
 }

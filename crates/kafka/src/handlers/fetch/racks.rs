@@ -10,11 +10,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::{Call, Cursor, Refusal, Topic};
+use super::{Call, Cursor, Key, Offsets, Refusal, Topic};
 use crate::epochs;
 use crate::error::Failure;
 use pilgrimage_broker::{LedPartition, LocalTopic};
-use pilgrimage_core::types::{NodeId, Offset, Partition, TopicId};
+use pilgrimage_core::types::{NodeId, Offset, Partition};
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::FetchRequestPartition;
 
@@ -22,8 +22,6 @@ use pilgrimage_kafka_wire::messages::FetchRequestPartition;
 const REDIRECT_BACKOFF: Duration = Duration::from_secs(10);
 /// How long a follower hides records before it checks that the leader hides them too.
 const HIDDEN_TIMEOUT: Duration = Duration::from_secs(2);
-
-type Key = (TopicId, Partition);
 
 /// What a connection remembers of its consumer's moves. Each map has at most as many partitions as a session.
 #[derive(Default)]
@@ -60,7 +58,7 @@ impl Moves {
                 && self.may_redirect(cursor.key(), cursor.next, now, max_partitions)
                 && let Some(node) = near.into_iter().find(|it| brokers.reachable(*it).is_some())
             {
-                *part = Err(Refusal::Redirect(node));
+                *part = Err(Refusal::Redirect(node, Offsets::of(cursor)));
             }
         }
     }
@@ -115,13 +113,6 @@ impl Moves {
 }
 
 impl Cursor {
-    fn key(&self) -> Key {
-        (
-            self.partition.topic().entry().id,
-            self.partition.name().partition,
-        )
-    }
-
     /// The last stable offset, if the consumer waits there for records that this follower has.
     fn hidden_from(&self) -> Option<(Key, Offset)> {
         let partition = Some(&self.partition).filter(|it| it.follows())?;
@@ -133,7 +124,7 @@ impl Cursor {
     /// What the consumer is told of a failed read.
     pub(super) fn refuse(&self, failure: Failure) -> Refusal {
         match self.partition.follows() {
-            true => send_back(self.leader, failure),
+            true => send_back(self.leader, Offsets::of(self), failure),
             false => failure.into(),
         }
     }
@@ -151,7 +142,7 @@ pub(super) async fn follow(
     let followed = call.topics().followed(topic, partition).await;
     match followed.map_err(Failure::from).and_then(open) {
         Ok(cursor) => Ok(Cursor { leader, ..cursor }),
-        Err(failure) => Err(send_back(leader, failure)),
+        Err(failure) => Err(send_back(leader, Offsets::UNKNOWN, failure)),
     }
 }
 
@@ -168,17 +159,18 @@ pub(super) fn leader(
 }
 
 /// A follower's only refusal. It names the leader if it can, because several clients stay with a follower that returns errors.
-pub(super) fn send_back(leader: Option<NodeId>, mut failure: Failure) -> Refusal {
+pub(super) fn send_back(leader: Option<NodeId>, offsets: Offsets, mut failure: Failure) -> Refusal {
     if failure.code == ErrorCode::FENCED_LEADER_EPOCH {
         return failure.into();
     }
     failure.code = ErrorCode::NOT_LEADER_OR_FOLLOWER;
-    leader.map_or(failure.into(), Refusal::Redirect)
+    leader.map_or(failure.into(), |node| Refusal::Redirect(node, offsets))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use pilgrimage_core::types::TopicId;
 
     #[test]
     fn a_consumer_that_returns_without_progress_stays_for_a_while() {

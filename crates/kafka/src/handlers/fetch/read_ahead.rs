@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use super::{Cursor, Topic, Total};
+use super::{Cursor, Rotation, Topic, Total};
 use crate::limits::SMALL_FRAME_BYTES;
 use pilgrimage_broker::budget::{Budgets, Share};
 use pilgrimage_core::types::{LeaderEpoch, Offset, Partition, TopicId};
@@ -70,7 +70,7 @@ impl Position {
 
 impl ReadAhead {
     /// Notes where the consumer of this response will continue.
-    pub(super) fn plan(&mut self, topics: &[Topic], total: &Total<'_>) {
+    pub(super) fn plan(&mut self, topics: &[Topic], total: &Total<'_>, rotation: Rotation) {
         let has_backlog = total.is_due || total.is_full;
         if !has_backlog || total.bytes <= SMALL_FRAME_BYTES {
             return;
@@ -84,13 +84,13 @@ impl ReadAhead {
             .flat_map(|(_, cursor)| cursor)
             .filter(|it| it.next < it.end)
             .collect();
-        // Clients and sessions move the partitions that were served to the end.
-        behind.sort_by_key(|cursor| !cursor.batches.is_empty());
+        behind.sort_by_key(|cursor| rotation.rank(cursor));
         let continued = |cursor: &Cursor| Cursor {
             partition: cursor.partition.clone(),
             batches: Vec::new(),
             records: 0,
             is_prepared: false,
+            had_turn: false,
             ..*cursor
         };
         self.plan = Some(Plan {
@@ -124,6 +124,7 @@ impl ReadAhead {
                     (cursor.batches, cursor.records, cursor.next) =
                         (read.batches, read.records, read.next);
                     (cursor.end, cursor.is_prepared) = (cursor.end.max(read.end), true);
+                    cursor.had_turn = read.had_turn;
                     total.bytes += cursor.batches.len();
                     total.is_due |= cursor.next < cursor.end;
                 }

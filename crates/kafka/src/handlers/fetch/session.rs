@@ -26,7 +26,6 @@ pub(super) struct FetchSession {
     next_epoch: i32,
     /// Whether its requests name topics by their ids.
     by_id: bool,
-    /// In the order in which they are read.
     entries: Vec<Entry>,
 }
 
@@ -127,12 +126,10 @@ impl FetchSession {
     /// The response to the last expanded request, given that to each of its partitions in order.
     pub(super) fn respond(&mut self, mut responses: Vec<FetchResponseTopic>) -> FetchResponse {
         if self.id != 0 {
-            let (mut entries, mut served) =
-                (std::mem::take(&mut self.entries).into_iter(), Vec::new());
-            self.entries.reserve_exact(entries.len());
+            let mut entries = self.entries.iter_mut();
             for topic in &mut responses {
                 topic.partitions.retain(|it| {
-                    let Some(mut entry) = entries.next() else {
+                    let Some(entry) = entries.next() else {
                         return true;
                     };
                     let is_served =
@@ -144,16 +141,9 @@ impl FetchSession {
                     ]);
                     let is_news =
                         std::mem::replace(&mut entry.told, offsets) != offsets || offsets.is_none();
-                    let has_records = it.records.as_ref().is_some_and(|it| !it.is_empty());
-                    match has_records {
-                        true => served.push(entry),
-                        false => self.entries.push(entry),
-                    }
-                    is_news || has_records
+                    is_news || it.records.as_ref().is_some_and(|it| !it.is_empty())
                 });
             }
-            // The others go first next time, so that full responses starve no partition.
-            self.entries.append(&mut served);
             responses.retain(|topic| !topic.partitions.is_empty());
         }
         FetchResponse {
