@@ -11,8 +11,8 @@ use crate::group::consumer::{Heartbeat, JOIN};
 use crate::group::state::{Member, Plan};
 use crate::group::{Change, MemberId, Topics};
 
-/// In Sarama, this assignor sends data that is only a hint for the next assignment.
-const STICKY_PROTOCOL: &str = "sticky";
+/// In Sarama and librdkafka, these assignors send data that is only a hint for the next assignment.
+const STICKY_PROTOCOLS: [&str; 2] = ["sticky", "cooperative-sticky"];
 
 type Owners = BTreeMap<(TopicId, Partition), MemberId>;
 
@@ -89,7 +89,7 @@ fn owners(classic: &Classic, topics: &Topics) -> Result<Owners, Refusal> {
         let assignment =
             wire::Assignment::decode(&it.assigned.bytes).map_err(|_| NOT_A_CONSUMER)?;
         if assignment.user_data.is_some_and(|it| !it.is_empty())
-            && classic.protocol != STICKY_PROTOCOL
+            && !STICKY_PROTOCOLS.contains(&classic.protocol.as_str())
         {
             return Err(NOT_A_CONSUMER);
         }

@@ -52,6 +52,7 @@ impl Classic {
         Self {
             number,
             is_cooperative,
+            user_data: is_cooperative.then(|| "a hint".into()),
             ..Self::default()
         }
     }
@@ -78,7 +79,12 @@ impl Classic {
             rebalance_timeout_ms: REBALANCE_MS as i32,
             protocol_type: "consumer".into(),
             protocols: vec![Protocol {
-                name: "roundrobin".into(),
+                name: if self.is_cooperative {
+                    "cooperative-sticky"
+                } else {
+                    "roundrobin"
+                }
+                .into(),
                 metadata: subscription.encode().unwrap(),
             }],
             ..Join::default()
