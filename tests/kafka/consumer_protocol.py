@@ -1,11 +1,13 @@
 """Runs groups with `group.protocol=consumer` (KIP-848) with confluent-kafka."""
 
 import threading
+from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 
 from common import (
     TIMEOUT,
+    Settings,
     client,
     equal,
     http,
@@ -43,7 +45,7 @@ class Ledger:
         self.owners: dict[int, int] = {}
         self.received: dict[int, list[bytes]] = {partition: [] for partition in range(PARTITIONS)}
 
-    def run_member(self, member: int, stop: threading.Event) -> None:
+    def run_member(self, member: int, settings: Settings, stop: threading.Event) -> None:
         def on_assign(_: Consumer, partitions: list[TopicPartition]) -> None:
             with self.lock:
                 for it in partitions:
@@ -56,7 +58,7 @@ class Ledger:
                 for it in partitions:
                     equal(self.owners.pop(it.partition), member)
 
-        consumer = new_consumer(self.group, PROTOCOL)
+        consumer = new_consumer(self.group, settings)
         consumer.subscribe([self.topic], on_assign=on_assign, on_revoke=on_revoke)
         try:
             while not stop.is_set():
@@ -74,10 +76,13 @@ class Ledger:
         return {member: owners.count(member) for member in owners}
 
     def count(self) -> int:
-        return sum(map(len, self.received.values()))
+        """Without duplicates."""
+        with self.lock:
+            return sum(len(set(it)) for it in self.received.values())
 
 
-def members_come_and_go_under_load() -> None:
+def run_under_load(stages: list[set[int]], settings: Callable[[int], Settings]) -> int:
+    """Takes a group through these sets of members. Returns the number of duplicates that they received."""
     topic, group = new_topic("work", PARTITIONS), unique("workers")
     ledger, producer = Ledger(group, topic), Producer(client({"enable.idempotence": True}))
     sent: list[bytes] = []
@@ -96,10 +101,10 @@ def members_come_and_go_under_load() -> None:
 
     with ThreadPoolExecutor(10) as threads:
         try:
-            for members in ({0}, {0, 1, 2}, {0, 1, 2, 3, 4, 5}, {0, 2, 6, 7}, {7, 8}):
+            for members in stages:
                 for member in members - running.keys():
                     stop = threading.Event()
-                    running[member] = (stop, threads.submit(ledger.run_member, member, stop))
+                    running[member] = (stop, threads.submit(ledger.run_member, member, settings(member), stop))
                 for member in running.keys() - members:
                     stop, future = running.pop(member)
                     stop.set()
@@ -112,9 +117,32 @@ def members_come_and_go_under_load() -> None:
                 stop.set()
     for _, future in running.values():
         future.result()
-    equal(ledger.received, {partition: sent[partition::PARTITIONS] for partition in range(PARTITIONS)})
+    for partition, received in ledger.received.items():
+        equal(list(dict.fromkeys(received)), sent[partition::PARTITIONS])
     described = http("GET", f"/v1/groups/{group}")
     equal((described["members"], described["lag"]), ([], 0))
+    return sum(map(len, ledger.received.values())) - len(sent)
+
+
+def members_come_and_go_under_load() -> None:
+    equal(run_under_load([{0}, {0, 1, 2}, {0, 1, 2, 3, 4, 5}, {0, 2, 6, 7}, {7, 8}], lambda _: PROTOCOL), 0)
+
+
+def roll(assignor: str) -> int:
+    """Members 2 and 3 have the new protocol. In each direction, one member joins before its predecessor leaves, and one after."""
+    classic = {"group.protocol": "classic", "partition.assignment.strategy": assignor, "heartbeat.interval.ms": 300}
+    # A sticky assignor adds data of its own from the second assignment on.
+    stages = [{0}, {0, 1}, {0, 1, 2}, {0, 2}, {2}, {2, 3}, {2, 3, 4}, {3, 4}, {4}, {4, 5}]
+    return run_under_load(stages, lambda member: PROTOCOL if member in (2, 3) else classic)
+
+
+def an_eager_group_rolls_to_this_protocol_and_back() -> None:
+    equal(roll("range"), 0)
+
+
+def a_cooperative_group_rolls_to_this_protocol_and_back() -> None:
+    # A cooperative member commits while it rejoins. Such a commit can be refused, so duplicates are allowed.
+    roll("cooperative-sticky")
 
 
 def static_members_restart_without_a_rebalance() -> None:
@@ -166,6 +194,8 @@ def a_classic_group_continues_in_this_protocol_and_is_described() -> None:
 
 main(
     members_come_and_go_under_load,
+    an_eager_group_rolls_to_this_protocol_and_back,
+    a_cooperative_group_rolls_to_this_protocol_and_back,
     static_members_restart_without_a_rebalance,
     a_regular_expression_finds_new_topics,
     a_classic_group_continues_in_this_protocol_and_is_described,

@@ -47,6 +47,18 @@ fn java_and_go_clients_survive_a_kill_and_notice_lost_records() {
 }
 
 #[test]
+#[ignore = "soak: takes minutes"]
+fn no_consumer_stalls_during_an_operators_day() {
+    run(&["day"]);
+}
+
+#[test]
+#[ignore = "soak: takes minutes"]
+fn running_groups_change_their_protocol_one_member_at_a_time() {
+    run(&["mixed_groups"]);
+}
+
+#[test]
 #[ignore = "soak: installs Apache Kafka"]
 fn responses_equal_those_of_apache_kafka() {
     run(&["differential", "responses_equal_those_of_kafka"]);

@@ -37,7 +37,7 @@ func franzProduce(topic string) {
 }
 
 func franzConsume(topics string) {
-	options := []kgo.Opt{kgo.ConsumerGroup(settings["group.id"]), kgo.ConsumeTopics(strings.Split(topics, ",")...)}
+	options := []kgo.Opt{kgo.ConsumerGroup(settings["group.id"]), kgo.ConsumeTopics(strings.Split(topics, ",")...), kgo.Rack(settings["client.rack"])}
 	if settings["group.protocol"] == "consumer" {
 		options = append(options, kgo.ServerSideBalancer())
 	}

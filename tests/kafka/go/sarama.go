@@ -13,6 +13,7 @@ func saramaConfig() *sarama.Config {
 	config := sarama.NewConfig()
 	config.Producer.Return.Successes = true
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
+	config.RackID = settings["client.rack"]
 	if config.Net.TLS.Config = trust(); config.Net.TLS.Config != nil {
 		config.Net.TLS.Enable, config.Net.SASL.Enable = true, true
 		config.Net.SASL.User, config.Net.SASL.Password = settings["user"], settings["password"]

@@ -78,7 +78,12 @@ final class Client {
       thread.start();
     });
     try (var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
-      consumer.subscribe(List.of(topics.split(",")));
+      var names = List.of(topics.split(","));
+      if (settings.get("owners") instanceof String directory) {
+        consumer.subscribe(names, new Owners(directory));
+      } else {
+        consumer.subscribe(names);
+      }
       while (!end.isDone()) {
         consumer.poll(Duration.ofMillis(100)).forEach(record -> System.out.println(record.value()));
       }

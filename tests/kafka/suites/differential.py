@@ -34,7 +34,6 @@ NOT_OFFERED = {
     ],
     "Share groups": [r"\w*Share\w+ is not announced"],
     "`group.protocol=streams`": [r"StreamsGroup\w+ is not announced"],
-    "Changing `group.protocol` in a running group": ["JoinGroup, consumer group: .* is 23,"],
     "GSSAPI, delegation tokens, SCRAM channel binding": [r"\w+DelegationToken is not announced"],
     "Changing SCRAM users, voters, features and broker configs; group configs": [
         "AlterUserScramCredentials is not announced",

@@ -9,6 +9,7 @@ transact Runs each line of its input, and prints `ok`, a result or `error ...`. 
 
 import itertools
 import subprocess
+import threading
 from collections.abc import Callable, Iterable
 from functools import cache, partial
 
@@ -19,6 +20,7 @@ from harness import (
     Node,
     Process,
     build,
+    cleanup,
     free_address,
     http,
     java,
@@ -31,6 +33,8 @@ Settings = dict[str, object]
 CLIENTS = ("java", "java3", "franz-go", "sarama", "kafka-go")
 # These have only `consume` and `transact`. The scripts in the directory above test the rest.
 SCRIPTS = {"confluent-kafka": "client.py", "kafkajs": "client.cjs"}
+# These are used only for `consume`. The values are the arguments of `script`.
+READERS = {"kafka-python": ("kafka_python.py",), "librdkafka2.6": ("client.py", "librdkafka2.6")}
 # The clients that have KIP-848 and KIP-320.
 MODERN = ("java", "franz-go")
 NEW_PROTOCOL: Settings = {"group.protocol": "consumer"}
@@ -43,9 +47,9 @@ def words(address: str, settings: Settings | None = None) -> list[str]:
 
 
 @cache
-def script(name: str) -> Command:
-    """A Python or JavaScript program in ../workers."""
-    tools = subprocess.check_output([ROOT / ".ci/install-tools", ROOT / "tests/kafka"], text=True).strip()
+def script(name: str, pins: str = "") -> Command:
+    """A Python or JavaScript program in ../workers, with the packages that the directory `pins` of tests/kafka lists."""
+    tools = subprocess.check_output([ROOT / ".ci/install-tools", ROOT / "tests/kafka" / pins], text=True).strip()
     interpreter = [f"{tools}/venv/bin/python", "-B", "-u"] if name.endswith(".py") else ["env", f"NODE_PATH={tools}/node_modules", "node"]
     return [*interpreter, ROOT / "tests/kafka/workers" / name]
 
@@ -53,6 +57,8 @@ def script(name: str) -> Command:
 def command(client: str, action: str, address: str, topic: str, settings: Settings | None = None) -> Command:
     if client in SCRIPTS:
         program = script(SCRIPTS[client])
+    elif client in READERS:
+        program = script(*READERS[client])
     else:
         program = java("Client", jars=client, log="info") if client.startswith("java") else [build("go"), client]
     return [*program, action, topic, *words(address, settings)]
@@ -101,6 +107,36 @@ def connect_workers(address: str, more: Settings | None = None) -> dict[str, Pro
     return workers
 
 
+class Load:
+    """Writes a record to a topic every `interval` seconds with franz-go, which retries for as long as a fault lasts."""
+
+    def __init__(self, address: str, topic: str, interval: float) -> None:
+        self.producer, stop = producer("franz-go", address, topic), threading.Event()
+
+        def write() -> None:
+            values = (f"{topic}-{number}" for number in itertools.count())
+            while not stop.wait(interval):
+                self.producer.send([next(values)])
+
+        thread = threading.Thread(target=write)
+        thread.start()
+        cleanup.callback(thread.join)
+        cleanup.callback(stop.set)
+
+    def acknowledged(self) -> set[str]:
+        """Waits for one more acknowledgement, so that a stalled producer fails the case."""
+        before = len(self.producer.lines())
+        wait_for(f"a write of {self.producer.name}", lambda: len(self.producer.lines()) > before)
+        return set(self.producer.lines())
+
+
+def mark_ends(node: Node, topic: str) -> set[str]:
+    """Appends a record to each partition, and returns their values."""
+    values = [f"{topic}/{it['partition']}-end-{next(numbers)}" for it in node.partitions(topic)]
+    node.append(topic, [{"partition": partition, "value": value} for partition, value in enumerate(values)])
+    return set(values)
+
+
 def prints(process: Process, lines: Iterable[str]) -> None:
     expected = set(lines)
     wait_for(f"{len(expected)} lines of {process.name}", lambda: expected <= set(process.lines()))
@@ -123,9 +159,13 @@ def redrive(node: Node, topic: str) -> None:
     node.cli("queue", "redrive", topic)
 
 
-def requests(node: Node) -> float:
+def metric(node: Node, name: str) -> float:
     lines = node.get("/metrics").splitlines()
-    return sum(float(line.split()[-1]) for line in lines if line.startswith("pilgrimage_kafka_requests_total"))
+    return sum(float(line.split()[-1]) for line in lines if line.startswith(name))
+
+
+def requests(node: Node) -> float:
+    return metric(node, "pilgrimage_kafka_requests_total")
 
 
 def coordinator(cluster: Cluster, key: str, is_transaction: bool = False) -> Node:

@@ -139,6 +139,10 @@ class Process:
         self.process.communicate(timeout=TIMEOUT)
         return self.lines()
 
+    def stop(self) -> None:
+        self.process.terminate()
+        equal(self.process.wait(TIMEOUT), 0)
+
     def kill(self) -> None:
         self.process.kill()
         self.process.wait()
@@ -216,20 +220,26 @@ def scram(name: str, password: str, mechanism: str = "SCRAM-SHA-512") -> dict[st
 
 
 class Cluster:
-    """`nodes` are those that run."""
+    """`nodes` are those that run. `racks` has the racks of nodes by their names."""
 
-    def __init__(self, size: int = 3, flags: Sequence[str] = ()) -> None:
+    def __init__(self, size: int = 3, flags: Sequence[str] = (), racks: dict[str, str] | None = None) -> None:
         # The long round trip keeps a busy machine from causing elections of its own.
-        flags = ["--round-trip-ms", "800ms", *flags]
-        self.nodes = [Node("one", *flags)]
-        flags += ["--join", self.node.peers, "--cluster-secret-file", "one/cluster.key"]
-        self.nodes += [Node(name, *flags) for name in ("two", "three")[: size - 1]]
+        self.flags, self.racks = ["--round-trip-ms", "800ms", *flags], racks or {}
+        self.nodes: list[Node] = []
+        for name in ("one", "two", "three")[:size]:
+            self.add(name)
         self.address = ",".join(node.address for node in self.nodes)
         wait_for("all voters", lambda: sum(node["voter"] for node in self.node.get("/v1/cluster")["nodes"]) == size)
 
     @property
     def node(self) -> Node:
         return self.nodes[0]
+
+    def add(self, name: str) -> Node:
+        rack = ["--rack", self.racks[name]] if name in self.racks else []
+        join = ["--join", self.node.peers, "--cluster-secret-file", "one/cluster.key"] if self.nodes else []
+        self.nodes.append(Node(name, *self.flags, *rack, *join))
+        return self.nodes[-1]
 
     def wait_until_in_sync(self) -> None:
         def in_sync() -> bool:

@@ -7,16 +7,17 @@ const { Kafka, logLevel } = require("kafkajs");
 const [action, topic, ...pairs] = process.argv.slice(2);
 const settings = Object.fromEntries(pairs.map((pair) => pair.split("=")));
 const groupId = settings["group.id"];
+// Unless `tuned=false`, the client tolerates a busy machine, and stops without a long wait for its last fetch.
+const isTuned = settings.tuned !== "false";
 const kafka = new Kafka({
   brokers: settings["bootstrap.servers"].split(","),
-  connectionTimeout: 30000,
-  retry: { retries: 10 },
+  ...(isTuned && { connectionTimeout: 30000, retry: { retries: 10 } }),
   logLevel: logLevel.WARN,
   logCreator: () => ({ log }) => console.error(JSON.stringify(log)),
 });
 
 async function subscribe(topics, options) {
-  const consumer = kafka.consumer({ groupId, maxWaitTimeInMs: 500 });
+  const consumer = kafka.consumer({ groupId, rackId: settings["client.rack"], ...(isTuned && { maxWaitTimeInMs: 500 }) });
   await consumer.connect();
   await consumer.subscribe({ topics, fromBeginning: true });
   await consumer.run(options);
@@ -27,6 +28,8 @@ async function consume() {
   const consumer = await subscribe(topic.split(","), { eachMessage: async ({ message }) => console.log(String(message.value)) });
   await once(process.stdin.resume(), "end");
   await consumer.disconnect();
+  // After nodes have come and gone, kafkajs can leave connections open.
+  process.exit();
 }
 
 async function transact() {
