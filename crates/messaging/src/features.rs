@@ -61,7 +61,11 @@ impl Messaging {
         tiering: &Arc<Tiering>,
         coordinators: &Arc<Coordinators>,
     ) -> (Arc<Self>, Background) {
-        let budgets = Budgets::new(node.memory());
+        let budgets = Budgets::new(coordinators.account.clone());
+        let own = [Schemas::COST, crate::SqsEntry::TAGS_COST];
+        own.into_iter()
+            .chain(Access::costs())
+            .for_each(|cost| coordinators.objects.register(cost));
         let (watches, wanted) = Watches::new();
         let (positions, position_requests) = Desks::new();
         let schemas = Schemas::new(node);

@@ -3,13 +3,17 @@
 use std::sync::Arc;
 
 use crate::Messaging;
-use crate::budget::{Exhausted, Part, PartUsage};
+use crate::budget::PartUsage;
+use crate::objects::EntryCost;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::memory::Pressure;
 
-const WAITING_MESSAGES: Part = Part::memory("waiting_messages", Exhausted::Requests);
-
 impl Messaging {
+    /// Charges the entries of the catalog that a feature stores for its users.
+    pub fn register_cost(&self, cost: EntryCost) {
+        self.coordinators.objects.register(cost);
+    }
+
     /// Starts to keep the count of objects current.
     pub fn start_counting_objects(&self) {
         let objects = Arc::clone(&self.coordinators.objects);
@@ -25,16 +29,7 @@ impl Messaging {
     #[boxed]
     pub async fn usage(&self) -> Vec<PartUsage> {
         self.coordinators.objects.count().await;
-        let mut parts = Vec::from_iter(self.object_usage());
-        let parking = &self.coordinators.parking;
-        parts.push(PartUsage {
-            part: WAITING_MESSAGES,
-            size: parking.size(),
-            used: parking.used(),
-            users: Vec::new(),
-        });
-        parts.extend(self.budgets.account.usage());
-        parts
+        self.budgets.account.usage()
     }
 
     /// The bytes by which objects and waiting messages exceed their parts, as they can after a start or a failover.

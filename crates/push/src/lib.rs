@@ -87,6 +87,7 @@ impl Subscriptions {
         messaging: &Messaging,
         options: &ExtraOptions,
     ) -> Arc<Self> {
+        messaging.register_cost(crate::store::COST);
         Arc::new(Self {
             node: node.clone(),
             coordinators: coordinators.clone(),

@@ -16,15 +16,28 @@ use crate::webhook::secrets;
 use crate::webhook::secrets::Secrets;
 use crate::webhook::sender::{parse_url, shown};
 use crate::webhook::settings::Settings;
+use pilgrimage_core::types::memory::cost;
 use pilgrimage_core::types::{Capability, Code, GroupName, Timestamp, TopicName, limits};
 use pilgrimage_engine::queue;
 use pilgrimage_messaging::From as Start;
 use pilgrimage_messaging::auth::Owner;
+use pilgrimage_messaging::objects::EntryCost;
 use pilgrimage_metadata::Catalog;
 use pilgrimage_metadata::data_keys::{STATE, SUBSCRIPTION_KEY};
 
 /// What the keys of the definitions start with.
 const PREFIX: &str = "subscription/name/";
+pub(crate) const COST: EntryCost = EntryCost {
+    bytes: cost::SUBSCRIPTION,
+    queue_topics: Some(|value| {
+        let definition = serde_json::from_str::<Definition>(value);
+        definition
+            .into_iter()
+            .flat_map(|it| it.settings.topics)
+            .collect()
+    }),
+    ..EntryCost::new("a subscription", |key| key.starts_with(PREFIX))
+};
 /// The lock on a record that is being delivered: how long it waits after its node has died.
 pub(crate) const LOCK: Duration = Duration::from_secs(6);
 /// How long after a request `latest` still means the end of the log, rather than the time of the request.

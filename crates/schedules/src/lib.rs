@@ -60,6 +60,7 @@ impl Schedules {
         coordinators: &Arc<Coordinators>,
         messaging: &Messaging,
     ) -> Arc<Self> {
+        messaging.register_cost(crate::store::COST);
         Arc::new(Self {
             node: node.clone(),
             coordinators: coordinators.clone(),

@@ -11,13 +11,19 @@ use super::{Result, ScheduleError, Schedules};
 use crate::timetable::{Timetable, Timing};
 use pilgrimage_api::v1::{Addressed, MissedTimes, SCHEDULE_NAME, SCHEDULE_TIME, record_of_line};
 use pilgrimage_core::record::seal::random;
+use pilgrimage_core::types::memory::cost;
 use pilgrimage_core::types::{Code, GroupName, Timestamp, TopicName};
 use pilgrimage_messaging::auth::Owner;
+use pilgrimage_messaging::objects::EntryCost;
 use pilgrimage_metadata::Catalog;
 use pilgrimage_metadata::data_keys::{STATE, SUBSCRIPTION_KEY};
 
 /// What the keys of the definitions start with.
 const PREFIX: &str = "schedule/name/";
+pub(crate) const COST: EntryCost = EntryCost {
+    bytes: cost::SCHEDULE,
+    ..EntryCost::new("a schedule", |key| key.starts_with(PREFIX))
+};
 
 /// A schedule as it is stored.
 #[derive(Clone, Serialize, Deserialize)]

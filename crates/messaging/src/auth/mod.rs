@@ -43,6 +43,7 @@ pub use self::single_sign_on::SingleSignOn;
 use crate::coordinators::Coordinators;
 use crate::enforcement::Enforcement;
 use crate::groups::Groups;
+use crate::objects::{EntryCost, Purpose};
 use crate::queues::Queues;
 use crate::topics::Topics;
 use crate::write::Writer;
@@ -89,6 +90,17 @@ pub struct Access {
 }
 
 impl Access {
+    /// An admin must be able to lock a full node down, so these may overdraw.
+    pub(crate) fn costs() -> [EntryCost; 3] {
+        let purpose = Purpose::Upkeep;
+        [
+            EntryCost::new("a user", |key| key.starts_with("auth/user/")),
+            EntryCost::new("an API key", |key| key.starts_with("auth/key/")),
+            EntryCost::new("an ACL", |key| key.starts_with("auth/acl/")),
+        ]
+        .map(|cost| EntryCost { purpose, ..cost })
+    }
+
     pub(crate) fn new(
         node: &Arc<Node>,
         coordinators: &Arc<Coordinators>,

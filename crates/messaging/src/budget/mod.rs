@@ -1,33 +1,29 @@
-//! A node's account of memory and connections. All protocols draw on the same parts of it.
+//! The parts of a node's account that all protocols draw on.
 //!
 //! Waits cannot deadlock, because they have one order: requests, decoded, responses, reads, decompression. Any other
 //! has a timeout.
 
-mod account;
-mod caller;
 mod connections;
 mod converted;
 mod decoded;
 mod decompression;
-mod ledger;
 mod reads;
-mod share;
 mod token_readers;
 
 use std::time::Duration;
 
 use pilgrimage_core::types::memory::MemoryPlan;
 
-pub use account::{Account, Part, PartUsage, Unit};
 pub use connections::{Connection, Connections, Slot, TooManyConnections};
 pub use converted::ConvertedBatches;
 pub(crate) use decoded::record_memory;
 pub use decoded::{DECODED_RECORD_BYTES, header_memory};
 pub use decompression::Decompression;
-pub use ledger::Holder;
+pub use pilgrimage_account::{
+    Account, Budget, Exhausted, Holder, Part, PartUsage, SMALL_BYTES, Share, Unit,
+};
 pub(crate) use reads::READ_COPIES;
 pub use reads::ReadBudget;
-pub use share::{Budget, Exhausted, Share};
 pub use token_readers::{TokenReaders, TooManyReaders, Transport};
 
 /// All budgets. Clones share them. A request charges a plain [`Budget`] through [`Budget::of_caller`].
@@ -60,8 +56,8 @@ pub struct Budgets {
 }
 
 impl Budgets {
-    pub(crate) fn new(plan: MemoryPlan) -> Self {
-        let account = Account::new(plan);
+    pub(crate) fn new(account: Account) -> Self {
+        let plan = account.plan();
         let open = |name, exhausted, bytes| account.open(Part::memory(name, exhausted), bytes);
         let decompression = Decompression::new(&account, plan);
         // A memory limit has nothing to spare, so the cache then takes from the responses that it is for.
@@ -115,7 +111,5 @@ const KEY_READERS_BYTES: usize = 64 * 1024 * 1024;
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Under a memory limit, how long a small request waits behind large ones.
 pub const BRIEF_TIMEOUT: Duration = Duration::from_secs(2);
-/// Under a memory limit, responses and deliveries up to this size go out even when their budget is spent.
-pub const SMALL_BYTES: usize = 16 * 1024;
 /// Under a memory limit, a write without acknowledgement that is larger keeps its share until it is appended.
 pub const UNAWAITED_BYTES: usize = 16 * 1024;

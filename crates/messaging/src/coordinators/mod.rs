@@ -25,6 +25,7 @@ use self::error::Denial;
 use crate::budget::Holder;
 pub(super) use crate::objects::Hosted;
 use crate::objects::{Growth, NoRoom, Objects, creator};
+use pilgrimage_account::{Account, Exhausted, Part};
 use pilgrimage_cluster::{Body, Lane, WireError};
 use pilgrimage_core::record::partition_for_key;
 use pilgrimage_core::tasks::boxed;
@@ -38,11 +39,15 @@ use pilgrimage_node::node::rpc::NotLeader;
 use pilgrimage_node::node::{Node, Round, Route, Site, Topic, TopicError};
 use pilgrimage_node::partition::{PartitionHandle, Role};
 
+const WAITING_MESSAGES: Part = Part::memory("waiting_messages", Exhausted::Requests);
+
 /// The coordinators on this node, and the way to those on others.
 pub struct Coordinators {
     node: Arc<Node>,
     hosted: Arc<ArcSwap<Hosted>>,
     table: coordinator::Table,
+    /// The node's account. The coordinators open its first parts.
+    pub(crate) account: Account,
     pub(crate) parking: ParkingBudget,
     pub(crate) objects: Arc<Objects>,
 }
@@ -50,13 +55,17 @@ pub struct Coordinators {
 impl Coordinators {
     pub fn start(node: &Arc<Node>) -> Self {
         let (storage, masters) = (&node.options().storage, node.keyring().shared());
-        let hosted = Arc::default();
+        let (hosted, account) = (Arc::default(), Account::new(node.memory()));
+        let objects = Objects::new(node, &hosted, &account);
+        let parking = ParkingBudget::of(node.memory());
+        account.add(WAITING_MESSAGES, Arc::new(parking.gauge()));
         Self {
             node: node.clone(),
-            objects: Objects::new(node, &hosted),
+            objects,
             hosted,
             table: coordinator::Table::start_with(storage, masters, node.tasks()),
-            parking: ParkingBudget::of(node.memory()),
+            account,
+            parking,
         }
     }
 

@@ -94,7 +94,9 @@ mod tests {
 
     #[test]
     fn a_user_waits_for_one_task_of_another_however_many_there_are() {
-        let budgets = Budgets::new(MemoryPlan::new(Some(256 << 20)).unwrap());
+        let budgets = Budgets::new(crate::budget::Account::new(
+            MemoryPlan::new(Some(256 << 20)).unwrap(),
+        ));
         let mut budget = MoveBudget::new(&budgets);
         let tasks = [("ada", "a"), ("ada", "b"), ("ada", "c"), ("bob", "d")];
         let tasks = tasks.map(|(user, queue)| (queue, budget.turns_of(&task(user, queue))));

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::ledger::{Source, Tally};
 use super::{Books, NoRoom, Objects, Purpose};
+use pilgrimage_account::objects::{Source, Tally};
 use pilgrimage_core::types::memory::cost;
 use pilgrimage_core::types::{GroupName, Partition, TopicName};
 use pilgrimage_engine::group::{self, Group, Topics, footprint};

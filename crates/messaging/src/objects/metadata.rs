@@ -12,9 +12,9 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::groups::cost_of_queue_over;
-use super::ledger::{Source, Tally};
+use super::entries::{EntryCost, EntryCosts};
 use super::{Books, Creator, NoRoom, Objects, Purpose, creator};
+use pilgrimage_account::objects::{Source, Tally};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::memory::cost;
 use pilgrimage_core::types::{Capability, NodeId, TopicName};
@@ -30,55 +30,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const SMALL_EDIT_BYTES: usize = 1024;
 /// From so many new partitions on, the consumers of a topic are counted first, because each grows with it.
 const MANY_PARTITIONS: usize = 16;
-
-/// The start of the keys of subscriptions.
-const SUBSCRIPTION: &str = "subscription/name/";
-
-/// The entries of the catalog that users create, by the start of their keys, with their kind, what they cost besides
-/// their text, and their purpose. An admin must be able to lock a full node down.
-const ENTRIES: [(&str, &str, usize, Purpose); 6] = [
-    (
-        SUBSCRIPTION,
-        "a subscription",
-        cost::SUBSCRIPTION,
-        Purpose::New,
-    ),
-    ("schedule/name/", "a schedule", cost::SCHEDULE, Purpose::New),
-    ("schema/", "a schema", 0, Purpose::New),
-    ("auth/user/", "a user", 0, Purpose::Upkeep),
-    ("auth/key/", "an API key", 0, Purpose::Upkeep),
-    ("auth/acl/", "an ACL", 0, Purpose::Upkeep),
-];
-
-/// The kind, further cost and purpose of an entry that users create.
-fn kind_of(key: &str) -> Option<(&'static str, usize, Purpose)> {
-    let found = ENTRIES.iter().find(|(start, ..)| key.starts_with(start));
-    let tags = || (key.ends_with("/sqs-tags")).then_some(("tags", 0, Purpose::New));
-    found.map(|it| (it.1, it.2, it.3)).or_else(tags)
-}
-
-fn entry_cost(key: &str, value: &str) -> usize {
-    cost::entry(key.len() + value.len()) + kind_of(key).map_or(0, |(_, bytes, _)| bytes)
-}
-
-/// What the queue costs that an entry brings about, if it is a subscription. The queue follows once the entry is stored,
-/// when it is too late to refuse the request.
-fn backing_queue_cost(view: &View, key: &str, value: &str) -> usize {
-    #[derive(Deserialize)]
-    struct Definition {
-        settings: Settings,
-    }
-    #[derive(Deserialize)]
-    struct Settings {
-        topics: Vec<TopicName>,
-    }
-    let definition = (key.starts_with(SUBSCRIPTION)).then(|| serde_json::from_str(value));
-    let Some(Ok(Definition { settings })) = definition else {
-        return 0;
-    };
-    let topics = settings.topics.iter().filter_map(|name| view.topic(name));
-    cost_of_queue_over(topics.map(|topic| topic.settings.partitions))
-}
 
 fn replicas_on(view: &View, topic: &TopicEntry, node: NodeId) -> usize {
     let partitions = view.partitions_of(topic.id);
@@ -102,10 +53,10 @@ enum Object {
 
 impl Object {
     /// What it costs `node`; nothing if it does not exist.
-    fn cost(&self, view: &View, node: NodeId) -> usize {
+    fn cost(&self, costs: &EntryCosts, view: &View, node: NodeId) -> usize {
         match self {
             Self::Topic(name) => view.topic(name).map_or(0, |it| topic_cost(view, it, node)),
-            Self::Entry(key) => view.catalog.get(key).map_or(0, |it| entry_cost(key, it)),
+            Self::Entry(key) => view.catalog.get(key).map_or(0, |it| costs.of(key, it)),
         }
     }
 }
@@ -151,15 +102,15 @@ pub(super) struct Claims {
 }
 
 impl Claims {
-    fn tally(&mut self, view: &View, node: NodeId, now: Instant) -> Tally {
+    fn tally(&mut self, costs: &EntryCosts, view: &View, node: NodeId, now: Instant) -> Tally {
         let topics = view.topics().map(|topic| topic_cost(view, topic, node));
-        let entries = (view.catalog.under("")).map(|(key, value)| entry_cost(key, value));
+        let entries = (view.catalog.under("")).map(|(key, value)| costs.of(key, value));
         let mut tally = Tally {
             total: topics.chain(entries).sum(),
             users: BTreeMap::new(),
         };
         self.reservations.retain(|object, reserved| {
-            let has_arrived = object.cost(view, node) != reserved.before;
+            let has_arrived = object.cost(costs, view, node) != reserved.before;
             if has_arrived && let Some(creator) = reserved.creator.take() {
                 self.creators.entry(object.clone()).or_insert(creator);
             }
@@ -169,7 +120,7 @@ impl Claims {
             tally.add(reserved.creator.as_ref(), reserved.bytes);
         }
         self.creators.retain(|object, creator| {
-            let bytes = object.cost(view, node);
+            let bytes = object.cost(costs, view, node);
             if bytes != 0 {
                 *tally.users.entry(creator.clone()).or_default() += bytes;
             }
@@ -182,10 +133,15 @@ impl Claims {
 
 /// What the writes add to the entries that users create, under the key of the one that grows the most. None for an edit
 /// that must always work: one that deletes something, or changes entries only a little.
-fn growth_of(view: &View, catalog: &Catalog, writes: &[CatalogEntry]) -> Option<Reserve> {
+fn growth_of(
+    costs: &EntryCosts,
+    view: &View,
+    catalog: &Catalog,
+    writes: &[CatalogEntry],
+) -> Option<Reserve> {
     let mut grown = Vec::new();
     for (key, value) in writes {
-        let Some((.., purpose)) = kind_of(key) else {
+        let Some(kind) = costs.find(key) else {
             continue;
         };
         let (old, new) = match (catalog.get(key), value) {
@@ -195,11 +151,11 @@ fn growth_of(view: &View, catalog: &Catalog, writes: &[CatalogEntry]) -> Option<
         };
         let growth =
             |cost: &dyn Fn(&str) -> usize| cost(new).saturating_sub(old.map_or(0, |old| cost(old)));
-        let of_queue = growth(&|value| backing_queue_cost(view, key, value));
+        let of_queue = growth(&|value| kind.of_queue(view, value));
         let is_small = old.is_some_and(|old| new.len() <= old.len() + SMALL_EDIT_BYTES);
         if !is_small || of_queue != 0 {
-            let of_entry = growth(&|value| entry_cost(key, value));
-            grown.push((of_entry + of_queue, key, purpose));
+            let of_entry = growth(&|value| costs.of(key, value));
+            grown.push((of_entry + of_queue, key, kind.purpose));
         }
     }
     let (_, key, purpose) = grown.iter().max_by_key(|(bytes, ..)| *bytes)?;
@@ -218,7 +174,7 @@ pub(super) fn catalog_check(objects: Weak<Objects>) -> CatalogCheck {
         let wanted = objects.upgrade().and_then(|objects| {
             // Most entries wake no watcher, and this edit may delete one that has just arrived.
             objects.note_arrivals();
-            let reserve = growth_of(&objects.node.view(), catalog, writes)?;
+            let reserve = growth_of(&objects.costs.load(), &objects.node.view(), catalog, writes)?;
             Some((objects, reserve))
         });
         let reserving = async move {
@@ -232,6 +188,14 @@ pub(super) fn catalog_check(objects: Weak<Objects>) -> CatalogCheck {
 }
 
 impl Objects {
+    pub(crate) fn register(&self, cost: EntryCost) {
+        self.costs.rcu(|costs| costs.with(cost));
+        if let Some(mut books) = self.books() {
+            books.metadata.counted = None;
+        }
+        self.count_metadata();
+    }
+
     pub(super) fn count_metadata(&self) {
         let Some(mut books) = self.books() else {
             return;
@@ -239,7 +203,10 @@ impl Objects {
         // Read under the lock, so that no count replaces a newer one.
         let view = self.node.view();
         if books.metadata.counted != Some(view.applied) {
-            let tally = books.metadata.tally(&view, self.node.id(), Instant::now());
+            let tally =
+                books
+                    .metadata
+                    .tally(&self.costs.load(), &view, self.node.id(), Instant::now());
             books.ledger.replace(Source::Metadata, tally);
         }
     }
@@ -283,10 +250,11 @@ impl Objects {
         let later = (later as usize).div_ceil(before.nodes().len().max(1));
         let reserve = |node| {
             let lacking = topic.settings.partitions as usize - replicas_on(after, topic, node);
-            let bytes = object.cost(after, node) + later.min(lacking) * cost::REPLICA;
+            let bytes =
+                object.cost(&self.costs.load(), after, node) + later.min(lacking) * cost::REPLICA;
             Reserve {
                 object: object.clone(),
-                bytes: bytes.saturating_sub(object.cost(before, node)),
+                bytes: bytes.saturating_sub(object.cost(&self.costs.load(), before, node)),
                 partitions: topic.settings.partitions.saturating_sub(partitions) as usize,
                 purpose,
                 creator: creator.clone(),
@@ -327,7 +295,9 @@ impl Objects {
         };
         let (view, now) = (self.node.view(), Instant::now());
         for (object, reserved) in &mut books.metadata.reservations {
-            if now < reserved.until && object.cost(&view, self.node.id()) != reserved.before {
+            if now < reserved.until
+                && object.cost(&self.costs.load(), &view, self.node.id()) != reserved.before
+            {
                 reserved.until = now;
             }
         }
@@ -405,10 +375,19 @@ impl Objects {
                 let each = coordinators.values().map(|it| it.per_partition_of(name));
                 (format!("topic {name}"), each.sum())
             }
-            Object::Entry(key) => (kind_of(key).map_or("an entry", |it| it.0).to_owned(), 0),
+            Object::Entry(key) => (
+                self.costs
+                    .load()
+                    .find(key)
+                    .map_or("an entry", |it| it.kind)
+                    .to_owned(),
+                0,
+            ),
         };
         let bytes = ask.bytes + ask.partitions * per_partition;
-        let before = ask.object.cost(&self.node.view(), self.node.id());
+        let before = ask
+            .object
+            .cost(&self.costs.load(), &self.node.view(), self.node.id());
         // Retries and concurrent requests for one object share a reservation.
         let earlier = metadata.reservations.get(&ask.object);
         let earlier = earlier

@@ -5,16 +5,17 @@
 //! and none of these is ever refused. A request is charged an estimate before it runs, which the next count replaces.
 //! Creators are kept only in memory. Without a memory limit, nothing is counted.
 
+mod entries;
 mod groups;
-mod ledger;
 mod metadata;
 #[cfg(test)]
 mod tests;
 
+pub use entries::EntryCost;
 pub use groups::Growth;
-pub(crate) use ledger::Creator;
-pub use ledger::Purpose;
 pub(crate) use metadata::{Reserve, Reserved};
+pub(crate) use pilgrimage_account::objects::Creator;
+pub use pilgrimage_account::objects::Purpose;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -27,8 +28,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use self::ledger::{Lack, Ledger};
+use self::entries::EntryCosts;
 use crate::budget::{Exhausted, Holder, Part, PartUsage};
+use pilgrimage_account::objects::{Lack, Ledger};
+use pilgrimage_account::{Account, Meter};
 use pilgrimage_core::types::{Incarnation, InvalidSettings, NodeId, Partition};
 use pilgrimage_node::coordinator::Coordinator;
 use pilgrimage_node::node::{MEMORY_LIMIT, Node, TopicError, name_of};
@@ -115,12 +118,35 @@ struct Books {
     coordinators: BTreeMap<Partition, groups::Counted>,
 }
 
+struct SharedBooks(Mutex<Books>);
+
+impl SharedBooks {
+    fn lock(&self) -> MutexGuard<'_, Books> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Meter for SharedBooks {
+    fn size(&self) -> usize {
+        self.lock().ledger.size
+    }
+
+    fn used(&self) -> usize {
+        self.lock().ledger.used()
+    }
+
+    fn users(&self) -> Vec<(Arc<str>, usize)> {
+        self.lock().ledger.users().into_iter().collect()
+    }
+}
+
 /// Counts the objects of a node, and refuses those that do not fit.
 pub(crate) struct Objects {
     node: Arc<Node>,
     hosted: Arc<ArcSwap<Hosted>>,
     /// None without a memory limit.
-    books: Option<Mutex<Books>>,
+    books: Option<Arc<SharedBooks>>,
+    costs: ArcSwap<EntryCosts>,
     /// Whether groups or queues may have changed since their last count.
     is_stale: AtomicBool,
     /// Counts take turns, and all who wait for one share it.
@@ -131,16 +157,25 @@ pub(crate) struct Objects {
 }
 
 impl Objects {
-    pub(crate) fn new(node: &Arc<Node>, hosted: &Arc<ArcSwap<Hosted>>) -> Arc<Self> {
+    pub(crate) fn new(
+        node: &Arc<Node>,
+        hosted: &Arc<ArcSwap<Hosted>>,
+        account: &Account,
+    ) -> Arc<Self> {
         let books = node.memory().objects().map(|size| Books {
             ledger: Ledger::new(size),
             metadata: metadata::Claims::default(),
             coordinators: BTreeMap::new(),
         });
+        let books = books.map(|it| Arc::new(SharedBooks(it.into())));
+        if let Some(books) = &books {
+            account.add(PART, books.clone());
+        }
         let objects = Arc::new(Self {
             node: node.clone(),
             hosted: hosted.clone(),
-            books: books.map(Mutex::new),
+            books,
+            costs: ArcSwap::default(),
             is_stale: AtomicBool::new(true),
             counting: Semaphore::new(1),
             counts_begun: AtomicU64::new(0),
@@ -156,8 +191,7 @@ impl Objects {
     }
 
     fn books(&self) -> Option<MutexGuard<'_, Books>> {
-        let books = self.books.as_ref()?.lock();
-        Some(books.unwrap_or_else(PoisonError::into_inner))
+        Some(self.books.as_ref()?.lock())
     }
 
     fn no_room(&self, object: String, bytes: usize, lack: Lack) -> NoRoom {

@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 use uuid::Uuid;
 
 pub(crate) use self::cache::SchemaCache;
+use crate::objects::EntryCost;
 use pilgrimage_core::types::Capability;
 use pilgrimage_metadata::{ApplyError, Catalog};
 use pilgrimage_node::node::{CatalogError, Node, TopicError};
@@ -105,6 +106,8 @@ pub struct Schemas {
 }
 
 impl Schemas {
+    pub(crate) const COST: EntryCost = EntryCost::new("a schema", |key| key.starts_with("schema/"));
+
     pub(crate) fn new(node: &Arc<Node>) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),

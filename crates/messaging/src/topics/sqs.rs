@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Topics;
 use super::reminders::has_one_key_form;
+use crate::objects::EntryCost;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Timestamp, TimestampType, TopicId, TopicName};
 use pilgrimage_metadata::{Catalog, CatalogEntry, TopicEntry, data_keys};
@@ -31,6 +32,9 @@ pub enum SqsEntry {
 }
 
 impl SqsEntry {
+    pub(crate) const TAGS_COST: EntryCost =
+        EntryCost::new("tags", |key| key.ends_with("/sqs-tags"));
+
     const ALL: [Self; 4] = [Self::Profile, Self::Tags, Self::MoveTasks, Self::Unclaimed];
 
     pub(crate) fn name(self) -> &'static str {

@@ -1,8 +1,6 @@
 //! Bounds the memory of the messages of all queues that a node coordinates. It is counted in parked messages.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-
+use pilgrimage_account::{Gauge, Meter};
 use pilgrimage_core::types::memory::MemoryPlan;
 
 use crate::queue::bounds::threshold;
@@ -23,7 +21,7 @@ pub(in crate::queue) fn overdraft() -> usize {
 /// A node's room for the messages of queues. Clones share it.
 #[derive(Debug, Clone)]
 pub struct ParkingBudget {
-    used: Arc<AtomicUsize>,
+    memory: Gauge,
     capacity: usize,
     pub(in crate::queue) threshold: usize,
     /// Whether tracked messages are charged too.
@@ -33,9 +31,10 @@ pub struct ParkingBudget {
 impl ParkingBudget {
     /// A budget of this many bytes for parked messages.
     pub fn new(bytes: usize) -> Self {
+        let capacity = threshold("parked_messages", 32, bytes / MESSAGE_BYTES);
         Self {
-            used: Arc::default(),
-            capacity: threshold("parked_messages", 32, bytes / MESSAGE_BYTES),
+            memory: Gauge::new(capacity * MESSAGE_BYTES),
+            capacity,
             threshold: threshold("parking_threshold", 1, THRESHOLD),
             covers_tracked: false,
         }
@@ -49,26 +48,29 @@ impl ParkingBudget {
         }
     }
 
+    /// Its part of the node's account.
+    pub fn gauge(&self) -> Gauge {
+        self.memory.clone()
+    }
+
     /// Its size in bytes.
     pub fn size(&self) -> usize {
-        self.capacity * MESSAGE_BYTES
+        self.memory.size()
     }
 
     /// The bytes that are in use, which may exceed its size after a takeover.
     pub fn used(&self) -> usize {
-        self.used.load(Ordering::Relaxed) * MESSAGE_BYTES
+        self.memory.used()
     }
 
     /// What is left of the first `part`.
     fn left_of(&self, part: usize) -> usize {
-        part.saturating_sub(self.used.load(Ordering::Relaxed))
+        part.saturating_sub(self.used() / MESSAGE_BYTES)
     }
 
     fn exchange(&self, old: usize, new: usize) {
-        if old != new {
-            self.used.fetch_add(new, Ordering::Relaxed);
-            self.used.fetch_sub(old, Ordering::Relaxed);
-        }
+        self.memory
+            .exchange(old * MESSAGE_BYTES, new * MESSAGE_BYTES);
     }
 }
 
@@ -156,7 +158,7 @@ impl Clone for Claim {
 
 impl PartialEq for Claim {
     fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.budget.used, &other.budget.used)
+        self.budget.memory == other.budget.memory
             && (self.held, self.tracked, self.covered) == (other.held, other.tracked, other.covered)
     }
 }

@@ -11,7 +11,7 @@ use super::SMALL_BYTES;
 /// While a budget is throttled, large shares are granted only until one of this many parts is in use.
 const THROTTLED_PARTS: usize = 8;
 /// A holder gets at most all but one of this many parts of what the others leave.
-const RESERVE_PARTS: usize = 8;
+pub(super) const RESERVE_PARTS: usize = 8;
 
 /// To whom a share is charged. The default is nobody in particular, who may take all of a budget.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]

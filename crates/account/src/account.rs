@@ -52,17 +52,45 @@ pub struct PartUsage {
     pub users: Vec<(Arc<str>, usize)>,
 }
 
-/// All budgets of a node. Clones share them.
-#[derive(Debug, Clone)]
+/// What the account needs to know of a part.
+pub trait Meter: Send + Sync {
+    /// How much may be used.
+    fn size(&self) -> usize;
+    /// How much is in use. What was stored before a start or a failover may exceed the size.
+    fn used(&self) -> usize;
+    /// How much of that each named user has.
+    fn users(&self) -> Vec<(Arc<str>, usize)> {
+        Vec::new()
+    }
+    /// Switches on or off that large shares are granted only while little is in use.
+    fn throttle(&self, _is_throttled: bool) {}
+}
+
+type Entry = (Part, Arc<dyn Meter>);
+
+/// All parts of a node. Clones share them.
+#[derive(Clone)]
 pub struct Account {
     plan: MemoryPlan,
-    parts: Arc<ArcSwap<Vec<(Part, Budget)>>>,
+    parts: Arc<ArcSwap<Vec<Entry>>>,
+}
+
+impl std::fmt::Debug for Account {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_list().entries(self.usage()).finish()
+    }
 }
 
 impl Account {
-    pub(super) fn new(plan: MemoryPlan) -> Self {
+    /// An account without parts.
+    pub fn new(plan: MemoryPlan) -> Self {
         let parts = Arc::default();
         Self { plan, parts }
+    }
+
+    /// The sizes that follow from the node's memory limit.
+    pub fn plan(&self) -> MemoryPlan {
+        self.plan
     }
 
     /// Adds a part of this size, for as long as the node runs.
@@ -71,16 +99,21 @@ impl Account {
             Unit::Bytes => Budget::within(self.plan, size, part.exhausted),
             Unit::Count => Budget::counted(size, part.exhausted),
         };
-        self.parts.rcu(|parts| {
-            let mut parts = Vec::clone(parts);
-            parts.push((part, budget.clone()));
-            parts
-        });
+        self.add(part, Arc::new(budget.clone()));
         budget
     }
 
+    /// Adds a part that its feature charges in a way of its own.
+    pub fn add(&self, part: Part, meter: Arc<dyn Meter>) {
+        self.parts.rcu(|parts| {
+            let mut parts = Vec::clone(parts);
+            parts.push((part, meter.clone()));
+            parts
+        });
+    }
+
     /// Under high pressure, each part of memory serves small work, and hardly more than one large request at a time.
-    pub(crate) fn set_pressure(&self, pressure: Pressure) {
+    pub fn set_pressure(&self, pressure: Pressure) {
         for (part, budget) in self.parts.load().iter() {
             budget.throttle(part.unit == Unit::Bytes && pressure == Pressure::High);
         }
@@ -88,7 +121,7 @@ impl Account {
 
     /// The use of each part, in the order in which they were opened.
     pub fn usage(&self) -> Vec<PartUsage> {
-        let usage = |(part, budget): &(Part, Budget)| PartUsage {
+        let usage = |(part, budget): &Entry| PartUsage {
             part: *part,
             size: budget.size(),
             used: budget.used(),

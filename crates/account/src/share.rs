@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
+use super::Meter;
 use super::ledger::{Holder, Ledger, Ticket};
 use pilgrimage_core::types::memory::MemoryPlan;
 
@@ -193,12 +194,6 @@ impl Budget {
         self.share(amount)
     }
 
-    /// Switches on or off that large shares are granted only while little is in use.
-    pub(super) fn throttle(&self, is_throttled: bool) {
-        self.pool
-            .change(|ledger| ledger.is_throttled = is_throttled);
-    }
-
     /// Takes a share for `bytes`, now or not at all.
     pub fn try_take(&self, bytes: usize) -> Result<Share, Exhausted> {
         let bytes = bytes.min(self.pool.largest_share);
@@ -255,13 +250,8 @@ impl Budget {
     }
 
     /// How much this handle's task has taken.
-    pub(super) fn held_by_task(&self) -> usize {
+    pub fn held_by_task(&self) -> usize {
         self.pool.ledger().holdings(&self.holder).1
-    }
-
-    /// How much each named user has taken.
-    pub(super) fn users(&self) -> Vec<(Arc<str>, usize)> {
-        self.pool.ledger().users().collect()
     }
 
     /// How much is left, which is nothing while anybody waits.
@@ -272,6 +262,25 @@ impl Budget {
     /// Whether so little is left that slow clients should give up their shares.
     pub fn is_short(&self) -> bool {
         self.free() < self.size() / 4
+    }
+}
+
+impl Meter for Budget {
+    fn size(&self) -> usize {
+        self.pool.size
+    }
+
+    fn used(&self) -> usize {
+        self.pool.ledger().used()
+    }
+
+    fn users(&self) -> Vec<(Arc<str>, usize)> {
+        self.pool.ledger().users().collect()
+    }
+
+    fn throttle(&self, is_throttled: bool) {
+        self.pool
+            .change(|ledger| ledger.is_throttled = is_throttled);
     }
 }
 

@@ -1,20 +1,20 @@
 //! How much of the memory for objects is in use, by whom, and whether there is room for more. Pure.
+#![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::ledger::RESERVE_PARTS;
 use pilgrimage_core::types::Partition;
 use pilgrimage_core::types::memory::Pressure;
 
-/// A user gets at most all but one of this many parts of what the others leave.
-const RESERVE_PARTS: usize = 8;
 /// What exists may overdraw by one of this many parts of the size, for all users together.
 const OVERDRAFT_PARTS: usize = 8;
 
 /// The user who asks for an object, if that is known.
-pub(crate) type Creator = Option<Arc<str>>;
+pub type Creator = Option<Arc<str>>;
 
 /// What the memory is needed for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +30,7 @@ pub enum Purpose {
 /// Why there is no room.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Lack {
+pub enum Lack {
     /// The process is near its limit, which passes.
     Pressure,
     Full {
@@ -46,7 +46,7 @@ pub(crate) enum Lack {
 
 /// Where objects are counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Source {
+pub enum Source {
     Metadata,
     /// The coordinator of this partition of `__groups`.
     Coordinator(Partition),
@@ -54,13 +54,13 @@ pub(super) enum Source {
 
 /// Bytes in all, and by user.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Tally {
-    pub(super) total: usize,
-    pub(super) users: BTreeMap<Arc<str>, usize>,
+pub struct Tally {
+    pub total: usize,
+    pub users: BTreeMap<Arc<str>, usize>,
 }
 
 impl Tally {
-    pub(super) fn add(&mut self, user: Option<&Arc<str>>, bytes: usize) {
+    pub fn add(&mut self, user: Option<&Arc<str>>, bytes: usize) {
         self.total += bytes;
         if let Some(user) = user {
             *self.users.entry(user.clone()).or_default() += bytes;
@@ -70,8 +70,8 @@ impl Tally {
 
 /// The last count of each source, with what has been charged since.
 #[derive(Debug)]
-pub(super) struct Ledger {
-    pub(super) size: usize,
+pub struct Ledger {
+    pub size: usize,
     tallies: BTreeMap<Source, Tally>,
     /// What each user was charged without room, less what has been freed since. It is relative, so that a node that
     /// starts with more than fits has an overdraft too.
@@ -79,7 +79,7 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    pub(super) fn new(size: usize) -> Self {
+    pub fn new(size: usize) -> Self {
         Self {
             size,
             tallies: BTreeMap::new(),
@@ -87,11 +87,11 @@ impl Ledger {
         }
     }
 
-    pub(super) fn used(&self) -> usize {
+    pub fn used(&self) -> usize {
         self.tallies.values().map(|tally| tally.total).sum()
     }
 
-    pub(super) fn users(&self) -> BTreeMap<Arc<str>, usize> {
+    pub fn users(&self) -> BTreeMap<Arc<str>, usize> {
         let mut sum = Tally::default();
         for (user, bytes) in self.tallies.values().flat_map(|tally| &tally.users) {
             sum.add(Some(user), *bytes);
@@ -100,7 +100,7 @@ impl Ledger {
     }
 
     /// Takes in a new count.
-    pub(super) fn replace(&mut self, source: Source, tally: Tally) {
+    pub fn replace(&mut self, source: Source, tally: Tally) {
         let total = tally.total;
         let before = self.tallies.insert(source, tally).map_or(0, |it| it.total);
         self.repay(before.saturating_sub(total));
@@ -129,7 +129,7 @@ impl Ledger {
         fits
     }
 
-    pub(super) fn charge(
+    pub fn charge(
         &mut self,
         source: Source,
         creator: Option<&Arc<str>>,
