@@ -137,6 +137,29 @@ impl Desk {
         Ok(Room { response, read })
     }
 
+    /// Whether other readers are likely to wait for room.
+    pub(crate) fn is_contended(&self) -> bool {
+        self.reads.is_short() || self.memory.is_short()
+    }
+
+    /// Lets the readers that wait go first, between two steps of a scan that has `rendered` so many bytes. Returns what
+    /// it keeps for a next step of `bytes`.
+    pub(crate) async fn pass_turn(
+        &self,
+        mut room: Room,
+        rendered: usize,
+        bytes: usize,
+    ) -> Option<Room> {
+        if self.reads.is_counted() && rendered <= SMALL_BYTES {
+            return None;
+        }
+        if self.reads.is_short() && rendered <= room.response.bytes() {
+            room.read = Share::default();
+            room.read = self.reads.take(bytes).await;
+        }
+        Some(room)
+    }
+
     /// Returns when a response of this size would fit. Under a memory limit, the read budget sees to that.
     pub(crate) async fn await_room(&self, bytes: usize) -> Result<(), ApiError> {
         if !self.reads.is_counted() {

@@ -493,6 +493,14 @@ impl Flow {
                         self.renderer.show_life(&self.scan);
                         break;
                     }
+                    let (rendered, bytes) = (self.renderer.out.len(), self.scan.step_bytes());
+                    // A stream sends what it has, which frees all its room.
+                    if self.follow && rendered != 0 && self.desk.is_contended() {
+                        break;
+                    }
+                    if let Some(room) = self.room.take_if(|_| rendered < size) {
+                        self.room = Box::pin(self.desk.pass_turn(room, rendered, bytes)).await;
+                    }
                 }
                 Step::Full => self.end(),
                 Step::CaughtUp if self.follow => {
