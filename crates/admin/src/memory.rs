@@ -12,6 +12,7 @@ use pilgrimage_api::v1::{
     AccountPart, AccountPartFields, ClusterMemory, ClusterMemoryFields, NodeMemory,
     NodeMemoryFields, PartUserFields,
 };
+use pilgrimage_core::producer::memory::Kind;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::Capability;
 use pilgrimage_core::types::memory::Pressure;
@@ -111,6 +112,27 @@ impl Admin {
         });
         let nodes = join_all(accounts).await.into_iter().flatten().collect();
         ClusterMemoryFields { nodes }.into()
+    }
+
+    /// The windows of deduplication that this node has had to shorten, in milliseconds.
+    pub fn shortened_windows(&self) -> Vec<(Kind, u64)> {
+        let memory = self.node.deduplication();
+        memory.map_or_else(Vec::new, |it| it.shortened_windows(self.node.now()))
+    }
+
+    pub(super) fn window_problems(&self) -> impl Iterator<Item = String> {
+        self.shortened_windows().into_iter().map(|(kind, ms)| {
+            let length = match ms / 1000 {
+                seconds @ ..120 => format!("{seconds} s"),
+                seconds @ ..7200 => format!("{} min", seconds / 60),
+                seconds => format!("{} h", seconds / 3600),
+            };
+            format!(
+                "it remembers {} for only {length} instead of {} h, so it does not recognise a later retry; raise memory_limit",
+                kind.name().replace('_', " "),
+                kind.full_window_ms() / 3_600_000
+            )
+        })
     }
 
     /// Says so if new objects are refused, or soon will be.

@@ -22,7 +22,6 @@ const DROP_INTERVAL: Duration = Duration::from_secs(10);
 /// Runs until it is cancelled, or the features are gone.
 pub(crate) async fn run(messaging: Weak<Messaging>, limit: u64) {
     let pressure = watch::Sender::new(Pressure::Normal);
-    // Dropping the caches waits for the logs, which must not delay a measurement.
     tokio::select! {
         _ = measure(&messaging, limit, &pressure) => {}
         _ = drop_caches(&messaging, pressure.subscribe()) => {}
@@ -71,7 +70,7 @@ async fn drop_caches(
 ) -> Option<()> {
     loop {
         drop(pressure.wait_for(|it| *it == Pressure::High).await.ok()?);
-        messaging.upgrade()?.drop_caches().await;
+        messaging.upgrade()?.drop_caches();
         sleep(DROP_INTERVAL).await;
     }
 }

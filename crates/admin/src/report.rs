@@ -137,6 +137,7 @@ impl Admin {
         problems.extend(self.queues.message_reader.unreadable_delays.problem());
         problems.extend(self.time().problem());
         problems.extend(self.object_problem());
+        problems.extend(self.window_problems());
         NodeReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_ms: local.clock().uptime().as_millis() as u64,

@@ -212,6 +212,8 @@ pub const BUDGET_USER_USED: &str = "pilgrimage_budget_user_used";
 pub const MEMORY_LIMIT: &str = "pilgrimage_memory_limit_bytes";
 /// 1 while the node is so near its memory limit that it takes no new work.
 pub const MEMORY_PRESSURE: &str = "pilgrimage_memory_pressure";
+/// How far back a node recognises retries, if its memory limit has shortened that.
+pub const DEDUPLICATION_WINDOW: &str = "pilgrimage_deduplication_window_seconds";
 /// Resident memory of the process, without the page cache.
 pub const MEMORY_RESIDENT: &str = "pilgrimage_memory_resident_bytes";
 /// Age of the latest restore point in the object store.

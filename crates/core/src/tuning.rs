@@ -34,6 +34,11 @@ pub fn threshold<T: Copy + Ord + TryFrom<u64>>(name: &str, least: u64, default: 
     shrunk.map_or(default, |it| it.min(default))
 }
 
+/// A bound that users would notice, so that no seed shrinks it: `default`, or in a test the number under its name.
+pub fn chosen(name: &str, default: usize) -> usize {
+    number(&SETTING, name).map_or(default, |it| default.min(it as usize))
+}
+
 /// A seed leaves a quarter of the thresholds alone, because a small one can hide the path behind another.
 fn shrunk(setting: &str, name: &str, least: u64) -> Option<u64> {
     if let Some(chosen) = number(setting, name) {

@@ -10,6 +10,7 @@ pub mod consumers;
 mod coordinator_host;
 pub mod coordinators;
 pub mod dead_letters;
+mod deduplication;
 pub mod enforcement;
 mod error;
 mod features;

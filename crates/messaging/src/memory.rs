@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::Messaging;
 use crate::budget::PartUsage;
+use crate::deduplication::Evictor;
 use crate::objects::EntryCost;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::memory::Pressure;
@@ -14,10 +15,11 @@ impl Messaging {
         self.coordinators.objects.register(cost);
     }
 
-    /// Starts to keep the count of objects current.
+    /// Starts to keep the count of objects current, and to bound what they lend for deduplication.
     pub fn start_counting_objects(&self) {
         let objects = Arc::clone(&self.coordinators.objects);
         self.node.tasks().spawn("objects", objects.keep_counted());
+        Evictor::start(&self.node, &self.coordinators);
     }
 
     /// The use of the part for objects, as of its last count; none without a memory limit.
@@ -46,13 +48,12 @@ impl Messaging {
     }
 
     /// Frees everything that can be read or computed again, and disconnects some readers with browser tokens.
-    #[boxed]
-    pub async fn drop_caches(&self) {
+    pub fn drop_caches(&self) {
         self.budgets.token_readers.shed();
         self.schemas.drop_cache();
         self.budgets.converted.clear();
         self.reader.key_indexes.clear();
         self.queues.backlogs.drop_cache();
-        self.node.drop_caches().await;
+        self.node.drop_caches();
     }
 }

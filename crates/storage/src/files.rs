@@ -13,6 +13,7 @@ use super::disk::{Disk, DiskFile, OpenMode};
 use super::error::StorageError;
 use super::index::Entry;
 use super::transactions::{MarkerCache, MarkerWeight, Searched};
+use crate::deduplication::DeduplicationMemory;
 use crate::descriptors::Descriptors;
 use pilgrimage_core::record::TransactionKey;
 use pilgrimage_core::types::memory::MemoryPlan;
@@ -46,6 +47,7 @@ pub struct FileCache {
     indexes: Cache<FileId, Arc<[Entry]>, IndexWeight>,
     pub(super) searches: Cache<(FileId, TransactionKey), Searched>,
     pub(super) markers: MarkerCache,
+    pub(super) deduplication: Option<Arc<DeduplicationMemory>>,
     next: AtomicU64,
     /// Nobody else may take the files' directory before the last log and reader are gone.
     _claim: Option<File>,
@@ -74,6 +76,7 @@ impl FileCache {
             indexes: Cache::with_weighter(32, INDEX_BYTES, IndexWeight),
             searches: Cache::new(SEARCHES),
             markers: Cache::with_weighter(32, MARKER_BYTES, MarkerWeight),
+            deduplication: None,
             next: AtomicU64::new(0),
             _claim: None,
         }
@@ -87,6 +90,14 @@ impl FileCache {
             .set_capacity(plan.cache(INDEX_BYTES as usize) as u64);
         self.markers
             .set_capacity(plan.cache(MARKER_BYTES as usize) as u64);
+        self
+    }
+
+    /// Has the logs keep their idempotency keys and producers within this memory.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn deduplicating_in(mut self, memory: Option<Arc<DeduplicationMemory>>) -> Self {
+        self.deduplication = memory;
         self
     }
 

@@ -12,32 +12,23 @@
 //! since such a log may be in sync, and lead, before it has any segment.
 
 use std::io::IoSlice;
-use std::path::Path;
 use std::sync::Arc;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
-use super::disk::{OpenMode, read_full};
+use super::disk::OpenMode;
 use super::epochs;
 use super::error::{Attempt, ReadError, StorageError};
 use super::keys::KnownKeys;
 use super::log::PartitionLog;
+use super::producer_file::{parse, store, to_file};
 use super::reader::{LogReader, Shared};
-use super::segment::{FIRST, PRODUCERS, Place, Segment, u32_at, u64_at};
+use super::segment::{FIRST, PRODUCERS, Place, Segment};
 use super::walk::{Expect, Walk};
 use pilgrimage_core::producer::Producers;
+use pilgrimage_core::producer::memory::{self, Eviction, Kind};
 use pilgrimage_core::record::{Extension, HEADER_LEN, Header, Mark};
 use pilgrimage_core::types::Offset;
-
-/// The first four bytes of a file: `PLP` and the format version.
-const MAGIC: [u8; 4] = *b"PLP\x01";
-/// Bytes before the state.
-const FILE_HEADER: usize = 40;
-/// Longer than any state can be.
-const FILE_BYTES_MAX: u64 = 128 * 1024 * 1024;
-
-/// So few producers and keys are not worth reading again.
-const FEW_MARKS: usize = 64;
 
 /// The file with what a log has inherited.
 const INHERITED: &str = "inherited.producers";
@@ -114,7 +105,7 @@ impl PartitionLog {
     /// When the disk fails.
     pub fn producers(&mut self) -> Result<&Producers, StorageError> {
         let end = self.log_end();
-        let mut state = match self.marks.state.take() {
+        let mut state = match self.marks.state.take().filter(|it| !memory::has_failed(it)) {
             Some(state) => state,
             None => {
                 let state = self.shared.fold_producers(end)?;
@@ -129,18 +120,17 @@ impl PartitionLog {
     /// Whether [`producers`](Self::producers) returns without reading the log.
     #[doc(hidden)]
     pub fn has_producers_loaded(&self) -> bool {
-        self.marks.state.is_some()
+        self.marks
+            .state
+            .as_ref()
+            .is_some_and(|it| !memory::has_failed(it))
     }
 
-    /// Frees the state if it is large. [`producers`](Self::producers) reads it again, as after a start.
+    /// Forgets the oldest keys or producers, for lack of memory.
     #[doc(hidden)]
-    pub fn unload_producers(&mut self) {
-        // A snapshot that is due is written from the state.
-        if self.marks.due.is_empty() {
-            self.marks.state.take_if(|state| {
-                let (producers, keys) = state.len();
-                FEW_MARKS < producers + keys
-            });
+    pub fn evict(&mut self, kind: Kind, eviction: Eviction) {
+        if let Some(state) = &mut self.marks.state {
+            memory::evict(state, kind, eviction);
         }
     }
 
@@ -155,7 +145,7 @@ impl PartitionLog {
     /// Reads the state if it is needed and not known.
     pub(super) fn learn_marks(&mut self) {
         if self.marks.any
-            && self.marks.state.is_none()
+            && !self.has_producers_loaded()
             && let Err(error) = self.producers()
         {
             let dir = self.place().dir.display();
@@ -211,6 +201,7 @@ impl PartitionLog {
             // Not known: it will be read, from the file of an earlier segment.
             return;
         };
+        memory::attach(&mut state, || self.place().producers_host());
         for (index, mark) in marks {
             let Some(header) = headers.get(*index) else {
                 continue;
@@ -282,7 +273,7 @@ impl Shared {
         let state = self.fold_producers(start)?;
         Ok(match state.is_empty() {
             true => Bytes::new(),
-            false => to_file(&self.place, start, 0, &state),
+            false => to_file(&self.place, start, &state)?,
         })
     }
 
@@ -303,6 +294,7 @@ impl Shared {
             let inherited = self.place.read_inherited(start);
             (0, inherited.unwrap_or_else(|| Producers::at(start)))
         });
+        memory::attach(&mut state, || self.place.producers_host());
         for segment in segments.get(from..).unwrap_or_default() {
             self.fold_segment(segment, to, &mut state)?;
         }
@@ -352,50 +344,6 @@ pub(super) fn mark_at(
     Ok(Mark::with(header, Extension::default()))
 }
 
-/// Writes the state as of the beginning of the segment at `base`. Not synced: it can be read from the log again.
-fn store(
-    place: &Place,
-    base: Offset,
-    prev_crc: u32,
-    state: &Producers,
-) -> Result<(), StorageError> {
-    let path = place.segment_path(base).with_extension(PRODUCERS);
-    let bytes = to_file(place, base, prev_crc, state);
-    place.remove_quietly(&path);
-    let file = place.disk.open(&path, OpenMode::Create);
-    let file = file.attempt("create", &path)?;
-    file.write_all_at(&mut [IoSlice::new(&bytes)], 0)
-        .attempt("write", &path)
-}
-
-fn to_file(place: &Place, base: Offset, prev_crc: u32, state: &Producers) -> Bytes {
-    let mut bytes = BytesMut::zeroed(FILE_HEADER);
-    bytes[..4].copy_from_slice(&MAGIC);
-    bytes[8..24].copy_from_slice(place.topic_id.0.as_bytes());
-    bytes[24..28].copy_from_slice(&place.partition.0.to_le_bytes());
-    bytes[28..32].copy_from_slice(&prev_crc.to_le_bytes());
-    bytes[32..40].copy_from_slice(&base.0.to_le_bytes());
-    bytes.put_slice(&state.to_bytes());
-    let crc = crc32c::crc32c(&bytes[8..]);
-    bytes[4..8].copy_from_slice(&crc.to_le_bytes());
-    bytes.freeze()
-}
-
-/// The chain's end and the state that a file tells, if it is of this log and place.
-fn parse(place: &Place, base: Offset, file: &[u8]) -> Option<(u32, Producers)> {
-    let (header, state) = file.split_at_checked(FILE_HEADER)?;
-    if header[..4] != MAGIC
-        || u32_at(header, 4) != crc32c::crc32c(&file[8..])
-        || header[8..24] != *place.topic_id.0.as_bytes()
-        || u32_at(header, 24) != place.partition.0
-        || u64_at(header, 32) != base.0
-    {
-        return None;
-    }
-    let state = Producers::from_bytes(state).filter(|state| state.end() <= base)?;
-    Some((u32_at(header, 28), state))
-}
-
 impl Place {
     fn read_producers(&self, segment: &Segment) -> Option<Producers> {
         let header = segment.header.as_ref().filter(|header| header.marked)?;
@@ -430,15 +378,6 @@ impl Place {
 
     pub(super) fn remove_inherited(&self) {
         self.remove_quietly(&self.dir.join(INHERITED));
-    }
-
-    fn read_state(&self, path: &Path, base: Offset) -> Option<(u32, Producers)> {
-        let file = self.disk.open(path, OpenMode::Read).ok()?;
-        let len = file.len().ok().filter(|len| *len <= FILE_BYTES_MAX)?;
-        let mut bytes = vec![0; usize::try_from(len).ok()?];
-        let have = read_full(file.as_ref(), &mut bytes, 0).ok()?;
-        bytes.truncate(have);
-        parse(self, base, &bytes)
     }
 
     fn sync_producers(&self, base: Offset) -> Result<(), StorageError> {

@@ -2,6 +2,7 @@
 
 mod account;
 mod clocks;
+mod deduplication;
 mod lost_volumes;
 mod memory;
 mod moves;

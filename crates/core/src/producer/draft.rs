@@ -70,7 +70,7 @@ pub enum Verdict {
 /// Looks ahead over batches that are about to be appended.
 #[derive(Debug, Clone)]
 pub struct Draft<'a> {
-    base: &'a Producers,
+    pub(super) base: &'a Producers,
     now: Timestamp,
     age: i64,
     producers: BTreeMap<u64, Producer>,
@@ -188,8 +188,8 @@ impl<'a> Draft<'a> {
             .filter(|known| !is_over(self.age, known.at, EXPIRE_PRODUCERS_MS))
     }
 
-    fn key(&self, hash: &[u8; 16]) -> Option<&Keyed> {
-        let known = self.keys.get(hash);
+    fn key(&self, hash: &[u8; 16]) -> Option<Keyed> {
+        let known = self.keys.get(hash).copied();
         known
             .or_else(|| self.base.keys.get(hash))
             .filter(|known| !is_over(self.age, known.at, known.life_ms()))

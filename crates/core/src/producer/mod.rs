@@ -3,13 +3,15 @@
 //!
 //! [`Producers`] is a fold of the log: it changes by the marks of the batches that are in the log,
 //! in their order, and by nothing else, so that every replica that has the same log knows the same
-//! (invariant 24). What may be appended is judged by a [`Draft`], which looks ahead over batches
+//! (invariant 24), unless its node is short of [`memory`]. What may be appended is judged by a [`Draft`], which looks ahead over batches
 //! that are about to be appended and is thrown away.
 //!
 //! Time is the log's own: the append times that leaders wrote into the batches. A step of it counts
 //! for an hour at most, so that a clock that jumps ahead makes nobody forgotten.
 
 mod draft;
+mod keys;
+pub mod memory;
 mod resume;
 mod snapshot;
 mod state;

@@ -1,9 +1,9 @@
 //! The fold of a log over the marks of its batches.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
-use foldhash::fast::RandomState;
-
+use super::keys::Keys;
+use super::memory::Hosting;
 use crate::record::{Key, Mark};
 use crate::types::{Offset, Timestamp, limits};
 
@@ -61,10 +61,11 @@ impl Producer {
             self.recent.clear();
         }
         self.at = at;
-        self.recent.push_back(batch);
-        if WINDOW < self.recent.len() {
+        // In this order, or its buffer would double.
+        if WINDOW <= self.recent.len() {
             self.recent.pop_front();
         }
+        self.recent.push_back(batch);
     }
 }
 
@@ -113,10 +114,8 @@ pub struct Producers {
     pub(super) producers: BTreeMap<u64, Producer>,
     /// Who was heard when: the last batch of each producer.
     pub(super) heard: BTreeMap<Offset, u64>,
-    /// Looked up several times per request: SipHash was the greater part of what a key costs.
-    pub(super) keys: HashMap<[u8; 16], Keyed, RandomState>,
-    /// The keys in the order of the log.
-    pub(super) order: VecDeque<[u8; 16]>,
+    pub(super) keys: Keys,
+    pub(super) hosting: Hosting,
 }
 
 impl Default for Producers {
@@ -133,8 +132,8 @@ impl Producers {
             age: Age { last: None, ms: 0 },
             producers: BTreeMap::new(),
             heard: BTreeMap::new(),
-            keys: HashMap::default(),
-            order: VecDeque::new(),
+            keys: Keys::default(),
+            hosting: Hosting::default(),
         }
     }
 
@@ -145,7 +144,7 @@ impl Producers {
 
     /// Whether nobody is remembered.
     pub fn is_empty(&self) -> bool {
-        self.producers.is_empty() && self.keys.is_empty()
+        self.producers.is_empty() && self.keys.len() == 0
     }
 
     /// Number of producers and of idempotency keys that are remembered.
@@ -155,15 +154,11 @@ impl Producers {
 
     /// The idempotency keys that are remembered, the oldest first.
     pub fn keys(&self) -> impl Iterator<Item = Key> {
-        let known = |hash: &[u8; 16]| {
-            let keyed = self.keys.get(hash)?;
-            Some(Key {
-                hash: *hash,
-                fingerprint: keyed.fingerprint,
-                arrived: keyed.place.arrived,
-            })
-        };
-        self.order.iter().filter_map(known)
+        self.keys.iter().map(|(hash, keyed)| Key {
+            hash,
+            fingerprint: keyed.fingerprint,
+            arrived: keyed.place.arrived,
+        })
     }
 
     /// The base offsets of the batches that are remembered, in order.
@@ -173,7 +168,7 @@ impl Producers {
             .producers
             .values()
             .flat_map(|producer| &producer.recent);
-        let keyed = self.keys.values().map(|keyed| keyed.place.offset);
+        let keyed = self.keys.iter().map(|(_, keyed)| keyed.place.offset);
         let mut offsets: Vec<_> = recent
             .map(|batch| batch.place.offset)
             .chain(keyed)
@@ -248,13 +243,11 @@ impl Producers {
                 at,
                 place,
             };
-            if self.keys.insert(key.hash, keyed).is_some() {
-                // A deduplicating key has expired behind an older key that has not.
-                self.order.retain(|hash| *hash != key.hash);
-            }
-            self.order.push_back(key.hash);
+            self.keys
+                .push(&key.hash, &keyed, self.hosting.host.as_deref());
             self.expire_keys();
         }
+        self.charge();
     }
 
     fn expire(&mut self) {
@@ -268,10 +261,8 @@ impl Producers {
     }
 
     fn expire_keys(&mut self) {
-        while let Some(hash) = self.order.front()
-            && let Some(oldest) = self.keys.get(hash)
-        {
-            let after = match self.order.len() {
+        while let Some(oldest) = self.keys.oldest() {
+            let after = match self.keys.len() {
                 keys if keys <= limits::KEYS_PER_PARTITION => EXPIRE_KEYS_MS,
                 keys if keys <= limits::YOUNG_KEYS_PER_PARTITION => YOUNG_KEYS_MS,
                 _ => -1,
@@ -279,19 +270,13 @@ impl Producers {
             if !is_over(self.age.ms, oldest.at, after.min(oldest.life_ms())) {
                 return;
             }
-            self.forget_key();
+            self.keys.remove_oldest();
         }
     }
 
-    fn forget_producer(&mut self) {
+    pub(super) fn forget_producer(&mut self) {
         if let Some((_, id)) = self.heard.pop_first() {
             self.producers.remove(&id);
-        }
-    }
-
-    fn forget_key(&mut self) {
-        if let Some(hash) = self.order.pop_front() {
-            self.keys.remove(&hash);
         }
     }
 }

@@ -37,6 +37,12 @@ pub mod cost {
     pub const SUBSCRIPTION: usize = 24 * KIB;
     /// A schedule without its entry, likewise.
     pub const SCHEDULE: usize = 8 * KIB;
+    /// An idempotency key in one partition, once its page is on disk.
+    pub const IDEMPOTENCY_KEY: usize = 20;
+    /// A producer with its last batches, in one partition.
+    pub const PRODUCER: usize = 900;
+    /// A transaction that has ended, without the positions of its records.
+    pub const TRANSACTION: usize = 700;
 
     /// An entry of the catalog with so many bytes, on every node. Snapshots and parsed forms are further copies.
     pub const fn entry(bytes: usize) -> usize {
@@ -117,6 +123,13 @@ impl MemoryPlan {
     /// Its part of the rest is the one that the caches have too, since those are dropped under [`Pressure`].
     pub fn objects(self) -> Option<usize> {
         Some(FIRST_OBJECT_BYTES + self.part(7)?)
+    }
+
+    /// For idempotency keys, producers and the keys of transactions. They borrow from what objects leave free, given that
+    /// those take `objects` bytes. Not bounded in sum without a limit.
+    pub fn deduplication(self, objects: usize) -> Option<usize> {
+        let size = self.objects()?;
+        Some((size.saturating_sub(objects) / 3 * 2).max(size / 8))
     }
 
     /// For the index of the messages that queues have parked.

@@ -9,7 +9,8 @@ use pilgrimage_api::v1::{AccountPart, ClusterMemory, NodeMemory};
 use pilgrimage_broker::ShownUsers;
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::telemetry::{
-    BUDGET_SIZE, BUDGET_USED, BUDGET_USER_USED, MEMORY_LIMIT, MEMORY_PRESSURE, MEMORY_RESIDENT,
+    BUDGET_SIZE, BUDGET_USED, BUDGET_USER_USED, DEDUPLICATION_WINDOW, MEMORY_LIMIT,
+    MEMORY_PRESSURE, MEMORY_RESIDENT,
 };
 
 /// Who uses how much of each node's memory and connections.
@@ -28,7 +29,10 @@ pub(super) fn shown_users(app: &AdmittedApp) -> ShownUsers {
     }
 }
 
-pub(super) fn put_metrics(text: &mut String, memory: &NodeMemory) {
+pub(super) fn put_metrics(text: &mut String, app: &AdmittedApp, memory: &NodeMemory) {
+    let windows = app.admin.shortened_windows().into_iter();
+    let windows = windows.map(|(kind, ms)| (format!("{{kind=\"{}\"}}", kind.name()), ms / 1000));
+    put_gauge(text, DEDUPLICATION_WINDOW, windows);
     let gauges = [
         (MEMORY_RESIDENT, Some(memory.resident)),
         (MEMORY_LIMIT, memory.limit),

@@ -26,6 +26,10 @@ const HELP: &[(&str, &str)] = &[
         BUDGET_USER_USED,
         "How much of a budget its largest users hold.",
     ),
+    (
+        DEDUPLICATION_WINDOW,
+        "How far back the node recognises retries, if its memory limit has shortened that.",
+    ),
     (MEMORY_LIMIT, "The node's memory limit."),
     (
         MEMORY_PRESSURE,

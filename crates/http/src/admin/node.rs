@@ -204,7 +204,7 @@ async fn node_metrics(app: &AdmittedApp) -> String {
     for (name, bytes) in disk {
         let _ = write!(text, "# TYPE {name} gauge\n{name} {bytes}\n\n");
     }
-    super::memory::put_metrics(&mut text, &memory);
+    super::memory::put_metrics(&mut text, app, &memory);
     super::object_storage::put_restore_point_age(&mut text, &app.features);
     text
 }

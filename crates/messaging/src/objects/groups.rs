@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 
 use super::{Books, NoRoom, Objects, Purpose};
 use pilgrimage_account::objects::{Source, Tally};
+use pilgrimage_core::producer::memory::Extent;
 use pilgrimage_core::types::memory::cost;
 use pilgrimage_core::types::{GroupName, Partition, TopicName};
 use pilgrimage_engine::group::{self, Group, Topics, footprint};
@@ -105,6 +106,8 @@ pub(super) struct Counted {
     per_partition: BTreeMap<TopicName, usize>,
     /// The same for those that may come to read any topic.
     per_any_partition: usize,
+    /// These are charged to the part for deduplication.
+    ended_transactions: Extent,
 }
 
 impl Counted {
@@ -171,13 +174,23 @@ impl Objects {
         }
     }
 
-    fn count_desk(&self, partition: Partition, desk: &Desk<'_>) {
+    /// The transactions that have ended at each coordinator, as of its last count.
+    pub(crate) fn ended_transactions(&self) -> Vec<(Partition, Extent)> {
+        let books = self.books();
+        let counts = books.iter().flat_map(|it| &it.coordinators);
+        counts
+            .map(|(at, it)| (*at, it.ended_transactions))
+            .collect()
+    }
+
+    pub(crate) fn count_desk(&self, partition: Partition, desk: &Desk<'_>) {
         // Only this coordinator's task uses its creators, so the lock is not held for the count.
         let creators = self.books().map(|mut books| {
             std::mem::take(&mut books.coordinators.entry(partition).or_default().creators)
         });
         let mut creators = creators.unwrap_or_default();
         let (mut tally, mut counted) = (Tally::default(), Counted::default());
+        counted.ended_transactions = desk.ended_transactions();
         for (name, held) in desk.groups() {
             let bytes = match held {
                 Held::Group(group) => {

@@ -88,7 +88,9 @@ pub(super) struct Fold {
     /// Transactions of which something is still to be done.
     open: BTreeSet<u128>,
     /// The others, those that ended first in front. May have some that are forgotten.
-    ended: VecDeque<u128>,
+    pub(super) ended: VecDeque<u128>,
+    /// Their memory.
+    pub(super) ended_bytes: usize,
     pub(super) stale: Stale,
     pub(super) ids: IdIndex,
 }
@@ -139,7 +141,11 @@ impl Fold {
                 }
             }
         }
-        self.kept.insert(subject, Kept { held, whole });
+        self.ended_bytes += held.ended_bytes();
+        let before = self.kept.insert(subject, Kept { held, whole });
+        self.ended_bytes = self
+            .ended_bytes
+            .saturating_sub(before.map_or(0, |it| it.held.ended_bytes()));
     }
 
     /// All of the subject stands there.
@@ -154,6 +160,9 @@ impl Fold {
 
     pub(super) fn remove(&mut self, subject: &Subject) {
         let gone = self.kept.remove(subject);
+        self.ended_bytes = self
+            .ended_bytes
+            .saturating_sub(gone.as_ref().map_or(0, |it| it.held.ended_bytes()));
         if let Some(whole) = gone.as_ref().and_then(|kept| kept.whole) {
             self.wholes.remove(&whole);
         }

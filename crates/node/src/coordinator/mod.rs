@@ -14,6 +14,7 @@ mod alarm;
 mod audit;
 mod classic;
 mod desk;
+mod ended;
 mod fold;
 mod handle;
 mod logged;

@@ -65,12 +65,14 @@ use self::contact::Contact;
 use self::rpc::Peering;
 use crate::partition::ColdStore;
 use pilgrimage_cluster::{Gossip, Hello};
+use pilgrimage_core::producer::memory::{Eviction, Kind};
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::telemetry::Stats;
 use pilgrimage_core::types::memory::{MemoryPlan, Pressure};
 use pilgrimage_core::types::{Clock, Incarnation, NodeId, Timestamp};
 use pilgrimage_metadata::{Store, View};
 use pilgrimage_storage::FileCache;
+use pilgrimage_storage::deduplication::{DeduplicationMemory, LogId};
 
 /// What all parts of a running node share. Tasks may hold it: they end when [`tasks`](Self::tasks)
 /// is stopped, and the directory is released with the last reference.
@@ -100,6 +102,7 @@ pub struct Node {
     stop_request: CancellationToken,
     tasks: Tasks,
     files: Arc<FileCache>,
+    deduplication: Option<Arc<DeduplicationMemory>>,
 }
 
 /// How long the node's tasks may take to end.
@@ -124,18 +127,28 @@ impl Node {
     }
 
     /// Frees what the logs can read again from the disk or the object store.
-    pub async fn drop_caches(&self) {
+    pub fn drop_caches(&self) {
         self.files.drop_caches();
         if let Some(cold) = &self.cold_store {
             cold.reader.drop_cache();
         }
-        for replica in self.topics().values().flat_map(|topic| topic.hosted()) {
-            let unloaded = replica.with_log(|log| {
-                log.unload_producers();
+    }
+
+    /// None without a memory limit.
+    pub fn deduplication(&self) -> Option<&Arc<DeduplicationMemory>> {
+        self.deduplication.as_ref()
+    }
+
+    /// Has a log forget its oldest keys or producers.
+    pub async fn evict(&self, (topic, partition): LogId, kind: Kind, eviction: Eviction) {
+        let topic = self.topic_by_id(topic);
+        if let Some(replica) = topic.and_then(|it| it.place(partition).ok()?.hosted.clone()) {
+            let evicted = replica.with_log(move |log| {
+                log.evict(kind, eviction);
                 Ok(())
             });
             // A replica that is closed or offline has nothing to free.
-            let _ = unloaded.await;
+            let _ = evicted.await;
         }
     }
 

@@ -29,10 +29,12 @@ use pilgrimage_cluster::{
 };
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::memory::MemoryPlan;
 use pilgrimage_core::types::{Incarnation, TopicPatch};
 use pilgrimage_metadata::data_keys::check_master_keys;
 use pilgrimage_metadata::{MasterKeys, Stopped, Store, StoreOptions, View};
+use pilgrimage_storage::deduplication::DeduplicationMemory;
 use pilgrimage_storage::platform::limit_unsent;
 use pilgrimage_storage::{FileCache, StdDisk};
 use pilgrimage_tier::{Bucket, Reader};
@@ -191,6 +193,13 @@ impl Opened {
             let reader = Reader::new(bucket, cache_bytes, self.tasks.clone());
             Arc::new(ColdStore::new(reader, self.store.view(), keyring.clone()))
         });
+        let deduplication = memory.deduplication(0).map(|bytes| {
+            let bytes = tuning::chosen("deduplication_bytes", bytes);
+            DeduplicationMemory::new(bytes, Arc::new(StdDisk), &self.options.storage)
+        });
+        let files = FileCache::for_process()
+            .within(memory)
+            .deduplicating_in(deduplication.clone());
         let node = Arc::new(Node {
             options: self.options,
             id: self.store.node(),
@@ -215,7 +224,8 @@ impl Opened {
             fatal: watch::Sender::default(),
             stop_request: CancellationToken::new(),
             tasks: self.tasks,
-            files: Arc::new(FileCache::for_process().within(memory).holding(self.lock)),
+            files: Arc::new(files.holding(self.lock)),
+            deduplication,
         });
         let background = Background {
             node: node.clone(),

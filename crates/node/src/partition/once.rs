@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::handle::{Appended, Reply};
 use super::job::{Answer, Waiting, Written};
 use super::{AppendError, SequenceError};
-use pilgrimage_core::producer::{Draft, Verdict};
+use pilgrimage_core::producer::{Draft, Verdict, memory};
 use pilgrimage_core::record::{Header, Mark, TransactionKey, TransactionTag};
 use pilgrimage_core::types::{Acks, Offset, TopicPartition};
 use pilgrimage_storage::LogReader;
@@ -147,7 +147,15 @@ impl<'a> Plan<'a> {
     }
 
     fn take_one(&mut self, waiting: Waiting) {
-        let places = match self.judge(&waiting) {
+        let judged = self.judge(&waiting);
+        if self.draft.as_ref().is_some_and(memory::is_unreliable) {
+            let error = AppendError::Write {
+                partition: self.name.clone(),
+                reason: "its idempotency keys cannot be read from the disk".into(),
+            };
+            return self.planned.answers.push((waiting.reply, Err(error)));
+        }
+        let places = match judged {
             Judged::Take(places) => places,
             Judged::Early(early) => {
                 return match waiting.refused {

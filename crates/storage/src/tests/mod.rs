@@ -7,6 +7,7 @@ mod crash;
 mod damage;
 mod faults;
 mod golden;
+mod memory;
 mod model;
 mod parts;
 mod producers;

@@ -1,0 +1,164 @@
+//! Counts what the logs of a node with a memory limit remember for deduplication (PROTOCOL P8).
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::disk::Disk;
+use super::key_pages::{KeyPages, Slot};
+use pilgrimage_account::{Gauge, Meter};
+use pilgrimage_core::producer::memory::{Extent, Host, Kind, PAGE_BYTES, StoredPage};
+use pilgrimage_core::types::{Partition, Timestamp, TopicId};
+
+/// A log.
+pub type LogId = (TopicId, Partition);
+
+/// A log may have further states for a moment, as during a compaction. Those have higher numbers than its own.
+type StateId = (LogId, u64);
+
+/// The memory for deduplication, which all logs of a node share.
+#[derive(Debug)]
+pub struct DeduplicationMemory {
+    gauge: Gauge,
+    pages: KeyPages,
+    next_number: AtomicU64,
+    counts: Mutex<Counts>,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    /// The keys and the producers of each state.
+    states: BTreeMap<StateId, [Extent; 2]>,
+    forgotten: BTreeMap<Kind, Timestamp>,
+}
+
+fn bytes_of(extents: Option<[Extent; 2]>) -> usize {
+    extents.iter().flatten().map(|it| it.bytes).sum()
+}
+
+impl DeduplicationMemory {
+    /// With room for `bytes`, and a temporary file in `dir`.
+    pub fn new(bytes: usize, disk: Arc<dyn Disk>, dir: &Path) -> Arc<Self> {
+        Arc::new(Self {
+            gauge: Gauge::new(bytes),
+            pages: KeyPages::new(disk, dir.join("idempotency-keys.tmp")),
+            next_number: AtomicU64::new(0),
+            counts: Mutex::default(),
+        })
+    }
+
+    fn counts(&self) -> MutexGuard<'_, Counts> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Its part of the node's account.
+    pub fn gauge(&self) -> &Gauge {
+        &self.gauge
+    }
+
+    /// The keys and the producers of each log.
+    pub fn logs(&self) -> BTreeMap<LogId, [Extent; 2]> {
+        let mut logs = BTreeMap::new();
+        for ((log, _), extents) in &self.counts().states {
+            logs.entry(*log).or_insert(*extents);
+        }
+        logs
+    }
+
+    /// Notes that entries up to this time were forgotten for lack of memory.
+    pub fn note_forgotten(&self, kind: Kind, through: Timestamp) {
+        let mut counts = self.counts();
+        let known = counts.forgotten.entry(kind).or_insert(through);
+        *known = through.max(*known);
+    }
+
+    /// For how many milliseconds back everything is known, of each kind that has had to forget more than its old entries.
+    pub fn shortened_windows(&self, now: Timestamp) -> Vec<(Kind, u64)> {
+        let forgotten = &mut self.counts().forgotten;
+        forgotten.retain(|kind, through| {
+            // The clock may have been set back.
+            *through = now.min(*through);
+            now.0 - through.0 < kind.full_window_ms()
+        });
+        forgotten
+            .iter()
+            .map(|(kind, through)| (*kind, now.0.abs_diff(through.0)))
+            .collect()
+    }
+
+    pub(super) fn host(self: &Arc<Self>, log: LogId) -> Arc<dyn Host> {
+        Arc::new(StateHost(Arc::new(State {
+            memory: self.clone(),
+            id: (log, self.next_number.fetch_add(1, Ordering::Relaxed)),
+            has_failed: AtomicBool::new(false),
+        })))
+    }
+}
+
+/// One state's entry in the counts, which ends with the state.
+#[derive(Debug)]
+struct State {
+    memory: Arc<DeduplicationMemory>,
+    id: StateId,
+    has_failed: AtomicBool,
+}
+
+impl Drop for State {
+    fn drop(&mut self) {
+        let before = self.memory.counts().states.remove(&self.id);
+        self.memory.gauge.exchange(bytes_of(before), 0);
+    }
+}
+
+#[derive(Debug)]
+struct StateHost(Arc<State>);
+
+impl Host for StateHost {
+    fn store(&self, page: &[u8]) -> Option<Arc<dyn StoredPage>> {
+        let slot = self.0.memory.pages.write(page)?;
+        Some(Arc::new(Page(self.0.clone(), slot)))
+    }
+
+    /// The node evicts the oldest entries of all logs in the background. Only when that is a quarter behind does a state
+    /// stop growing, unless it is small.
+    fn charge(&self, keys: Extent, producers: Extent) -> usize {
+        let (gauge, mut counts) = (&self.0.memory.gauge, self.0.memory.counts());
+        let before = bytes_of(counts.states.insert(self.0.id, [keys, producers]));
+        gauge.exchange(before, keys.bytes + producers.bytes);
+        if gauge.used() <= gauge.size() / 4 * 5 {
+            return usize::MAX;
+        }
+        let small = (gauge.size() / 8 / counts.states.len()).max(4 * PAGE_BYTES);
+        // Its last page is in memory until it is full, which is no growth.
+        let steady = before.next_multiple_of(4 * PAGE_BYTES);
+        steady.max(small)
+    }
+
+    fn note_forgotten(&self, kind: Kind, through: Timestamp) {
+        self.0.memory.note_forgotten(kind, through);
+    }
+
+    fn has_failed(&self) -> bool {
+        self.0.has_failed.load(Ordering::Relaxed)
+    }
+}
+
+#[derive(Debug)]
+struct Page(Arc<State>, Slot);
+
+impl StoredPage for Page {
+    fn read(&self) -> Option<Vec<u8>> {
+        let page = self.0.memory.pages.read(self.1);
+        self.0
+            .has_failed
+            .fetch_or(page.is_none(), Ordering::Relaxed);
+        page
+    }
+}
+
+impl Drop for Page {
+    fn drop(&mut self) {
+        self.0.memory.pages.free(self.1);
+    }
+}

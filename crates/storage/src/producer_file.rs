@@ -1,0 +1,131 @@
+//! The file with a log's producer state at one offset. It can be much larger than that state is in memory, so it is
+//! read and written in pieces.
+
+use std::io::{self, BufReader, BufWriter, IoSlice, Read, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use crc32c::{Crc32cReader, Crc32cWriter};
+
+use super::disk::{DiskFile, OpenMode, read_full};
+use super::error::{Attempt, StorageError};
+use super::segment::{PRODUCERS, Place, u32_at, u64_at};
+use pilgrimage_core::producer::Producers;
+use pilgrimage_core::producer::memory::{self, Host};
+use pilgrimage_core::types::Offset;
+
+/// The first four bytes of a file: `PLP` and the format version.
+const MAGIC: [u8; 4] = *b"PLP\x01";
+/// Bytes before the state.
+const FILE_HEADER: usize = 40;
+/// The checksum covers everything from here on.
+const CHECKED_FROM: usize = 8;
+const BUFFER_BYTES: usize = 64 * 1024;
+
+/// A file and a position in it.
+struct Cursor(Arc<dyn DiskFile>, u64);
+
+impl Read for Cursor {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        read_full(self.0.as_ref(), buffer, self.1).inspect(|count| self.1 += *count as u64)
+    }
+}
+
+impl Write for Cursor {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write_all_at(&mut [IoSlice::new(bytes)], self.1)?;
+        self.1 += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Writes the state as of the beginning of the segment at `base`. It is not flushed, because the log can be read again.
+pub(super) fn store(
+    place: &Place,
+    base: Offset,
+    prev_crc: u32,
+    state: &Producers,
+) -> Result<(), StorageError> {
+    let path = place.segment_path(base).with_extension(PRODUCERS);
+    place.remove_quietly(&path);
+    let file = place
+        .disk
+        .open(&path, OpenMode::Create)
+        .attempt("create", &path)?;
+    let rest = Cursor(file.clone(), CHECKED_FROM as u64);
+    let start = write_checked(place, base, prev_crc, state, rest).attempt("write", &path)?;
+    Cursor(file, 0).write_all(&start).attempt("write", &path)
+}
+
+/// The file that a log inherits if it begins at `start`.
+pub(super) fn to_file(
+    place: &Place,
+    start: Offset,
+    state: &Producers,
+) -> Result<Bytes, StorageError> {
+    let mut bytes = vec![0; CHECKED_FROM];
+    let first = write_checked(place, start, 0, state, &mut bytes).attempt("read", &place.dir)?;
+    bytes[..CHECKED_FROM].copy_from_slice(&first);
+    Ok(bytes.into())
+}
+
+/// Writes what the checksum covers, and returns the bytes that go before it.
+fn write_checked(
+    place: &Place,
+    base: Offset,
+    prev_crc: u32,
+    state: &Producers,
+    to: impl Write,
+) -> io::Result<Vec<u8>> {
+    let mut to = BufWriter::with_capacity(BUFFER_BYTES, Crc32cWriter::new(to));
+    to.write_all(place.topic_id.0.as_bytes())?;
+    to.write_all(&place.partition.0.to_le_bytes())?;
+    to.write_all(&prev_crc.to_le_bytes())?;
+    to.write_all(&base.0.to_le_bytes())?;
+    memory::write(state, &mut to)?;
+    to.flush()?;
+    Ok([MAGIC, to.get_ref().crc32c().to_le_bytes()].concat())
+}
+
+/// The end of the checksum chain and the state that a file has, if it is of this log and offset.
+pub(super) fn parse(place: &Place, base: Offset, mut file: impl Read) -> Option<(u32, Producers)> {
+    let mut header = [0; FILE_HEADER];
+    file.read_exact(&mut header).ok()?;
+    if header[..4] != MAGIC
+        || header[8..24] != *place.topic_id.0.as_bytes()
+        || u32_at(&header, 24) != place.partition.0
+        || u64_at(&header, 32) != base.0
+    {
+        return None;
+    }
+    let file = Crc32cReader::new_with_seed(file, crc32c::crc32c(&header[CHECKED_FROM..]));
+    let mut file = BufReader::with_capacity(BUFFER_BYTES, file);
+    let state = memory::read(&mut file, place.producers_host())?;
+    let is_valid = file.get_ref().crc32c() == u32_at(&header, 4) && state.end() <= base;
+    is_valid.then_some((u32_at(&header, 28), state))
+}
+
+impl Place {
+    /// The host for one more state of this log; none without a memory limit.
+    pub(super) fn producers_host(&self) -> Option<Arc<dyn Host>> {
+        Some(
+            self.files
+                .deduplication
+                .as_ref()?
+                .host((self.topic_id, self.partition)),
+        )
+    }
+
+    pub(super) fn read_state(&self, path: &Path, base: Offset) -> Option<(u32, Producers)> {
+        parse(
+            self,
+            base,
+            Cursor(self.disk.open(path, OpenMode::Read).ok()?, 0),
+        )
+    }
+}

@@ -1,0 +1,126 @@
+//! Logs of a node with a memory limit.
+
+use std::sync::Arc;
+
+use super::sim::{Faults, SimDisk};
+use super::*;
+use crate::deduplication::DeduplicationMemory;
+use pilgrimage_account::Meter;
+use pilgrimage_core::producer::memory::{self, Eviction, Kind};
+use pilgrimage_core::producer::{Draft, Verdict};
+use pilgrimage_core::record::{Extension, Header, Key, Mark};
+
+const KEYS: u32 = 3_000;
+
+fn open_with(
+    disk: &SimDisk,
+    files: &Arc<FileCache>,
+    dir: &str,
+    segment_bytes: u64,
+) -> PartitionLog {
+    let (disk, options) = (Arc::new(disk.clone()), small_segments(segment_bytes));
+    let opened = PartitionLog::open(
+        disk,
+        files.clone(),
+        Path::new(dir),
+        TOPIC,
+        PARTITION,
+        options,
+    );
+    opened.unwrap().0
+}
+
+fn open(disk: &SimDisk, bytes: usize) -> (PartitionLog, Arc<DeduplicationMemory>) {
+    let memory = DeduplicationMemory::new(bytes, Arc::new(disk.clone()), Path::new("/log"));
+    let files = FileCache::new(16).deduplicating_in(Some(memory.clone()));
+    (open_with(disk, &Arc::new(files), "/log", 200_000), memory)
+}
+
+fn keyed(number: u32) -> BytesMut {
+    let key = Some(Key {
+        hash: u128::from(number).to_le_bytes(),
+        fingerprint: [1; 16],
+        arrived: Timestamp(1),
+    });
+    let mut builder = BatchBuilder::marked(
+        0,
+        Extension {
+            key,
+            ..Extension::default()
+        },
+    );
+    builder.push(&Record::text("x"), Timestamp(1));
+    let batch = builder.build(Codec::None, Producer::default()).unwrap();
+    BytesMut::from(batch.bytes().as_ref())
+}
+
+/// Each key is appended at the offset and the time of its number.
+fn filled(disk: &SimDisk) -> (PartitionLog, Arc<DeduplicationMemory>) {
+    let (mut log, memory) = open(disk, 1 << 20);
+    for number in 0..KEYS {
+        log.append(vec![keyed(number)], EPOCH, Timestamp(number.into()))
+            .unwrap();
+    }
+    log.sync().unwrap();
+    (log, memory)
+}
+
+/// Whether a retry is recognised; none if the log cannot tell.
+fn knows(log: &mut PartitionLog, number: u32) -> Option<bool> {
+    let batch = keyed(number);
+    let mark = Mark::of(&Header::parse(&batch).unwrap(), &batch).unwrap();
+    let draft = Draft::new(log.producers().unwrap(), Timestamp(KEYS.into()));
+    let is_known = matches!(draft.judge(&mark.unwrap()), Verdict::Again(it) if it.offset == Offset(number.into()));
+    (!memory::is_unreliable(&draft)).then_some(is_known)
+}
+
+#[test]
+fn keys_on_disk_take_little_memory_and_outlast_a_failed_read_and_a_restart() {
+    let disk = SimDisk::default();
+    let (mut log, memory) = filled(&disk);
+    assert!((20..23).contains(&(memory.gauge().used() / KEYS as usize)));
+    disk.set_faults(Faults {
+        fail_read_after: Some(0),
+        ..Faults::default()
+    });
+    assert_eq!(knows(&mut log, 100), None);
+    disk.set_faults(Faults::default());
+    assert_eq!(knows(&mut log, 100), Some(true));
+    drop(log);
+    assert_eq!(memory.gauge().used(), 0);
+    let (mut log, _) = open(&disk, 1 << 20);
+    assert!((0..=KEYS).all(|it| knows(&mut log, it) == Some(it < KEYS)));
+}
+
+#[test]
+fn an_eviction_takes_the_oldest_keys_and_is_reported() {
+    let ((mut log, memory), now) = (filled(&SimDisk::default()), Timestamp(5_000));
+    assert_eq!(memory.shortened_windows(now), []);
+    log.evict(
+        Kind::Keys,
+        Eviction {
+            bytes: usize::MAX,
+            through: Timestamp(1_000),
+            latest_plausible: now,
+        },
+    );
+    assert_eq!(
+        [1_000, 1_001].map(|it| knows(&mut log, it).unwrap()),
+        [false, true]
+    );
+    assert_eq!(memory.shortened_windows(now), [(Kind::Keys, 4_000)]);
+    assert_eq!(memory.shortened_windows(Timestamp(90_000_000)), []);
+}
+
+#[test]
+fn a_log_with_more_keys_than_fit_opens_with_the_newest() {
+    let disk = SimDisk::default();
+    drop(filled(&disk));
+    let (mut log, memory) = open(&disk, 24_000);
+    assert_eq!(
+        [0, KEYS - 1_000].map(|it| knows(&mut log, it).unwrap()),
+        [false, true]
+    );
+    assert!(memory.gauge().used() < 36_000);
+    assert_eq!(memory.shortened_windows(Timestamp(5_000)).len(), 1);
+}
