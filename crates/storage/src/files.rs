@@ -15,6 +15,7 @@ use super::index::Entry;
 use super::transactions::{MarkerCache, MarkerWeight, Searched};
 use crate::deduplication::DeduplicationMemory;
 use crate::descriptors::Descriptors;
+use pilgrimage_account::Gauge;
 use pilgrimage_core::record::TransactionKey;
 use pilgrimage_core::types::memory::MemoryPlan;
 
@@ -47,6 +48,7 @@ pub struct FileCache {
     indexes: Cache<FileId, Arc<[Entry]>, IndexWeight>,
     pub(super) searches: Cache<(FileId, TransactionKey), Searched>,
     pub(super) markers: MarkerCache,
+    pub(super) active_indexes: Option<Arc<Gauge>>,
     pub(super) deduplication: Option<Arc<DeduplicationMemory>>,
     next: AtomicU64,
     /// Nobody else may take the files' directory before the last log and reader are gone.
@@ -76,6 +78,7 @@ impl FileCache {
             indexes: Cache::with_weighter(32, INDEX_BYTES, IndexWeight),
             searches: Cache::new(SEARCHES),
             markers: Cache::with_weighter(32, MARKER_BYTES, MarkerWeight),
+            active_indexes: None,
             deduplication: None,
             next: AtomicU64::new(0),
             _claim: None,
@@ -85,12 +88,21 @@ impl FileCache {
     /// Gives the indexes their part of a memory limit.
     #[doc(hidden)]
     #[must_use]
-    pub fn within(self, plan: MemoryPlan) -> Self {
+    pub fn within(mut self, plan: MemoryPlan) -> Self {
+        self.active_indexes = plan
+            .active_indexes()
+            .map(|bytes| Arc::new(Gauge::new(bytes)));
         self.indexes
             .set_capacity(plan.cache(INDEX_BYTES as usize) as u64);
         self.markers
             .set_capacity(plan.cache(MARKER_BYTES as usize) as u64);
         self
+    }
+
+    /// The memory of the indexes of active segments; none without a memory limit.
+    #[doc(hidden)]
+    pub fn active_indexes(&self) -> Option<Gauge> {
+        self.active_indexes.as_deref().cloned()
     }
 
     /// Has the logs keep their idempotency keys and producers within this memory.

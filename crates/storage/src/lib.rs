@@ -10,6 +10,7 @@
 //! This crate is internal to `pilgrimage`, which re-exports the part of it that is public API.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod active_index;
 mod age;
 mod append;
 mod checkpoint;

@@ -7,6 +7,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::active_index::IndexCharge;
 use super::compaction::StateFile;
 use super::disk::read_readable;
 use super::encryption::KeySource;
@@ -33,6 +34,7 @@ pub(super) struct Shared {
     /// The append time of the last batch.
     pub(super) last_append: AtomicI64,
     pub(super) parts: OpenParts,
+    pub(super) index_charge: Option<IndexCharge>,
     pub(super) transactions: Transactions,
     pub(super) compaction: StateFile,
     /// In order of base offset; the last one may be growing.
@@ -56,6 +58,7 @@ impl Shared {
     ) -> Self {
         Self {
             transactions: Transactions::new(&place.files),
+            index_charge: place.files.active_indexes.clone().map(IndexCharge::new),
             place,
             log_start: AtomicU64::new(log_start.0),
             cuts: AtomicU64::new(0),

@@ -137,7 +137,7 @@ impl PartitionLog {
     }
 
     /// As [`PartitionLog::roll`]; but on a full disk there must still be a way to delete.
-    fn roll_if_room(&mut self) -> Result<(), StorageError> {
+    pub(super) fn roll_if_room(&mut self) -> Result<(), StorageError> {
         match self.roll() {
             Err(error) if error.is_full() && !self.poisoned => Ok(()),
             done => done,

@@ -132,6 +132,11 @@ impl MemoryPlan {
         Some((size.saturating_sub(objects) / 3 * 2).max(size / 8))
     }
 
+    /// For the indexes of active segments, which take up to 9 MiB for each GiB of those. Not bounded without a limit.
+    pub fn active_indexes(self) -> Option<usize> {
+        self.part(12)
+    }
+
     /// For the index of the messages that queues have parked.
     pub fn parked_messages(self) -> usize {
         self.part(4)

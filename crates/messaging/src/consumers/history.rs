@@ -60,7 +60,7 @@ type Series<P> = BTreeMap<GroupName, Vec<P>>;
 
 /// `old` without what is outside the hour before `at`, and with the points of that time. If there are too many
 /// names, those with a new point come first.
-fn advance<P: Point>(old: &Series<P>, at: i64, new: Vec<(GroupName, P)>) -> Series<P> {
+fn advance<P: Point>(old: &Series<P>, at: i64, new: Vec<(GroupName, P)>, most: usize) -> Series<P> {
     let hour = at - MAX_POINTS as i64 * INTERVAL_MS + 1..at;
     let recent = |name: &GroupName, latest: Option<P>| {
         let points = old.get(name).map_or(&[][..], Vec::as_slice);
@@ -70,12 +70,12 @@ fn advance<P: Point>(old: &Series<P>, at: i64, new: Vec<(GroupName, P)>) -> Seri
         kept
     };
     let mut series = Series::new();
-    for (name, point) in new.into_iter().take(MAX_SERIES) {
+    for (name, point) in new.into_iter().take(most) {
         let points = recent(&name, Some(point));
         series.insert(name, points);
     }
     for name in old.keys() {
-        if series.len() < MAX_SERIES && !series.contains_key(name) {
+        if series.len() < most && !series.contains_key(name) {
             let points = Some(recent(name, None)).filter(|points| !points.is_empty());
             series.extend(points.map(|points| (name.clone(), points)));
         }
@@ -163,9 +163,12 @@ impl ConsumerHistory {
     }
 
     async fn sample(&self, consumers: &Consumers, at: i64) {
+        // A sample has the series of groups and of queues, and a copy of one of them.
+        let bytes = 3 * MAX_POINTS * size_of::<QueuePoint>();
+        let most = consumers.node.memory().concurrency(bytes, MAX_SERIES);
         let groups = consumers.progress_here().await.into_iter();
         let groups = groups.map(|(name, partitions)| (name, group_point(at, &partitions)));
-        let groups = advance(&self.groups.load(), at, groups.collect());
+        let groups = advance(&self.groups.load(), at, groups.collect(), most);
         self.groups.store(Arc::new(groups));
 
         let mut queues = consumers.queues_here().await;
@@ -173,7 +176,7 @@ impl ConsumerHistory {
         let queues = queues
             .into_iter()
             .map(|it| (it.name, queue_point(at, &it.partitions)));
-        let queues = advance(&self.queues.load(), at, queues.collect());
+        let queues = advance(&self.queues.load(), at, queues.collect(), most);
         self.queues.store(Arc::new(queues));
     }
 }
@@ -205,7 +208,7 @@ mod tests {
         let new = names
             .iter()
             .map(|name| (name.parse().unwrap(), group_point(at, &[])));
-        advance(series, at, new.collect())
+        advance(series, at, new.collect(), MAX_SERIES)
     }
 
     fn steps(points: &[GroupPoint]) -> Vec<i64> {

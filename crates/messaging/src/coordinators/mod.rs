@@ -39,6 +39,7 @@ use pilgrimage_node::node::rpc::NotLeader;
 use pilgrimage_node::node::{Node, Round, Route, Site, Topic, TopicError};
 use pilgrimage_node::partition::{PartitionHandle, Role};
 
+const ACTIVE_INDEXES: Part = Part::memory("active_indexes", Exhausted::Requests);
 const WAITING_MESSAGES: Part = Part::memory("waiting_messages", Exhausted::Requests);
 
 /// The coordinators on this node, and the way to those on others.
@@ -59,6 +60,9 @@ impl Coordinators {
         let objects = Objects::new(node, &hosted, &account);
         let parking = ParkingBudget::of(node.memory());
         account.add(WAITING_MESSAGES, Arc::new(parking.gauge()));
+        if let Some(indexes) = node.files().active_indexes() {
+            account.add(ACTIVE_INDEXES, Arc::new(indexes));
+        }
         Self {
             node: node.clone(),
             objects,

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::fold::Fold;
@@ -61,6 +62,9 @@ impl Audit {
 }
 
 async fn fold(log: PartitionHandle) -> Option<Folded> {
+    // Each fold is a second copy of a coordinator's state, and after a start all are due together.
+    static FOLDS: Semaphore = Semaphore::const_new(2);
+    let _permit = FOLDS.acquire().await.ok()?;
     let reader = log.reader();
     let (mut fold, mut at) = (Fold::default(), reader.log_start());
     let end = reader.high_watermark();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::sim::{Faults, SimDisk};
 use super::*;
 use crate::deduplication::DeduplicationMemory;
-use pilgrimage_account::Meter;
+use pilgrimage_account::{Gauge, Meter};
 use pilgrimage_core::producer::memory::{self, Eviction, Kind};
 use pilgrimage_core::producer::{Draft, Verdict};
 use pilgrimage_core::record::{Extension, Header, Key, Mark};
@@ -123,4 +123,35 @@ fn a_log_with_more_keys_than_fit_opens_with_the_newest() {
     );
     assert!(memory.gauge().used() < 36_000);
     assert_eq!(memory.shortened_windows(Timestamp(5_000)).len(), 1);
+}
+
+#[test]
+fn the_largest_active_segment_is_sealed_when_the_indexes_take_too_much() {
+    let (disk, gauge, mut files) = (SimDisk::default(), Gauge::new(1_000), FileCache::new(16));
+    files.active_indexes = Some(Arc::new(gauge.clone()));
+    let files = Arc::new(files);
+    let [mut large, mut small] =
+        ["/large", "/small"].map(|dir| open_with(&disk, &files, dir, 1 << 30));
+    let segments_after = |log: &mut PartitionLog, batches| {
+        for _ in 0..batches {
+            let mut builder = BatchBuilder::default();
+            builder.push(&Record::binary(vec![0; 5_000]), Timestamp(1));
+            let batch = builder.build(Codec::None, Producer::default()).unwrap();
+            log.append(vec![batch.bytes().as_ref().into()], EPOCH, Timestamp(1))
+                .unwrap();
+        }
+        log.bound_index().unwrap();
+        log.reader().stats().segments
+    };
+    assert_eq!(
+        (
+            segments_after(&mut large, 25),
+            segments_after(&mut small, 5)
+        ),
+        (1, 1)
+    );
+    assert_eq!(segments_after(&mut large, 0), 2);
+    assert!((1..gauge.size()).contains(&gauge.used()));
+    drop((large, small));
+    assert_eq!(gauge.used(), 0);
 }
