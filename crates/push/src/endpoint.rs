@@ -18,7 +18,7 @@ use crate::webhook::exchange::{Rendered, Source};
 use crate::webhook::sender::{Outcome, parse_url};
 use crate::webhook::settings::extra_headers;
 use crate::webhook::signature::SigningKey;
-use crate::webhook::standing::Lane;
+use crate::webhook::standing::{Lane, Standing};
 use crate::webhook::target::Target;
 use pilgrimage_api::v1::{DeliveryAttempt, DeliveryAttemptFields, HEADER_SUBSCRIPTION};
 use pilgrimage_core::record::TRACEPARENT;
@@ -79,7 +79,7 @@ impl Endpoint {
     }
 
     /// What a request for this delivery needs.
-    pub(crate) fn need(&self, lane: Lane, delivery: &Delivery) -> Need {
+    pub(crate) fn need(&self, lane: Lane, standing: Standing, delivery: &Delivery) -> Need {
         let own = self.target.head_bytes() + SIGNATURE_BYTES;
         // A single record's key and headers are in the head.
         let head = match &delivery.messages[..] {
@@ -87,7 +87,12 @@ impl Endpoint {
             _ => own,
         };
         let bytes = own + delivery.request_bytes(self.is_batched);
-        Need { lane, head, bytes }
+        Need {
+            lane,
+            standing,
+            head,
+            bytes,
+        }
     }
 
     pub(crate) async fn permit(&self, need: Need) -> Permit {
@@ -112,7 +117,7 @@ impl Endpoint {
     /// Sends these messages with a new id, or a test without any, for a caller who waits.
     #[boxed]
     pub(super) async fn send_on_demand(&self, delivery: &mut Delivery) -> DeliveryAttempt {
-        let permit = self.permit(self.need(Lane::DoubtfulFirst, delivery));
+        let permit = self.permit(self.need(Lane::DoubtfulFirst, Standing::Untried, delivery));
         let mut request = Request::new(self, delivery, Some(Uuid::new_v4().to_string()));
         let (sender, timeout) = (&self.subscriptions.sender, self.timeout.min(DEMAND_TIMEOUT));
         let unsent = |why| Outcome::Unreachable(format!("it was not sent, because {why}"));

@@ -1,5 +1,6 @@
 //! Subscriptions share a node's file descriptors, memory and filter comparisons.
 
+use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -11,13 +12,48 @@ use crate::support::caller::Caller;
 use crate::support::receiver::{Receiver, status};
 use crate::support::{BINARY, Node, wait_until};
 
+/// A node that may open 512 files, which leaves it no connections to lend.
+pub(super) async fn start_with_few_descriptors(dir: &Path, flags: &[&str]) -> Node {
+    let mut limited = Command::new("sh");
+    limited.args(["-c", r#"ulimit -n 512 && exec "$0" start "$@""#, BINARY]);
+    limited.args(flags);
+    limited.env("PILGRIMAGE_STATE_DIR", dir.join("state"));
+    Node::start_as(limited, &dir.join("data"), "127.0.0.1:0").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn subscriptions_reach_their_concurrency_on_a_small_idle_node_and_hold_up_no_other() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start_in(&dir.path().join("data"), &["--memory-limit", "256MiB"]).await;
+    let caller = Caller::anonymous(&node);
+    // Only the record 0 gets a response, so all other requests are in flight together.
+    let receiver = Receiver::start(|request| status(200).filter(|_| request.text() == "0"));
+    for (name, concurrency, records) in [("untried", 48, 1..49), ("tried", 200, 0..1)] {
+        caller.append(name, numbered(records)).await;
+        let settings = json!({"concurrency": concurrency, "timeout": "10m"});
+        caller
+            .subscribe(name, &receiver, settings)
+            .await
+            .expect(201);
+    }
+    receiver.wait("/untried", 48).await;
+    caller
+        .subscription_with("tried", "/delivered", json!(1))
+        .await;
+    caller.append("tried", numbered(1..201)).await;
+    receiver.wait("/tried", 201).await;
+
+    let healthy = Receiver::start(|_| status(200));
+    caller.append("new", numbered(0..20)).await;
+    let created = caller.subscribe("new", &healthy, json!({})).await;
+    created.expect(201);
+    healthy.wait("/new", 20).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn hanging_endpoints_leave_descriptors_to_the_logs_and_to_other_subscriptions() {
     let dir = tempfile::tempdir().unwrap();
-    let mut limited = Command::new("sh");
-    limited.args(["-c", r#"ulimit -n 512 && exec "$0" start "$@""#, BINARY]);
-    limited.env("PILGRIMAGE_STATE_DIR", dir.path().join("state"));
-    let node = Node::start_as(limited, &dir.path().join("data"), "127.0.0.1:0").await;
+    let node = start_with_few_descriptors(dir.path(), &[]).await;
     let caller = Caller::anonymous(&node);
     let (hanging, healthy) = (Receiver::start(|_| None), Receiver::start(|_| status(200)));
     caller.append("t", numbered(0..256)).await;

@@ -6,6 +6,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use super::path;
+use super::sharing::start_with_few_descriptors;
 use crate::support::caller::Caller;
 use crate::support::receiver::{Receiver, status};
 use crate::support::{Node, PATIENCE, wait_until};
@@ -211,7 +212,7 @@ async fn long_response_headers_are_bounded_and_hold_up_no_short_response() {
 #[tokio::test(flavor = "multi_thread")]
 async fn one_slow_response_does_not_put_an_endpoint_behind_those_that_hang() {
     let dir = tempfile::tempdir().unwrap();
-    let node = Node::start_in(&dir.path().join("data"), &["--memory-limit", "192MiB"]).await;
+    let node = start_with_few_descriptors(dir.path(), &["--memory-limit", "192MiB"]).await;
     let caller = Caller::anonymous(&node);
     caller.topic("t", &["first", "second"]).await;
     let listener = listen(&caller, "t").await;

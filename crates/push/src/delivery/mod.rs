@@ -26,7 +26,7 @@ use pilgrimage_core::types::GroupName;
 use pilgrimage_messaging::queues::routing::Router;
 
 /// How often the assignments are checked for what wakes no watcher: expired API keys and encryption. Idle
-/// connections are closed as often.
+/// connections are closed, and free memory is measured, as often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the queues of deleted subscriptions, and filters that are no longer needed, are looked for.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
@@ -132,6 +132,7 @@ async fn supervise(subscriptions: &Arc<Subscriptions>, tasks: &Tasks, stop: &Can
     loop {
         changes.mark_unchanged();
         subscriptions.sender.close_expired_connections();
+        subscriptions.sender.capacity.measure_free_memory();
         let assigned = subscriptions.assignments(&mut definitions);
         let mut is_changed = false;
         running.retain(|queue, task| {

@@ -333,7 +333,8 @@ impl Runner {
                 self.permit.postpone();
                 return None;
             }
-            let need = self.endpoint.need(self.conduct.lane(elapsed), delivery);
+            let lane = self.conduct.lane(elapsed);
+            let need = self.endpoint.need(lane, self.standing(now), delivery);
             if !self.permit.request(&self.endpoint, need, now) || self.awaits_scan(now) {
                 return None;
             }

@@ -1,18 +1,20 @@
 //! The parts of the node's account that deliveries use, and how a request gets its shares of them.
 //!
-//! Waits have one order: lane, connection, buffers, request, and then lookups or the node's reads. A request that has
-//! the share for a long response waits only for the endpoint, or for the rest of its request.
+//! Waits have one order: lane or loan, connection, buffers, request, and then lookups or the node's reads. A request
+//! that has the share for a long response waits only for the endpoint, or for the rest of its request.
 
 use std::pin::pin;
 
 use futures_util::poll;
 
 use super::connector::Stream;
+use super::loans::{Loan, Loans, most_lent};
 use super::pool::Pool;
-use super::standing::Lane;
+use super::standing::{Lane, Standing};
 use super::target::Target;
 use pilgrimage_messaging::budget::{Budget, Budgets, Exhausted, Holder, Part, Share, Unit};
 use pilgrimage_storage::descriptors::Descriptors;
+use pilgrimage_storage::platform::anonymous_memory;
 
 const KIB: usize = 1024;
 /// The memory of an idle connection.
@@ -30,6 +32,8 @@ const RESPONSE_HEAD_BYTES: usize = 64 * KIB;
 const UNLIMITED_RESPONSE_HEAD_BYTES: usize = 512 * KIB;
 /// The size of the parts for records, requests and responses without a memory limit.
 const UNLIMITED_BYTES: usize = 1024 * 1024 * KIB;
+/// The smallest part for loans. A budget caps each share by its size, so a smaller one would charge too little.
+const LOANS_MIN_BYTES: usize = 1024 * KIB;
 /// Lookups at once. Each takes one of the blocking threads, which the logs need too.
 const LOOKUPS: usize = 64;
 /// No caller sees it, because deliveries wait.
@@ -39,6 +43,8 @@ pub(super) const EXHAUSTED: Exhausted = Exhausted::Responses;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Need {
     pub(crate) lane: Lane,
+    /// Decides what it may borrow if that lane is full.
+    pub(crate) standing: Standing,
     /// The memory of its URL and headers, which its connection keeps until the response.
     pub(crate) head: usize,
     /// That, and the memory of its records and of its body.
@@ -48,7 +54,9 @@ pub(crate) struct Need {
 impl Need {
     /// Whether a permit for this need serves for the other.
     pub(crate) fn covers(self, other: Self) -> bool {
-        self.lane == other.lane && other.head <= self.head && other.bytes <= self.bytes
+        (self.lane, self.standing) == (other.lane, other.standing)
+            && other.head <= self.head
+            && other.bytes <= self.bytes
     }
 }
 
@@ -108,6 +116,8 @@ pub(crate) struct Capacity {
     buffers: Budget,
     /// Divide the connections of requests in flight, in the order of [`Lane::ALL`]. They count bytes of `buffers`.
     lanes: [Budget; Lane::ALL.len()],
+    /// For connections beyond the lanes. None if descriptors are scarcer than memory.
+    loans: Option<Loans>,
     /// Name lookups, and second sockets that race the first to a host.
     pub(super) lookups: Halved,
     /// Requests that are being rendered and written.
@@ -144,10 +154,18 @@ impl Capacity {
         let connections = counted("push_connections", descriptors - lookups);
         let largest = connections.size() * (TLS_BYTES + EXCHANGE_BYTES + UNSENT_BYTES);
         let buffers = memory("push_buffers", 6, largest);
+        let loans = budgets.plan.limit().and_then(|limit| {
+            // Even with the smallest requests, loans take no descriptor that a lane could use.
+            let usable = connections.size() * (PLAIN_BYTES + EXCHANGE_BYTES);
+            let size = most_lent(limit).min(usable.saturating_sub(buffers.size()));
+            let part = Part::memory("push_loans", EXHAUSTED);
+            (LOANS_MIN_BYTES <= size).then(|| Loans::new(budgets.account.open(part, size), limit))
+        });
         Self {
             lanes: Lane::ALL.map(|lane| Budget::counted(lane.part_of(buffers.size()), EXHAUSTED)),
             connections,
             buffers,
+            loans,
             lookups: Halved::new(counted("push_lookups", lookups)),
             requests: Halved::new(memory("push_requests", 5, UNLIMITED_BYTES)),
             responses: memory("push_responses", 1, UNLIMITED_BYTES),
@@ -164,16 +182,30 @@ impl Capacity {
         self.records.of(holder)
     }
 
+    /// Measures whether the node has memory to lend.
+    pub(crate) fn measure_free_memory(&self) {
+        if let Some(loans) = &self.loans {
+            loans.on_measured(anonymous_memory());
+        }
+    }
+
     /// Waits for the turn of a request. Idle connections are closed to make room for it.
     pub(super) async fn permit(&self, target: &Target, need: Need, idle: &Pool) -> Permit {
         let unsent = need.head + (need.bytes - need.head).min(UNSENT_BYTES);
         let bytes = connection_bytes(target) + EXCHANGE_BYTES + unsent;
         // With this weight, a lane holds no more than its part of the descriptors either.
         let weight = bytes.max(self.buffers.size() / self.connections.size());
-        let lane = self.enter(need.lane, &target.by_origin, weight).await;
+        let (lane, borrowed) = tokio::select! {
+            biased;
+            lane = self.enter(need.lane, &target.by_origin, weight) => (lane, None),
+            Some(loan) = self.loan(target, need.standing, bytes) => (loan.untried, Some(loan.memory)),
+        };
         let slot = Slot {
             _descriptor: take_evicting(self.connections.of(&target.holder), 1, idle).await,
-            buffers: take_evicting(self.buffers.of(&target.holder), bytes, idle).await,
+            buffers: match borrowed {
+                Some(memory) => memory,
+                None => take_evicting(self.buffers.of(&target.holder), bytes, idle).await,
+            },
         };
         Permit {
             need,
@@ -191,6 +223,11 @@ impl Capacity {
             return share;
         }
         own.take(weight).await
+    }
+
+    async fn loan(&self, target: &Target, standing: Standing, bytes: usize) -> Option<Loan> {
+        let loans = self.loans.as_ref()?;
+        loans.take(&target.by_origin, standing, bytes).await
     }
 
     /// Keeps a connection for the next request, unless others need its shares.

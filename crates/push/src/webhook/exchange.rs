@@ -134,11 +134,15 @@ impl<'a, S: Source> Exchange<'a, S> {
     }
 
     async fn render_again(&mut self) -> Result<(Rendered, Portion), Failure> {
-        let (began, Need { lane, head, bytes }) = (Instant::now(), self.need);
-        let mut share = self.capacity.requests.take(self.target, lane, bytes).await;
+        let (began, need) = (Instant::now(), self.need);
+        let mut share = self
+            .capacity
+            .requests
+            .take(self.target, need.lane, need.bytes)
+            .await;
         let rendered = self.source.render().await;
         let rendered = rendered.filter(|it| it.body.len() == self.length);
-        share.shrink(head + self.length);
+        share.shrink(need.head + self.length);
         self.deadline += began.elapsed();
         self.stalls_at = Instant::now() + STALL_INTERVAL;
         Ok((rendered.ok_or(Failure::Unreadable)?, share))

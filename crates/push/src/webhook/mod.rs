@@ -7,6 +7,7 @@ mod client;
 mod connector;
 pub(crate) mod exchange;
 pub(crate) mod lineup;
+mod loans;
 pub(crate) mod pacing;
 mod pool;
 pub(crate) mod secrets;
