@@ -28,6 +28,7 @@ use std::sync::Arc;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use self::assignment::{Assignment, Definitions};
 pub use self::delivery::run;
@@ -78,6 +79,8 @@ pub struct Subscriptions {
     activities: ArcSwap<Activities>,
     /// Set while this node runs subscriptions.
     router: ArcSwapOption<Router>,
+    /// The time by which all runners align their renewals.
+    started: Instant,
 }
 
 impl Subscriptions {
@@ -108,6 +111,7 @@ impl Subscriptions {
             editing: Semaphore::new(1),
             activities: ArcSwap::default(),
             router: ArcSwapOption::empty(),
+            started: Instant::now(),
         })
     }
 }

@@ -92,6 +92,34 @@ impl Queue {
         (answers, changes)
     }
 
+    /// Applies the requests if each renews a lock by its stored length, and returns whether it has. There is nothing
+    /// to store, because a new coordinator grants that length again. The caller must then confirm that it still leads.
+    pub fn renew_in_memory(
+        &mut self,
+        requests: &[(Token, Action)],
+        now: u64,
+        wall: Timestamp,
+    ) -> bool {
+        let repeated = |(token, action): &(Token, Action)| {
+            let step = self.judge(token, action, wall).ok()??;
+            let stage = self.share(token.slot)?.open.get(&token.offset)?.stage;
+            let is_stored =
+                matches!(stage, Stage::Leased { lock_ms, .. } if step == Step::Renewed(lock_ms));
+            is_stored.then_some((token.slot, step, token.offset))
+        };
+        let Some(steps) = requests.iter().map(repeated).collect::<Option<Vec<_>>>() else {
+            return false;
+        };
+        // Not through the fold, which also applies limits to the stored state.
+        for (slot, step, offset) in steps {
+            if let Some(mut bench) = self.bench(slot) {
+                bench.take(&step, offset..offset + 1, now);
+                bench.settle();
+            }
+        }
+        true
+    }
+
     /// How many of these requests would change nothing now: because the lock is lost, because the
     /// same was said before, or because they differ from another one for the same message.
     pub fn refused(&self, requests: &[(Token, Action)], wall: Timestamp) -> usize {

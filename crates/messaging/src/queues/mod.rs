@@ -354,6 +354,11 @@ question!(
         // Whoever waits has found nothing: what is free now was given back, stood behind one of its
         // key, or had no room.
         let had = queue.has_messages(now, wall);
+        // A subscription renews its locks for as long as its endpoint hangs. Workers' renewals are stored, because
+        // their locks may be too short to wait for a confirmation while there is no controller.
+        if !is_shared(&asked.queue) && queue.renew_in_memory(&asked.actions, now, wall) {
+            return Ok(vec![Ok(()); asked.actions.len()]);
+        }
         let (answers, changes) = queue.acknowledge(&asked.actions, now, wall);
         let stirs = !had && queue.has_messages(now, wall);
         // Who copies dead letters waits, too.

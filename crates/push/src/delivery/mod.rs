@@ -6,6 +6,7 @@ mod attempts;
 mod batching;
 mod holding;
 mod next_permit;
+mod renewal;
 mod runner;
 
 use std::collections::BTreeMap;

@@ -23,6 +23,7 @@ use super::attempts::Attempts;
 use super::batching::Batching;
 use super::holding::Holding;
 use super::next_permit::NextPermit;
+use super::renewal::{RENEW_BELOW, next_renewal};
 use crate::history::{QueueId, Recorder};
 use crate::pending::{Delivery, Pending};
 use crate::webhook::backoff;
@@ -42,9 +43,6 @@ use pilgrimage_messaging::gate::Metering;
 use pilgrimage_messaging::queues::feed::Feed;
 use pilgrimage_messaging::queues::latest::State;
 
-/// How often locks are checked, and how little may be left of one before it is renewed.
-const RENEW_INTERVAL: Duration = Duration::from_secs(1);
-const RENEW_BELOW: Duration = Duration::from_secs(4);
 /// How long requests in flight may take to end when the runner stops.
 const STOP_GRACE: Duration = Duration::from_secs(1);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -83,8 +81,10 @@ pub(super) struct Runner {
     permit: NextPermit,
     batching: Batching,
     attempts: Attempts,
-    /// When waiting records are next checked against `give_up_after`.
+    /// From when on a runner that is awake checks its waiting records again.
     give_up_at: Instant,
+    /// Until when it need not wake for that check. None if the lineup has changed since the last one.
+    quiet_until: Option<Instant>,
     /// When waiting records were last known not to be replaced; none during a scan.
     scanned_at: Option<Instant>,
     work: FuturesUnordered<BoxFuture<'static, Event>>,
@@ -157,6 +157,7 @@ impl Runner {
             permit: NextPermit::Unwanted,
             attempts: Attempts::new(is_down),
             give_up_at: now,
+            quiet_until: None,
             scanned_at: Some(now),
             batching: Batching::new(settings.batch as usize),
             work: FuturesUnordered::new(),
@@ -185,6 +186,7 @@ impl Runner {
 
     /// Delivers until `stop`, or until the subscription has to pause for the reason that it returns.
     pub(super) async fn run(&mut self, stop: &CancellationToken) -> Option<&'static str> {
+        let mut activity = self.activity.subscribe();
         while self.pause_reason.is_none() && !stop.is_cancelled() {
             let now = Instant::now();
             // A successful test has ended the outage.
@@ -205,11 +207,13 @@ impl Runner {
             let is_idle = !self.may_have_more && 0 < self.wanted(now);
             let feed = self.feed.as_mut().filter(|_| is_idle);
             let changed = OptionFuture::from(feed.map(Feed::changed));
+            let is_up = async { activity.wait_for(|it| !it.is_probing).await.is_ok() };
             let event = tokio::select! {
                 () = stop.cancelled() => break,
                 Some(event) = self.work.next() => Some(event),
                 Some(()) = changed => None,
                 Some(()) = self.permit.granted() => continue,
+                true = is_up, if self.pacing.is_probing() => continue,
                 Some(()) = timer => continue,
             };
             match event {
@@ -356,7 +360,8 @@ impl Runner {
             return;
         }
         if self.renew_at <= now {
-            self.renew_at = now + RENEW_INTERVAL;
+            let started = self.subscriptions.started;
+            self.renew_at = started + next_renewal(now - started);
             let lock_ms = LOCK.as_millis() as u32;
             let ending = self
                 .locks
@@ -392,6 +397,7 @@ impl Runner {
                 }
             }
             Event::Responded(endpoint, delivery, sent, outcome, attempt) => {
+                self.quiet_until = None;
                 if let Some((recorder, queue)) = &self.recorder {
                     recorder.keep(*queue, &attempt, &delivery.messages);
                 }
@@ -402,20 +408,22 @@ impl Runner {
                 self.report(attempt);
             }
             Event::Unsent(delivery, sent) => {
+                self.quiet_until = None;
                 self.send_again(delivery, sent, now);
                 self.end_waiting(|it| it.is_gone().then_some(GONE));
             }
             Event::Acknowledged(actions, began, Ok(results)) => {
-                // An accepted message frees the next of its key, and a released one sets a timer.
-                (self.acknowledging_since, self.may_have_more) = (None, true);
-                self.is_failing = false;
+                (self.acknowledging_since, self.is_failing) = (None, false);
                 for ((token, action), result) in actions.into_iter().zip(results) {
+                    let is_renewal = matches!(action, Action::Renew { .. });
+                    // An accepted message frees the next of its key, and a released one sets a timer.
+                    self.may_have_more |= !is_renewal || result.is_err();
                     if matches!(action, Action::Accept | Action::Reject { .. }) {
                         self.attempts.forget(token);
                     }
                     if result.is_err() {
                         self.locks.remove(&token);
-                    } else if matches!(action, Action::Renew { .. }) && self.changed_at <= began {
+                    } else if is_renewal && self.changed_at <= began {
                         self.locks
                             .entry(token)
                             .and_modify(|end| *end = began + LOCK);
@@ -425,7 +433,7 @@ impl Runner {
             Event::Acknowledged(mut actions, _, Err(error)) => {
                 actions.retain(|(_, action)| !matches!(action, Action::Renew { .. }));
                 self.actions.append(&mut actions);
-                self.acknowledging_since = None;
+                (self.acknowledging_since, self.renew_at) = (None, now);
                 self.queue_failed(&error, now);
             }
         }

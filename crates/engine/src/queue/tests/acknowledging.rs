@@ -42,6 +42,46 @@ fn only_the_latest_token_counts() {
 }
 
 #[test]
+fn a_renewal_by_the_stored_length_stores_nothing_and_outlasts_a_takeover() {
+    for is_taken_over in [false, true] {
+        let mut bed = Bed::with(settings(), 1);
+        let renewal = (bed.take(1)[0].token, Action::Renew { lock_ms: 30_000 });
+        let stored = durable(&bed.queue);
+        assert!(bed.queue.renew_in_memory(&[renewal], 20_000, bed.wall));
+        assert_eq!(durable(&bed.queue), stored);
+        if is_taken_over {
+            bed.queue = bed.queue.stored();
+            bed.queue.resume(20_000, bed.wall);
+        }
+        bed.now = 49_999;
+        assert_eq!(bed.taken(1), []);
+        bed.now = 51_000;
+        assert_eq!(bed.taken(1), [(0, 2)]);
+    }
+}
+
+#[test]
+fn nothing_is_renewed_in_memory_if_a_request_is_void_or_has_to_be_stored() {
+    let mut bed = Bed::with(settings(), 2);
+    let (leases, renew) = (bed.take(2), |lock_ms| Action::Renew { lock_ms });
+    let (first, second) = (leases[0].token, leases[1].token);
+    let void = Token {
+        attempt: 2,
+        ..second
+    };
+    for other in [
+        (second, renew(30_001)),
+        (second, Action::Accept),
+        (void, renew(30_000)),
+    ] {
+        let requests = [(first, renew(30_000)), other];
+        assert!(!bed.queue.renew_in_memory(&requests, 20_000, bed.wall));
+    }
+    bed.now = 31_000;
+    assert_eq!(bed.taken(2), [(0, 2), (1, 2)]);
+}
+
+#[test]
 fn requests_of_one_batch_are_taken_in_turn() {
     let mut bed = Bed::with(settings(), 3);
     let token: Vec<Token> = bed.take(3).iter().map(|lease| lease.token).collect();

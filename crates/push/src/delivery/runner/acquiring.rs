@@ -189,11 +189,14 @@ impl Runner {
         let delivery = Delivery::new(messages, cache);
         self.held_bytes += delivery.size();
         self.lineup.push((delivery, history));
+        self.quiet_until = None;
     }
 
     /// Frees the records that wait for an endpoint which is not taking them, unless they are few and memory is ample.
     pub(super) fn unload_stalled(&mut self, now: Instant) {
         if self.standing(now) == Standing::Prompt && now < self.sent_at + STALL_INTERVAL {
+            // It may stall by the next check.
+            self.quiet_until = None;
             return;
         }
         let mut cached = 0;

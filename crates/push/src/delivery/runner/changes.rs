@@ -54,6 +54,7 @@ impl Runner {
         self.locks.values_mut().for_each(|end| *end = now);
         (self.changed_at, self.renew_at, self.send_at) = (now, now, now);
         (self.is_changing, self.is_feed_outdated) = (false, true);
+        self.quiet_until = None;
     }
 
     /// Whether a failure is that of a server or a URL that the subscription may have left since the request began.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Event, Runner};
+use crate::LOCK;
 use crate::pending::Pending;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::Timestamp;
@@ -64,19 +65,31 @@ impl Runner {
         }
     }
 
+    fn has_waiting(&self) -> bool {
+        0 < self.lineup.untried() + self.lineup.held()
+    }
+
+    /// When to wake for [`give_up`](Self::give_up). Trimmed records need no timer, because that runs before each
+    /// request and each renewal anyway.
     pub(super) fn give_up_timer(&self) -> Option<Instant> {
-        (0 < self.lineup.untried() + self.lineup.held()).then_some(self.give_up_at)
+        let at = self.quiet_until.unwrap_or(self.give_up_at);
+        self.has_waiting().then_some(at.max(self.give_up_at))
     }
 
     /// Ends overdue and trimmed records, if it is time for that. Returns whether it was.
     pub(super) fn give_up(&mut self, now: Instant) -> bool {
-        let is_due = self.give_up_timer().is_some_and(|at| at <= now);
+        let is_due = self.has_waiting() && self.give_up_at <= now;
         if is_due {
             self.give_up_at = now + GIVE_UP_INTERVAL;
             let (node, overdue) = (self.subscriptions.node.clone(), self.overdue());
             // Every subscription in an outage does this for all its records, and a lookup is costly.
             let mut starts = BTreeMap::new();
+            let (after, wall) = (self.definition.settings.give_up_after_ms, node.now());
+            let mut quiet = LOCK;
             self.end_waiting(|pending| {
+                if let Some(after) = after {
+                    quiet = quiet.min(Duration::from_millis(millis_left(pending, after, wall)));
+                }
                 let it = &pending.message;
                 let start = starts.entry((pending.topic, it.partition));
                 let start = start.or_insert_with(|| node.committed_start(&it.topic, it.partition));
@@ -85,6 +98,7 @@ impl Runner {
                     false => overdue(pending),
                 }
             });
+            self.quiet_until = Some(now + quiet);
         }
         is_due
     }
