@@ -98,12 +98,34 @@ fn status_bytes(field: &str) -> u64 {
     kib.unwrap_or(0) * 1024
 }
 
-/// The lowest memory limit of this process's cgroup and those above it; none on macOS. Blocking.
+/// The lowest hard memory limit of this process's cgroup and its visible ancestors; none on macOS. Blocking.
 pub fn cgroup_memory_limit() -> Option<u64> {
     memory_limit_below(
         Path::new("/sys/fs/cgroup"),
         &fs::read_to_string("/proc/self/cgroup").ok()?,
     )
+}
+
+/// Likewise the lowest `memory.high`, above which version 2 throttles a process instead of killing it.
+pub fn cgroup_memory_high() -> Option<u64> {
+    memory_high_below(
+        Path::new("/sys/fs/cgroup"),
+        &fs::read_to_string("/proc/self/cgroup").ok()?,
+    )
+}
+
+/// A cgroup and its ancestors. There are none if it is outside the namespace, whose limits then do not apply.
+fn visible_cgroups(path: &str) -> impl Iterator<Item = &Path> {
+    let is_inside = !Path::new(path).starts_with("..");
+    Path::new(path).ancestors().filter(move |_| is_inside)
+}
+
+fn memory_high_below(root: &Path, cgroups: &str) -> Option<u64> {
+    let path = cgroups.lines().find_map(|line| line.strip_prefix("0::/"))?;
+    visible_cgroups(path)
+        .filter_map(|group| fs::read_to_string(root.join(group).join("memory.high")).ok())
+        .filter_map(|text| text.trim().parse::<u64>().ok())
+        .min()
 }
 
 /// A container may have its own cgroup mounted at `root`, whatever path `cgroups` gives.
@@ -116,7 +138,7 @@ fn memory_limit_below(root: &Path, cgroups: &str) -> Option<u64> {
             _ => return None,
         };
         let read = |group, file| fs::read_to_string(root.join(group).join(file)).ok();
-        let limits = Path::new(path).ancestors().flat_map(|group| {
+        let limits = visible_cgroups(path).flat_map(|group| {
             // In version 1, only this line shows the limits of the groups above a container's own.
             let inherited = read(group, "memory.stat").and_then(|stat| {
                 let mut lines = stat.lines();
@@ -208,6 +230,31 @@ mod tests {
         let stat = "cache 1\nhierarchical_memory_limit 200\nhierarchical_memsw_limit 100\n";
         write("memory/memory.stat", stat);
         assert_eq!(limit("4:memory:/docker/1\n"), Some(200));
+    }
+
+    #[test]
+    fn both_limits_of_version_2_apply_to_the_descendants_in_a_namespace() {
+        let root = tempfile::tempdir().unwrap();
+        let root = root.path();
+        for (group, max, high) in [
+            ("", "900", "max"),
+            ("a", "max", "400"),
+            ("a/b", "800", "600"),
+        ] {
+            let group = root.join(group);
+            fs::create_dir_all(&group).unwrap();
+            fs::write(group.join("memory.max"), format!("{max}\n")).unwrap();
+            fs::write(group.join("memory.high"), format!("{high}\n")).unwrap();
+        }
+        for (cgroups, max, high) in [
+            ("0::/\n", Some(900), None),
+            ("0::/a/b\n", Some(800), Some(400)),
+            ("1:cpu:/\n0::/a/no-controller\n", Some(900), Some(400)),
+            ("0::/../sibling\n", None, None),
+        ] {
+            assert_eq!(memory_limit_below(root, cgroups), max, "{cgroups}");
+            assert_eq!(memory_high_below(root, cgroups), high, "{cgroups}");
+        }
     }
 
     #[test]
