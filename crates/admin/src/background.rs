@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use crate::{
     Admin, consumer_health, history, load, memory, pressure, publish_gauges, reassign, restore,
 };
-use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tasks::{boxed, bulk};
 use pilgrimage_core::types::{Partition, TopicName};
 
 /// Starts them. The controller sends the partitions that need an election by policy to `leaderless`.
@@ -34,6 +34,7 @@ pub async fn start(
         stop.run_until_cancelled(bounding).await;
     });
     if let Some(limit) = process_memory_limit {
+        bulk::fit_to(limit);
         let watching = pressure::run(Arc::downgrade(&admin.messaging), limit);
         let stop = tasks.stopping();
         tasks.spawn("memory", async move {

@@ -3,6 +3,7 @@
 //! Everything that runs beside the request that started it is spawned here: so that a panic is
 //! reported by name, and so that shutdown waits for the task instead of cutting it off.
 
+pub mod bulk;
 #[cfg(debug_assertions)]
 mod injection;
 pub mod member;

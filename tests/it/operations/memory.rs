@@ -38,6 +38,30 @@ async fn is_served(request: reqwest::RequestBuilder) -> bool {
     response.status() == 200
 }
 
+/// The allocator keeps memory for each thread that has read or converted batches.
+#[tokio::test]
+async fn few_threads_handle_the_batches_of_many_clients() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = ["--memory-limit", "192MiB", "--kafka-listen", "0"];
+    let node = Node::start_in(&dir.path().join("data"), &flags).await;
+    let http = Caller::anonymous(&node);
+    let (address, value) = (kafka_address(&http).await, "x".repeat(300_000));
+    http.topic("t", &[]).await;
+    let clients = (0..24).map(async |_| {
+        let mut kafka = Connection::open(&address).await;
+        kafka.produce("t", batch(None, &[text(&value)])).await;
+        kafka.fetch("t", 0).await;
+        let threads = std::fs::read_dir(format!("/proc/{}/task", node.pid())).unwrap();
+        let names = threads
+            .flatten()
+            .flat_map(|it| std::fs::read_to_string(it.path().join("comm")));
+        names.filter(|name| name == "bulk\n").count()
+    });
+    let most = join_all(clients).await.into_iter().max().unwrap();
+    // One may just be ending.
+    assert!((1..=5).contains(&most), "{most}");
+}
+
 #[tokio::test]
 async fn two_hundred_large_writers_readers_and_workers_fit_256_mib() {
     let dir = tempfile::tempdir().unwrap();

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use crate::AdmittedApp;
 use crate::error::ApiError;
 use pilgrimage_core::record::{BatchError, kafka, split_batches};
+use pilgrimage_core::tasks::bulk;
 use pilgrimage_core::types::Code;
 
 /// Converts the batches that have a Kafka payload. They stay compressed, so their size hardly changes, but the caller's
@@ -26,7 +27,7 @@ pub(crate) async fn native(app: &AdmittedApp, batches: Bytes) -> Result<Bytes, A
         }
         Ok::<_, BatchError>(Bytes::from(converted))
     };
-    match tokio::task::spawn_blocking(convert).await {
+    match bulk::spawn(convert).await {
         Ok(converted) => {
             converted.map_err(|error| ApiError::new(Code::Internal, error.to_string()))
         }

@@ -19,6 +19,7 @@ use pilgrimage_broker::{Acks, LedPartition, Once, OrderedAppend};
 use pilgrimage_core::auth::{Operation, Scope};
 use pilgrimage_core::record::kafka::{Payload, from_kafka};
 use pilgrimage_core::record::{Batch, Fingerprint, Producer, TransactionKey};
+use pilgrimage_core::tasks::bulk;
 use pilgrimage_core::types::{Code, TimestampType, limits};
 use pilgrimage_kafka_wire::messages::{
     InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
@@ -385,7 +386,7 @@ fn sequence(producer: wire::Producer) -> Result<Once, Failure> {
 async fn on_blocking_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Failure> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = bulk::spawn(work).await;
     done.map_err(|error| Failure::new(ErrorCode::REQUEST_TIMED_OUT, error))
 }
 

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::Reader;
 use pilgrimage_core::record::{Header, cut_at};
-use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tasks::{boxed, bulk};
 use pilgrimage_core::types::{Capability, Offset};
 use pilgrimage_node::partition::PartitionHandle;
 use pilgrimage_storage::ReadError;
@@ -80,7 +80,7 @@ impl Reader {
             return Ok(batches);
         }
         let turn = self.decompression().take(first.unpacked_len as usize).await;
-        let cut = tokio::task::spawn_blocking(move || {
+        let cut = bulk::spawn(move || {
             let _turn = turn;
             cut_at(batches, start)
         });

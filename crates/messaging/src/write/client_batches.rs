@@ -12,7 +12,7 @@ use crate::ProduceError;
 use pilgrimage_core::record::{
     Batch, Codec, Fingerprint, Key, hash_key, largest_compressed_in, partition_for_key,
 };
-use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tasks::{boxed, bulk};
 use pilgrimage_core::types::{
     Compression, Partition, Timestamp, TopicName, TopicPartition, TopicSettings, limits,
 };
@@ -142,7 +142,7 @@ impl Writer {
                 let _turn = turn;
                 prepared(batches, found.as_deref(), &settings, key, now, compress)
             };
-            match tokio::task::spawn_blocking(prepare).await {
+            match bulk::spawn(prepare).await {
                 Ok(batches) => batches?,
                 Err(_) => return Err(TopicError::Closing.into()),
             }

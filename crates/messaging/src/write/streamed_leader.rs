@@ -19,6 +19,7 @@ use super::{AppendFailed, Writer, batching, forward, owned};
 use crate::budget::Share;
 use pilgrimage_cluster::Body;
 use pilgrimage_core::record::{BatchBuilder, Extension, Outline, Producer};
+use pilgrimage_core::tasks::bulk;
 use pilgrimage_core::types::{Acks, Offset, Partition, TopicId, TopicName};
 use pilgrimage_node::node::rpc::{Messages, body, frame};
 use pilgrimage_node::node::{RouteError, Topic, UnknownPartition};
@@ -202,7 +203,7 @@ impl Writer {
             let build = move || builder.build(codec, ending.producer);
             let batch = match is_small {
                 true => build(),
-                false => tokio::task::spawn_blocking(build).await.ok().flatten(),
+                false => bulk::spawn(build).await.ok().flatten(),
             };
             let batch = batch.ok_or_else(|| AppendError::Write {
                 partition: topic.name_of(partition),

@@ -18,6 +18,7 @@ use pilgrimage_core::replication::pipeline::Link;
 use pilgrimage_core::replication::{
     AlterAnswer, Fetch, FetchAnswer, LogPosition, PartitionView, TrimmedOn,
 };
+use pilgrimage_core::tasks::bulk;
 use pilgrimage_core::types::{
     Acks, Cutoff, Incarnation, LeaderEpoch, NodeId, Offset, Timestamp, TopicPartition, limits,
 };
@@ -419,7 +420,7 @@ impl PartitionHandle {
             return self.shared.reader.read(from, max_bytes);
         }
         let reader = self.shared.reader.clone();
-        let read = tokio::task::spawn_blocking(move || reader.read(from, max_bytes)).await;
+        let read = bulk::spawn(move || reader.read(from, max_bytes)).await;
         read.unwrap_or(Err(ReadError::Closed))
     }
 

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::PartitionHandle;
 use super::cold::in_time;
+use pilgrimage_core::tasks::bulk;
 use pilgrimage_core::transaction::without_markers;
 use pilgrimage_core::types::Offset;
 use pilgrimage_storage::ReadError;
@@ -19,8 +20,7 @@ impl PartitionHandle {
         self.check_not_trimmed(from)?;
         if !self.prefers_store(from) {
             let reader = self.reader().clone();
-            let read =
-                tokio::task::spawn_blocking(move || reader.read_uncommitted(from, max_bytes));
+            let read = bulk::spawn(move || reader.read_uncommitted(from, max_bytes));
             match read.await.unwrap_or(Err(ReadError::Closed)) {
                 Err(ReadError::Trimmed { .. }) => {}
                 read => return read,

@@ -40,6 +40,7 @@ use pilgrimage_broker::budget::{
 use pilgrimage_broker::{LedPartition, LocalTopic};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::largest_compressed;
+use pilgrimage_core::tasks::bulk;
 use pilgrimage_core::types::{Capability, NodeId, Offset, Partition, TopicId};
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::{
@@ -495,7 +496,7 @@ impl Cursor {
             return excerpt.write(&mut self.batches, total.converted);
         }
         let (mut batches, cache) = (std::mem::take(&mut self.batches), total.converted.clone());
-        let write = tokio::task::spawn_blocking(move || {
+        let write = bulk::spawn(move || {
             let _turn = turn;
             (excerpt.write(&mut batches, &cache), batches)
         });
