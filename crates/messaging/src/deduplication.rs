@@ -22,6 +22,8 @@ const EVICTION_TIMEOUT: Duration = Duration::from_secs(1);
 const CONCURRENT_EVICTIONS: usize = 8;
 /// An eviction frees one of so many parts of the memory, so that it is rare.
 const FREED_PARTS: usize = 32;
+/// What each log keeps if possible: some dozens of keys, with which an interrupted redrive is resumed however late.
+const SPARED_BYTES: usize = 5 * 1024;
 /// How far the clock of another leader may be ahead.
 const CLOCK_TOLERANCE_MS: i64 = 60_000;
 
@@ -67,6 +69,7 @@ impl Evictor {
     async fn run(&self) {
         let (gauge, objects, mut charged) = (self.memory.gauge(), &self.coordinators.objects, 0);
         loop {
+            self.memory.set_time(self.node.now());
             let ended = objects.ended_transactions().into_iter();
             let transactions: Tables = ended.map(|(at, it)| (Owner::Coordinator(at), it)).collect();
             gauge.exchange(charged, bytes_of(&transactions));
@@ -99,8 +102,12 @@ impl Evictor {
             (Kind::Producers, producers),
             (Kind::Transactions, transactions),
         ];
-        kinds.sort_by_key(|(_, tables)| bytes_of(tables));
         let used: usize = kinds.iter().map(|(_, tables)| bytes_of(tables)).sum();
+        let spared = SPARED_BYTES.min(bytes / 2 / logs.len().max(1));
+        for (_, table) in &mut kinds[0].1 {
+            table.bytes = table.bytes.saturating_sub(spared);
+        }
+        kinds.sort_by_key(|(_, tables)| bytes_of(tables));
         let [.., (kind, tables)] = kinds;
         let excess = used.saturating_sub(bytes).min(bytes_of(&tables) / 4);
         let (owners, extents): (Vec<_>, Vec<_>) = tables.into_iter().unzip();

@@ -8,8 +8,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::disk::Disk;
 use super::key_pages::{KeyPages, Slot};
 use pilgrimage_account::{Gauge, Meter};
-use pilgrimage_core::producer::memory::{Extent, Host, Kind, PAGE_BYTES, StoredPage};
+use pilgrimage_core::producer::memory::{Eviction, Extent, Host, Kind, PAGE_BYTES, StoredPage};
 use pilgrimage_core::types::{Partition, Timestamp, TopicId};
+
+/// Clients may still be retrying an entry of this age.
+const RECENT_MS: i64 = 10 * 60_000;
+/// A state of a steady size varies by less than this, because its last page is in memory until it is full.
+const SLACK_BYTES: usize = 4 * PAGE_BYTES;
 
 /// A log.
 pub type LogId = (TopicId, Partition);
@@ -31,6 +36,15 @@ struct Counts {
     /// The keys and the producers of each state.
     states: BTreeMap<StateId, [Extent; 2]>,
     forgotten: BTreeMap<Kind, Timestamp>,
+    now: Timestamp,
+}
+
+impl Counts {
+    /// The size of the log's own state, if this is a further one.
+    fn original_of(&self, id: StateId) -> Option<usize> {
+        let (_, extents) = self.states.range((id.0, 0)..id).next()?;
+        Some(bytes_of(Some(*extents)))
+    }
 }
 
 fn bytes_of(extents: Option<[Extent; 2]>) -> usize {
@@ -55,6 +69,11 @@ impl DeduplicationMemory {
     /// Its part of the node's account.
     pub fn gauge(&self) -> &Gauge {
         &self.gauge
+    }
+
+    /// Sets the time by which entries count as recent.
+    pub fn set_time(&self, now: Timestamp) {
+        self.counts().now = now;
     }
 
     /// The keys and the producers of each log.
@@ -120,23 +139,37 @@ impl Host for StateHost {
         Some(Arc::new(Page(self.0.clone(), slot)))
     }
 
-    /// The node evicts the oldest entries of all logs in the background. Only when that is a quarter behind does a state
-    /// stop growing, unless it is small.
-    fn charge(&self, keys: Extent, producers: Extent) -> usize {
+    /// The node evicts the oldest entries of all logs in the background. Only when that is a quarter behind does a large
+    /// state stop growing, and only at twice the budget does it forget recent entries for that.
+    fn charge(&self, keys: Extent, producers: Extent) -> Option<Eviction> {
         let (gauge, mut counts) = (&self.0.memory.gauge, self.0.memory.counts());
         let before = bytes_of(counts.states.insert(self.0.id, [keys, producers]));
-        gauge.exchange(before, keys.bytes + producers.bytes);
-        if gauge.used() <= gauge.size() / 4 * 5 {
-            return usize::MAX;
-        }
-        let small = (gauge.size() / 8 / counts.states.len()).max(4 * PAGE_BYTES);
-        // Its last page is in memory until it is full, which is no growth.
-        let steady = before.next_multiple_of(4 * PAGE_BYTES);
-        steady.max(small)
+        let bytes = keys.bytes + producers.bytes;
+        gauge.exchange(before, bytes);
+        let through = match gauge.used() {
+            used if used <= gauge.size() / 4 * 5 => return None,
+            used if used <= gauge.size() * 2 => Timestamp(counts.now.0 - RECENT_MS),
+            _ => Timestamp(i64::MAX),
+        };
+        // A copy must have all that its log still knows.
+        let needed = counts
+            .original_of(self.0.id)
+            .unwrap_or(gauge.size() / 8 / counts.states.len());
+        let kept = before
+            .next_multiple_of(SLACK_BYTES)
+            .max(needed + SLACK_BYTES);
+        Some(Eviction {
+            bytes: bytes.checked_sub(kept)?,
+            through,
+            latest_plausible: Timestamp(i64::MAX),
+        })
     }
 
     fn note_forgotten(&self, kind: Kind, through: Timestamp) {
-        self.0.memory.note_forgotten(kind, through);
+        let is_copy = self.0.memory.counts().original_of(self.0.id).is_some();
+        if !is_copy {
+            self.0.memory.note_forgotten(kind, through);
+        }
     }
 
     fn has_failed(&self) -> bool {

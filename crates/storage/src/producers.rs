@@ -277,6 +277,14 @@ impl Shared {
         })
     }
 
+    /// The base offsets of the batches that the state at `to` remembers.
+    pub(super) fn remembered_batches(&self, to: Offset) -> Result<Vec<Offset>, StorageError> {
+        let state = self.fold_producers(to)?;
+        let offsets = state.offsets();
+        memory::check(&state).attempt("read", &self.place.dir)?;
+        Ok(offsets)
+    }
+
     /// The fold of the log up to `to`, where a batch begins or the log ends.
     pub(super) fn fold_producers(&self, to: Offset) -> Result<Producers, StorageError> {
         let segments = self.segments.load_full();

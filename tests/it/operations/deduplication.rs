@@ -39,24 +39,28 @@ async fn the_oldest_keys_of_all_topics_go_first() {
     let (mut node, http) = start(dir.path()).await;
     let (idle, busy) = ("/v1/topics/idle/records", "/v1/topics/busy/records");
     let one = json!([{"value": 1}]);
-    let all = Value::from_iter((0..8).map(|partition| json!({"partition": partition, "value": 1})));
+    let all = Value::from_iter((0..4).map(|partition| json!({"partition": partition, "value": 1})));
     http.create("idle", json!({"partitions": 1})).await;
-    http.create("busy", json!({"partitions": 8})).await;
-    for key in 0..16 {
+    http.create("busy", json!({"partitions": 4})).await;
+    for key in 0..160 {
         assert!(!is_replayed(&http, idle, &one, key).await);
     }
-    for key in 0..400 {
+    for key in 0..640 {
         assert!(!is_replayed(&http, busy, &all, key).await);
     }
     wait_until("the report", || is_reported(&http, "idempotency_keys")).await;
     wait_until("the eviction", || async {
-        !is_replayed(&http, idle, &one, 15).await
+        !is_replayed(&http, idle, &one, 0).await
     })
     .await;
-    assert!(is_replayed(&http, busy, &all, 350).await);
+    assert!(is_replayed(&http, busy, &all, 500).await);
+    assert!(
+        is_replayed(&http, idle, &one, 159).await,
+        "each log keeps a few"
+    );
     node.kill();
     let (_node, http) = start(dir.path()).await;
-    assert!(is_replayed(&http, busy, &all, 350).await);
+    assert!(is_replayed(&http, busy, &all, 500).await);
 }
 
 #[tokio::test]

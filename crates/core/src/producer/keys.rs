@@ -269,7 +269,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::producer::memory::Extent;
+    use crate::producer::memory::{Eviction, Extent, Kind};
     use crate::producer::state::Place;
     use crate::types::{Offset, Timestamp};
 
@@ -288,15 +288,15 @@ mod tests {
             (!page[0].is_multiple_of(5)).then(|| Arc::new(Self(page.to_vec())) as _)
         }
 
-        fn charge(&self, _: Extent, _: Extent) -> usize {
-            usize::MAX
+        fn charge(&self, _: Extent, _: Extent) -> Option<Eviction> {
+            None
         }
 
         fn has_failed(&self) -> bool {
             false
         }
 
-        fn note_forgotten(&self, _: crate::producer::memory::Kind, _: Timestamp) {}
+        fn note_forgotten(&self, _: Kind, _: Timestamp) {}
     }
 
     proptest! {

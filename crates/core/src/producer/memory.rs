@@ -118,8 +118,8 @@ pub trait StoredPage: Debug + Send + Sync + RefUnwindSafe {
 pub trait Host: Debug + Send + Sync + RefUnwindSafe {
     /// Moves a page to disk; none if it has to stay in memory.
     fn store(&self, page: &[u8]) -> Option<Arc<dyn StoredPage>>;
-    /// Notes the size of the state, and returns the most bytes that it may keep.
-    fn charge(&self, keys: Extent, producers: Extent) -> usize;
+    /// Notes the size of the state, and returns what it must forget at once, if anything.
+    fn charge(&self, keys: Extent, producers: Extent) -> Option<Eviction>;
     /// Notes that entries up to this time were forgotten for lack of memory.
     fn note_forgotten(&self, kind: Kind, through: Timestamp);
     /// Whether a page could not be read, so that a known key may have been taken for a new one.
@@ -155,6 +155,19 @@ pub fn has_failed(state: &Producers) -> bool {
         .host
         .as_ref()
         .is_some_and(|it| it.has_failed())
+}
+
+/// The same as a result.
+///
+/// # Errors
+/// If it has failed.
+pub fn check(state: &Producers) -> std::io::Result<()> {
+    match has_failed(state) {
+        true => Err(std::io::Error::other(
+            "a page of idempotency keys cannot be read",
+        )),
+        false => Ok(()),
+    }
 }
 
 /// The same for the verdicts of a draft.
@@ -220,23 +233,13 @@ impl Producers {
             return;
         };
         let (keys, producers) = (self.extent(Kind::Keys), self.extent(Kind::Producers));
-        let bytes = (keys.bytes + producers.bytes).saturating_sub(host.charge(keys, producers));
-        if bytes != 0 {
+        if let Some(eviction) = host.charge(keys, producers) {
             let larger = if keys.bytes < producers.bytes {
                 Kind::Producers
             } else {
                 Kind::Keys
             };
-            let any = Timestamp(i64::MAX);
-            evict(
-                self,
-                larger,
-                Eviction {
-                    bytes,
-                    through: any,
-                    latest_plausible: any,
-                },
-            );
+            evict(self, larger, eviction);
         }
     }
 }

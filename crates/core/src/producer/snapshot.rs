@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use super::keys::Hash;
-use super::memory::{Host, attach, has_failed};
+use super::memory::{Host, attach, check};
 use super::state::{Age, Keyed, Place, Producer, Producers, Recent, WINDOW};
 use crate::types::{Offset, Timestamp, limits};
 
@@ -112,12 +112,8 @@ pub fn write(state: &Producers, output: &mut dyn Write) -> io::Result<()> {
         to.clear();
         put_key(&mut to, &hash, &key);
     }
-    match has_failed(state) {
-        true => Err(io::Error::other(
-            "a page of idempotency keys cannot be read",
-        )),
-        false => output.write_all(&to),
-    }
+    check(state)?;
+    output.write_all(&to)
 }
 
 /// The reverse, into a state that has this host from the start.

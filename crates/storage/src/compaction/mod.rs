@@ -306,7 +306,7 @@ impl Compaction {
             copied,
             end,
             purge_below,
-            marks: self.reader.shared.fold_producers(self.stable)?.offsets(),
+            marks: self.reader.shared.remembered_batches(self.stable)?,
             purged: Offset::ZERO,
             first_tombstone: end,
         };

@@ -116,13 +116,18 @@ fn an_eviction_takes_the_oldest_keys_and_is_reported() {
 fn a_log_with_more_keys_than_fit_opens_with_the_newest() {
     let disk = SimDisk::default();
     drop(filled(&disk));
-    let (mut log, memory) = open(&disk, 24_000);
-    assert_eq!(
-        [0, KEYS - 1_000].map(|it| knows(&mut log, it).unwrap()),
-        [false, true]
-    );
-    assert!(memory.gauge().used() < 36_000);
-    assert_eq!(memory.shortened_windows(Timestamp(5_000)).len(), 1);
+    // Recent keys may take twice the budget.
+    for (now, kept) in [(5_000, 2_000), (5_000_000, 1_000)] {
+        let (mut log, memory) = open(&disk, 24_000);
+        memory.set_time(Timestamp(now));
+        assert_eq!(
+            [kept + 700, kept].map(|it| knows(&mut log, KEYS - it).unwrap()),
+            [false, true]
+        );
+        assert_eq!(memory.shortened_windows(Timestamp(now)).len(), 1);
+        let copy = log.shared.remembered_batches(log.log_end()).unwrap();
+        assert!(log.producers().unwrap().len().1 <= copy.len());
+    }
 }
 
 #[test]
