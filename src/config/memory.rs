@@ -1,11 +1,8 @@
 //! The memory limit of a node: its setting, or else its share of the cgroup's.
 
 use super::{NodeConfigError, NodeOptions};
-use pilgrimage_core::types::memory::MemoryPlan;
+use pilgrimage_core::types::memory::{MIN_BYTES, MemoryPlan};
 use pilgrimage_storage::platform::{cgroup_memory_high, cgroup_memory_limit};
-
-/// The smallest limit that [`MemoryPlan`] accepts.
-const MIN_BYTES: u64 = 192 << 20;
 
 /// The plan for each of `nodes` on this machine.
 pub(super) fn plan(given: &NodeOptions, nodes: u32) -> Result<MemoryPlan, NodeConfigError> {
@@ -28,7 +25,7 @@ pub(super) fn plan(given: &NodeOptions, nodes: u32) -> Result<MemoryPlan, NodeCo
 fn share(given: &NodeOptions, nodes: u32, max: Option<u64>, high: Option<u64>) -> Option<u64> {
     let nodes = u64::from(nodes.max(1));
     let cache = given.object_store_cache_bytes.unwrap_or(0);
-    let needed = MIN_BYTES.max(cache.saturating_mul(2));
+    let needed = (MIN_BYTES as u64).max(cache.saturating_mul(2));
     let high = high.map(|bytes| needed.max(bytes / nodes));
     max.map(|bytes| bytes / nodes).into_iter().chain(high).min()
 }
@@ -39,8 +36,6 @@ mod tests {
 
     #[test]
     fn memory_high_lowers_the_limit_but_never_prevents_a_start() {
-        assert!(MemoryPlan::new(Some(MIN_BYTES)).is_ok());
-        assert!(MemoryPlan::new(Some(MIN_BYTES - 1)).is_err());
         let bytes = |mib: Option<u64>| mib.map(|mib| mib << 20);
         for (nodes, cache, max, high, expected) in [
             (1, None, None, None, None),

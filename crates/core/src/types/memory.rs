@@ -10,7 +10,7 @@ const FIRST_OBJECT_BYTES: usize = 48 * MIB;
 /// What does not depend on the limit.
 const FIXED_BYTES: usize = PROGRAM_BYTES + FIRST_OBJECT_BYTES;
 /// The smallest limit.
-const MIN_BYTES: usize = 2 * FIXED_BYTES;
+pub const MIN_BYTES: usize = 2 * FIXED_BYTES;
 
 /// The bytes that are charged for each object. They are the growth of resident memory with thousands of objects in
 /// use, rounded up.

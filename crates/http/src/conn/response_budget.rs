@@ -246,8 +246,10 @@ impl Desk {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pilgrimage_broker::budget::Exhausted;
+    use futures_util::FutureExt;
+    use pilgrimage_broker::budget::{Account, Decompression, Exhausted};
     use pilgrimage_core::types::Code;
+    use pilgrimage_core::types::memory::MemoryPlan;
 
     fn desk(bytes: usize) -> Desk {
         Desk {
@@ -256,6 +258,27 @@ mod tests {
             timeout: Duration::from_millis(30),
             has_begun: false.into(),
             connection: Arc::default(),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_reader_that_waits_gets_its_turn_between_two_steps_of_a_scan() {
+        let plan = MemoryPlan::new(Some(256 << 20)).unwrap();
+        let reads = ReadBudget::new(&Account::new(plan), plan, Decompression::default());
+        let (desk, step) = (
+            Desk {
+                reads,
+                ..desk(1 << 30)
+            },
+            4 << 20,
+        );
+        for rendered in [0, 2 * SMALL_BYTES] {
+            let scan = desk.take(step).await.unwrap();
+            let mut other = Box::pin(desk.take(step));
+            assert!((&mut other).now_or_never().is_none());
+            let mut passing = Box::pin(desk.pass_turn(scan, rendered, step));
+            let _kept = (&mut passing).now_or_never();
+            assert!(other.now_or_never().is_some());
         }
     }
 

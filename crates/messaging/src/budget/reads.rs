@@ -24,7 +24,8 @@ pub struct ReadBudget {
 }
 
 impl ReadBudget {
-    pub(super) fn new(account: &Account, plan: MemoryPlan, decompression: Decompression) -> Self {
+    /// Opens its part of the account.
+    pub fn new(account: &Account, plan: MemoryPlan, decompression: Decompression) -> Self {
         let part = Part::memory("reads", Exhausted::Responses);
         Self {
             budget: plan.reads().map(|bytes| account.open(part, bytes)),
