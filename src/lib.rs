@@ -41,24 +41,24 @@ pub mod autoscale {
 
 /// The embedded API. A program that embeds a [`Broker`] can do everything that the HTTP API can, without a listener.
 pub mod broker {
+    pub use pilgrimage_broker::released::{GroupError, ProduceError, TopicError};
     pub use pilgrimage_broker::{
         AbortTransactionError, AccessError, Acks, Acquire, Asked, AuthError, AuthOptions, Backup,
         Broker, BrokerError, Brokers, ClusterError, ClusterOptions, ClusterStatus, ConsumeError,
         Consumer, ConsumerError, Copying, DEAD_LETTER_HEADERS, DELIVER_AFTER, DELIVER_AT,
         DamageState, DamagedRange, DecodedRecord, DelayedMessage, DelayedPage, Elsewhere,
         EncryptionError, ExtraOptions, Fatal, FetchError, Fetched, Finding, FinishedMessages,
-        FinishedOffsets, From, GroupDescription, GroupError, GroupRecord, HeldPartition, Lags,
-        Listed, ListedGroup, ListedQueue, Load, LookupError, MasterKeys, Message, MessageError,
+        FinishedOffsets, From, GroupDescription, GroupRecord, HeldPartition, Lags, Listed,
+        ListedGroup, ListedQueue, Load, LookupError, MasterKeys, Message, MessageError,
         MetadataReport, NodeDescription, NodeReport, ObjectStorage, ObjectStoreError,
         ObjectStoreOptions, ObjectStoreStatus, ObjectStoreUrl, OffsetReset, OidcOptions, Once,
         OpenError, Options, Page, PartitionCounts, PartitionOffset, PartitionProgress,
         PartitionStatus, PartitionStorage, Passed, PassedAnswer, PassedRequest, Place, Placed,
-        Poll, Polled, Portion, Process, Produce, ProduceError, Produced, QueueDescription,
-        QueueMessages, QueuePartition, RecordList, Recovered, ReplicaMove, ResetOffsets,
-        RestoredBackup, RouteError, SESSION, Scrub, Severity, Skipped, Source, StartOptions,
-        Status, Subscription, Timekeeping, TopicDescription, TopicError, TopicSchemaError,
-        TopicStorage, Transacted, TransactionRequest, UnknownPartition, UserBroker, Verdict,
-        Worker, restore_backup,
+        Poll, Polled, Portion, Process, Produce, Produced, QueueDescription, QueueMessages,
+        QueuePartition, RecordList, Recovered, ReplicaMove, ResetOffsets, RestoredBackup,
+        RouteError, SESSION, Scrub, Severity, Skipped, Source, StartOptions, Status, Subscription,
+        Timekeeping, TopicDescription, TopicSchemaError, TopicStorage, Transacted,
+        TransactionRequest, UnknownPartition, UserBroker, Verdict, Worker, restore_backup,
     };
 }
 
@@ -124,10 +124,10 @@ pub mod metadata {
 
 /// The task of a hosted partition, which is the only writer of its log.
 pub mod partition {
+    pub use pilgrimage_node::partition::released::{AppendError, MaintainError};
     pub use pilgrimage_node::partition::{
-        ALLOWS, ASKS, AppendError, AppendRequest, Appended, Assignment, FORBIDS, Hosted,
-        MaintainError, PartitionHandle, Proposal, Ready, ReplicaProgress, Request, Role,
-        SequenceError, State, Upstream, spawn,
+        ALLOWS, ASKS, AppendRequest, Appended, Assignment, FORBIDS, Hosted, PartitionHandle,
+        Proposal, Ready, ReplicaProgress, Request, Role, SequenceError, State, Upstream, spawn,
     };
 }
 

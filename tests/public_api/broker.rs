@@ -284,6 +284,25 @@ mod broker {
         Timekeeping: Shared, Debug, Copy;
     }
 
+    /// These errors have internal forms with the same names, which users must never get.
+    async fn released_errors() {
+        use crate::any;
+        use pilgrimage::partition::{AppendError, MaintainError, PartitionHandle};
+        let _: Option<GroupError> = Broker::groups(any(), any()).await.missing;
+        let _: Result<_, GroupError> = Broker::poll(any(), any(), any()).await;
+        let _: Result<_, TopicError> = Broker::topic(any(), any()).await;
+        let _: Result<_, ProduceError> = Broker::produce_once(any(), any(), any(), any()).await;
+        let _: Result<_, ProduceError> = RecordList::push(any(), any()).await;
+        let _: Result<_, ProduceError> = RecordList::finish(any(), any()).await;
+        let _: Result<_, AppendError> = PartitionHandle::append(any(), any(), any()).await;
+        let _: Result<_, MaintainError> = PartitionHandle::trim(any(), any()).await;
+        _ = pilgrimage::coordinator::Lost::Refused(any::<AppendError>());
+        _ = ProduceError::Record {
+            index: 0,
+            source: any::<pilgrimage::record::InvalidRecord>(),
+        };
+    }
+
     fn generic_methods() {
         use crate::any;
         _ = Broker::create_topic(any(), any(), 1);

@@ -30,6 +30,7 @@ pub use pilgrimage_core::auth::{AuthError, OidcOptions};
 pub use pilgrimage_core::record::{DELIVER_AFTER, DELIVER_AT};
 pub use pilgrimage_core::tasks::Verdict;
 pub use pilgrimage_core::types::Acks;
+pub use pilgrimage_messaging::coordinators::released;
 pub use pilgrimage_messaging::topics::Alongside;
 pub use pilgrimage_messaging::{
     AbortTransactionError, Access, AccessError, Acquire, AuditEvent, AuthOptions, Authenticated,
@@ -41,9 +42,9 @@ pub use pilgrimage_messaging::{
     MoveTasks, NextRead, OffsetReset, Once, OrderedAppend, OrderedBatch, Page, PartitionOffset,
     PartitionStatus, Passed, PassedAnswer, PassedRequest, Place, Placed, Poll, Polled, Portion,
     Produce, ProduceError, Produced, QueueDescription, QueueMessages, QueuePartition, Receiver,
-    RecordList, ResetOffsets, SESSION, Schemas, ScramLogin, SingleSignOn, Skipped, Source,
-    SqsEntry, SqsStore, TopicDescription, TopicSchemaError, Transacted, TransactionRequest, budget,
-    connections, gate, kafka_group_id, kafka_group_name,
+    RecordList, RecordRefusal, ResetOffsets, SESSION, Schemas, ScramLogin, SingleSignOn, Skipped,
+    Source, SqsEntry, SqsStore, TopicDescription, TopicSchemaError, Transacted, TransactionRequest,
+    budget, connections, gate, kafka_group_id, kafka_group_name,
 };
 pub use pilgrimage_metadata::{EncryptionError, MasterKeys, ReplicaChange};
 pub use pilgrimage_node::node::{

@@ -16,7 +16,7 @@ use pilgrimage_broker::schedules::ScheduleError;
 use pilgrimage_broker::subscriptions::SubscriptionError;
 use pilgrimage_broker::{
     AccessError, AuthError, ClusterError, FetchError, GroupError, MessageError, ObjectStoreError,
-    ProduceError, TopicError,
+    ProduceError, TopicError, released,
 };
 use pilgrimage_core::types::{Code, InvalidName, Offset, Outcome, TopicName};
 
@@ -221,6 +221,12 @@ impl From<GroupError> for ApiError {
             }
             error => Self::from_cause(error.code(), &error),
         }
+    }
+}
+
+impl From<released::GroupError> for ApiError {
+    fn from(error: released::GroupError) -> Self {
+        GroupError::from(error).into()
     }
 }
 

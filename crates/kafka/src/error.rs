@@ -3,7 +3,7 @@
 
 use pilgrimage_broker::{
     AuthError, ClusterError, FetchError, KafkaGroupError, KafkaTransactionError, ProduceError,
-    RouteError, TopicError,
+    RecordRefusal, RouteError, TopicError,
 };
 use pilgrimage_core::auth::Resource;
 use pilgrimage_core::record::InvalidRecord;
@@ -132,7 +132,7 @@ impl From<ProduceError> for Failure {
         };
         let code = match &error {
             ProduceError::Record {
-                source: InvalidRecord::Timestamp,
+                source: RecordRefusal::Invalid(InvalidRecord::Timestamp),
                 ..
             } => ErrorCode::INVALID_TIMESTAMP,
             _ => translate(error.code()),

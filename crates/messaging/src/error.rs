@@ -1,20 +1,70 @@
 //! Why a use case failed: one enum per operation, each of whose leaves knows its wire code.
 
+pub(crate) mod released;
+
 use serde::{Deserialize, Serialize};
 
 use pilgrimage_core::record::{BatchError, InvalidRecord};
 use pilgrimage_core::types::{Code, Offset, Outcome, TopicName, TopicPartition, epoch_hint};
+use pilgrimage_macros::released_as;
 use pilgrimage_node::node::{RouteError, TopicError, UnknownPartition};
 use pilgrimage_node::partition::{self, AppendError, ColdError, SequenceError};
 use pilgrimage_storage::ReadError;
 use pilgrimage_tier::StoreError;
 
+/// Why one record was refused. A message may quote the record only after its first colon, because the part before it
+/// is logged.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum RecordRefusal {
+    /// It is malformed, or exceeds a limit.
+    #[error(transparent)]
+    Invalid(#[from] InvalidRecord),
+    /// It does not match the topic's schema.
+    #[error("{0}")]
+    Schema(String),
+    /// It is to be encoded, but the topic has no schema.
+    #[error("topic {0} has no schema to encode with; set one with PUT /v1/topics/{0}/schema")]
+    NoSchema(TopicName),
+    /// It has no key.
+    #[error("topic {0} is compacted, so every record needs a key")]
+    MissingKey(TopicName),
+    /// Its key belongs to another partition than its batch.
+    #[error("{0}")]
+    WrongPartition(String),
+    /// Its key conflicts with the form in which the topic stores keys.
+    #[error("{0}")]
+    KeyForm(String),
+    /// It would pass for a redriven copy, which consumers skip.
+    #[error(
+        "the header redriven-for marks the record as a redriven copy in this topic: write it without that header"
+    )]
+    MarkedAsRedriven,
+    /// The dead letter at this position cannot be redriven now, for this reason.
+    #[error("dead letter {0} stays pending: {1}")]
+    LetterPending(String, String),
+}
+
+impl RecordRefusal {
+    /// The error of a request whose record at `index` is refused.
+    pub(crate) fn at(self, index: usize) -> ProduceError {
+        ProduceError::Record {
+            index,
+            source: self,
+        }
+    }
+}
+
 /// Why records were not taken, or may not have been.
+#[released_as(produce_error)]
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ProduceError {
     /// No such topic, and it may not or cannot be created.
     #[error(transparent)]
-    Topic(#[from] TopicError),
+    Topic(
+        #[from]
+        #[released_as(released::TopicError)]
+        TopicError,
+    ),
     /// No such partition.
     #[error(transparent)]
     Partition(#[from] UnknownPartition),
@@ -24,7 +74,8 @@ pub enum ProduceError {
         /// Which record of the request, from 0.
         index: usize,
         /// The rule.
-        source: InvalidRecord,
+        #[released_as(InvalidRecord)]
+        source: RecordRefusal,
     },
     /// A batch is damaged or breaks a rule.
     #[error("batch {index}: {source}")]
@@ -76,10 +127,14 @@ pub enum ProduceError {
     },
     /// The partition turned the records away.
     #[error(transparent)]
-    Append(#[from] AppendError),
+    Append(
+        #[from]
+        #[released_as(released::AppendError)]
+        AppendError,
+    ),
     /// Several partitions were written and not all of them took their records.
     #[error("the records were appended to some partitions but not to others: {0}")]
-    Partial(Box<Self>),
+    Partial(#[released_as(Box<Self>)] Box<Self>),
     /// The partition's leader could not be asked, or did not answer.
     #[error(transparent)]
     Route(#[from] RouteError),
@@ -92,7 +147,7 @@ impl ProduceError {
             Self::Topic(error) => error.code(),
             Self::Partition(_) => Code::PartitionNotFound,
             Self::Record {
-                source: InvalidRecord::TooLarge { .. },
+                source: RecordRefusal::Invalid(InvalidRecord::TooLarge { .. }),
                 ..
             }
             | Self::Batch {
@@ -122,7 +177,9 @@ impl ProduceError {
             Self::Grown(_) => Code::OutOfOrder,
             Self::DiskFull { .. } => Code::InsufficientStorage,
             Self::Append(error) => match error {
-                AppendError::Overloaded { .. } => Code::Overloaded,
+                AppendError::Overloaded { .. }
+                | AppendError::MemoryPressure { .. }
+                | AppendError::ForwardingBudget { .. } => Code::Overloaded,
                 AppendError::OffsetMismatch { .. } => Code::OffsetMismatch,
                 AppendError::Sequence { reason, .. } => match reason {
                     SequenceError::Fenced { .. } => Code::ProducerFenced,

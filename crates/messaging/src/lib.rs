@@ -38,7 +38,7 @@ pub use coordinators::{GroupError, Listed};
 pub use dead_letters::DEAD_LETTER_HEADERS;
 pub use enforcement::Decoder;
 pub use enforcement::{DecodedRecord, TopicSchemaError};
-pub use error::{FetchError, ProduceError};
+pub use error::{FetchError, ProduceError, RecordRefusal};
 pub use features::{Background, Messaging};
 pub use groups::{
     FinishedOffsets, GroupDescription, PartitionOffset, Place, Poll, Polled, Portion, SESSION,

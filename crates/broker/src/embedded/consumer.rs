@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use crate::{Broker, FinishedOffsets, GroupError, Place, Poll, Skipped};
+use crate::released::GroupError;
+use crate::{Broker, FinishedOffsets, Place, Poll, Skipped};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::record::largest_compressed_in;
 use pilgrimage_core::tasks::in_key_order;

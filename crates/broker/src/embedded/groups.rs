@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::released::GroupError;
 use crate::{
-    Acquire, Broker, From, GroupDescription, GroupError, Lags, Listed, ListedGroup, ListedQueue,
-    Message, OffsetReset, Page, Place, Poll, Polled, QueueDescription, QueueMessages, ResetOffsets,
+    Acquire, Broker, From, GroupDescription, Lags, Listed, ListedGroup, ListedQueue, Message,
+    OffsetReset, Page, Place, Poll, Polled, QueueDescription, QueueMessages, ResetOffsets,
 };
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::types::{GroupName, Partition, TopicName};
@@ -25,7 +26,7 @@ impl Broker {
         member: Option<(MemberId, u64)>,
         places: &[Place],
     ) -> Result<(), GroupError> {
-        self.features.groups.commit(group, member, places).await
+        Ok(self.features.groups.commit(group, member, places).await?)
     }
 
     /// Shows that a member lives, as often as `every` says, until the sender of `who` is dropped: its client
@@ -44,7 +45,7 @@ impl Broker {
     /// # Errors
     /// See [`GroupError`].
     pub async fn leave_group(&self, group: &GroupName, member: MemberId) -> Result<(), GroupError> {
-        self.features.groups.leave_group(group, member).await
+        Ok(self.features.groups.leave_group(group, member).await?)
     }
 
     /// Who is in the group, who has what, and how far it is.
@@ -52,7 +53,7 @@ impl Broker {
     /// # Errors
     /// See [`GroupError`].
     pub async fn describe_group(&self, group: &GroupName) -> Result<GroupDescription, GroupError> {
-        self.features.groups.describe_group(group).await
+        Ok(self.features.groups.describe_group(group).await?)
     }
 
     /// Forgets how far a group is in a topic; without a topic, forgets the group.
@@ -64,7 +65,7 @@ impl Broker {
         group: &GroupName,
         topic: Option<&TopicName>,
     ) -> Result<(), GroupError> {
-        self.features.groups.delete_group(group, topic).await
+        Ok(self.features.groups.delete_group(group, topic).await?)
     }
 
     /// Records for a member of `group`. It joins with its first poll; a group that does not exist is
@@ -108,6 +109,7 @@ impl Broker {
             .queues
             .put_queue(queue, settings, start, None)
             .await
+            .map_err(Into::into)
     }
 
     /// As [`put_queue`](Self::put_queue), with `latest_per_key`: a newer record replaces its key's undelivered
@@ -124,7 +126,8 @@ impl Broker {
         let (queues, topics) = (&self.features.queues, settings.topics.clone());
         let is_new = queues.put_queue(queue, settings, start, Some(true)).await?;
         for topic in &topics {
-            queues.reminder_topics.require_one_key_form(topic).await?;
+            let required = queues.reminder_topics.require_one_key_form(topic).await;
+            required.map_err(crate::GroupError::from)?;
         }
         Ok(is_new)
     }
@@ -154,7 +157,7 @@ impl Broker {
     /// # Errors
     /// See [`GroupError`].
     pub async fn describe_queue(&self, queue: &GroupName) -> Result<QueueDescription, GroupError> {
-        self.features.queues.describe_queue(queue).await
+        Ok(self.features.queues.describe_queue(queue).await?)
     }
 
     /// Forgets a queue. Its topics stay as they are.
@@ -162,7 +165,7 @@ impl Broker {
     /// # Errors
     /// See [`GroupError`].
     pub async fn delete_queue(&self, queue: &GroupName) -> Result<(), GroupError> {
-        self.features.queues.delete_queue(queue).await
+        Ok(self.features.queues.delete_queue(queue).await?)
     }
 
     /// Messages for one consumer, which has them to itself until their lock ends: it accepts,
@@ -187,7 +190,7 @@ impl Broker {
         queue: &GroupName,
         actions: Vec<(Token, Action)>,
     ) -> Result<Vec<Result<(), LockLost>>, GroupError> {
-        self.features.deliveries.acknowledge(queue, actions).await
+        Ok(self.features.deliveries.acknowledge(queue, actions).await?)
     }
 
     /// The newest dead letters of a queue, at most `limit` and 16 MiB of them, the oldest first, each with its
@@ -202,7 +205,7 @@ impl Broker {
         queue: &GroupName,
         limit: usize,
     ) -> Result<Option<Vec<(Partition, StoredRecord)>>, GroupError> {
-        self.features.dead_letters.list(queue, None, limit).await
+        Ok(self.features.dead_letters.list(queue, None, limit).await?)
     }
 
     /// Sends the dead letters of a queue back to the topics that they came from, at most `max` of
@@ -217,6 +220,7 @@ impl Broker {
             .dead_letters
             .redrive(queue, max, &|_, _| true)
             .await
+            .map_err(Into::into)
     }
 
     /// The operations on single messages of a queue.
@@ -257,7 +261,7 @@ impl Broker {
         group: &GroupName,
         reset: &ResetOffsets,
     ) -> Result<Vec<OffsetReset>, GroupError> {
-        self.features.consumers.reset_group(group, reset).await
+        Ok(self.features.consumers.reset_group(group, reset).await?)
     }
 
     /// As [`reset_group`](Self::reset_group), if the group's offsets are still what they were when it was
@@ -271,10 +275,8 @@ impl Broker {
         seen: &GroupDescription,
         reset: &ResetOffsets,
     ) -> Result<Vec<OffsetReset>, GroupError> {
-        self.features
-            .consumers
-            .reset_group_as_seen(group, seen, reset)
-            .await
+        let consumers = &self.features.consumers;
+        Ok(consumers.reset_group_as_seen(group, seen, reset).await?)
     }
 
     /// Moves a queue to another position, which invalidates the tokens in flight. Returns what was set;
@@ -287,6 +289,6 @@ impl Broker {
         queue: &GroupName,
         reset: &ResetOffsets,
     ) -> Result<Vec<OffsetReset>, GroupError> {
-        self.features.consumers.reset_queue(queue, reset).await
+        Ok(self.features.consumers.reset_queue(queue, reset).await?)
     }
 }

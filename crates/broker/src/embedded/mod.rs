@@ -21,13 +21,12 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::{
-    Broker, ConsumeError, FetchError, From as ReadFrom, Placed, ProduceError, TopicDescription,
-};
+use super::{Broker, ConsumeError, FetchError, From as ReadFrom, Placed, TopicDescription};
+use crate::released::{ProduceError, TopicError};
 use pilgrimage_api::v1::DEFAULT_GROUP;
 use pilgrimage_core::record::{Record, StoredRecord};
 use pilgrimage_core::types::{Acks, FetchPosition, InvalidName, Partition, TopicName, TopicPatch};
-use pilgrimage_node::node::{OpenError, Options, TopicError};
+use pilgrimage_node::node::{OpenError, Options};
 
 impl Broker {
     /// Opens the broker `id` in the directory `storage`. Topics that say nothing else get

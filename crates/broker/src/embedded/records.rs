@@ -5,17 +5,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 
+use crate::released::{GroupError, ProduceError, TopicError};
 use crate::{
-    Broker, ConsumeError, Elsewhere, FetchError, Fetched, From, GroupError, Once, Passed,
-    PassedAnswer, PassedRequest, Placed, Produce, ProduceError, Produced, RecordList, Source,
-    Transacted, TransactionRequest,
+    Broker, ConsumeError, Elsewhere, FetchError, Fetched, From, Once, Passed, PassedAnswer,
+    PassedRequest, Placed, Produce, Produced, RecordList, Source, Transacted, TransactionRequest,
 };
 use pilgrimage_cluster::Body;
 use pilgrimage_core::record::{Batch, Producer, Record, StoredRecord};
 use pilgrimage_core::types::{
     Acks, BrokerId, Durability, FetchPosition, Offset, Partition, ReadReplica, TopicName,
 };
-use pilgrimage_node::node::TopicError;
 use pilgrimage_node::partition::Appended;
 
 impl Broker {
@@ -51,7 +50,11 @@ impl Broker {
         records: Vec<(Option<Partition>, Record)>,
         how: &Produce,
     ) -> Result<Produced, ProduceError> {
-        self.features.writer.produce_once(topic, records, how).await
+        self.features
+            .writer
+            .produce_once(topic, records, how)
+            .await
+            .map_err(Into::into)
     }
 
     /// As [`produce_once`](Self::produce_once), and stores JSON keys and values in the wire format of the
@@ -70,10 +73,8 @@ impl Broker {
             .enforcement
             .check_records(topic, records, true)
             .await?;
-        self.features
-            .writer
-            .produce_checked(topic, checked, how, None)
-            .await
+        let writer = &self.features.writer;
+        Ok(writer.produce_checked(topic, checked, how, None).await?)
     }
 
     /// Appends batches as they are, all to one partition and together or not at all. Their
@@ -93,6 +94,7 @@ impl Broker {
             .writer
             .produce_batches(topic, partition, batches, how, false)
             .await
+            .map_err(Into::into)
     }
 
     /// The requests that other nodes pass on to this one from now on. They are refused until somebody asks for
@@ -129,7 +131,7 @@ impl Broker {
         request: PassedRequest,
         body: Body,
     ) -> Result<(PassedAnswer, Bytes), ProduceError> {
-        self.features.writer.pass_on(there, request, body).await
+        Ok(self.features.writer.pass_on(there, request, body).await?)
     }
 
     /// An identity for a producer that counts what it sends: nobody else has it, in the life of
@@ -138,7 +140,7 @@ impl Broker {
     /// # Errors
     /// When the metadata cannot be written.
     pub async fn new_producer(&self) -> Result<Producer, TopicError> {
-        self.features.writer.new_producer().await
+        Ok(self.features.writer.new_producer().await?)
     }
 
     /// Begins a list whose records go to their leaders as they come; `once` says whether it has an idempotency key.
@@ -169,6 +171,7 @@ impl Broker {
             .transactions
             .transact_with(request, false, None, false)
             .await
+            .map_err(Into::into)
     }
 
     /// As [`transact`](Self::transact), and encodes the records as [`produce_encoded`](Self::produce_encoded) does.
@@ -183,6 +186,7 @@ impl Broker {
             .transactions
             .transact_with(request, true, None, false)
             .await
+            .map_err(Into::into)
     }
 
     /// The offset at which a reader that begins at `from` begins.

@@ -1,5 +1,6 @@
 //! The embedded API for topics, their compaction and their encryption.
 
+use crate::released::TopicError;
 use crate::{Broker, PartitionStatus, TopicDescription};
 use pilgrimage_api::v1::{
     Compacted, CompactionStatus, Encryption, RewrappedKeys, RotatedKeys, TopicEncryption,
@@ -9,7 +10,6 @@ use pilgrimage_core::types::{
     TopicName, TopicPatch,
 };
 use pilgrimage_metadata::EncryptionError;
-use pilgrimage_node::node::TopicError;
 
 impl Broker {
     /// A topic, its settings and its size.
@@ -17,7 +17,7 @@ impl Broker {
     /// # Errors
     /// [`TopicError::NotFound`].
     pub async fn topic(&self, name: &TopicName) -> Result<TopicDescription, TopicError> {
-        self.features.topics.topic(name).await
+        Ok(self.features.topics.topic(name).await?)
     }
 
     /// The cleanup settings of a topic that was described; the defaults if it has been deleted since.
@@ -46,7 +46,7 @@ impl Broker {
     /// # Errors
     /// [`TopicError::NotFound`].
     pub async fn partitions(&self, name: &TopicName) -> Result<Vec<PartitionStatus>, TopicError> {
-        self.features.topics.partitions(name).await
+        Ok(self.features.topics.partitions(name).await?)
     }
 
     /// Deletes the records of a partition below `before`; returns the first offset that is left.
@@ -59,7 +59,7 @@ impl Broker {
         partition: Partition,
         before: Offset,
     ) -> Result<Offset, TopicError> {
-        self.features.topics.trim(topic, partition, before).await
+        Ok(self.features.topics.trim(topic, partition, before).await?)
     }
 
     /// As [`trim`](Self::trim), without waiting for dead letters that are still being copied. They are lost.
@@ -76,6 +76,7 @@ impl Broker {
             .topics
             .force_trim(topic, partition, before)
             .await
+            .map_err(Into::into)
     }
 
     /// Base URL of the node that leads the partition, if that is another one that clients can reach; and its epoch.
@@ -97,7 +98,7 @@ impl Broker {
         name: &TopicName,
         patch: &TopicPatch,
     ) -> Result<(bool, TopicDescription), TopicError> {
-        self.features.topics.put_topic(name, patch).await
+        Ok(self.features.topics.put_topic(name, patch).await?)
     }
 
     /// As [`put_topic`](Self::put_topic), with cleanup settings. The topic never exists without them.
@@ -123,7 +124,7 @@ impl Broker {
         name: &TopicName,
         patch: &TopicConfigPatch,
     ) -> Result<(bool, TopicDescription), TopicError> {
-        self.features.topics.put_topic_with(name, patch).await
+        Ok(self.features.topics.put_topic_with(name, patch).await?)
     }
 
     /// Changes a topic's settings.
@@ -135,7 +136,7 @@ impl Broker {
         name: &TopicName,
         patch: &TopicPatch,
     ) -> Result<TopicDescription, TopicError> {
-        self.features.topics.alter_topic(name, patch).await
+        Ok(self.features.topics.alter_topic(name, patch).await?)
     }
 
     /// As [`alter_topic`](Self::alter_topic), with cleanup settings. All settings change, or none.
@@ -161,7 +162,7 @@ impl Broker {
         name: &TopicName,
         patch: &TopicConfigPatch,
     ) -> Result<TopicDescription, TopicError> {
-        self.features.topics.alter_topic_with(name, patch).await
+        Ok(self.features.topics.alter_topic_with(name, patch).await?)
     }
 
     /// Deletes a topic and all its records. Other nodes delete their copies a moment later.
@@ -169,7 +170,7 @@ impl Broker {
     /// # Errors
     /// See [`TopicError`].
     pub async fn delete_topic(&self, name: &TopicName) -> Result<(), TopicError> {
-        self.features.topics.delete_topic(name).await
+        Ok(self.features.topics.delete_topic(name).await?)
     }
 
     /// Seals the active segments of a compacted topic and compacts all its partitions, wherever they are led.
@@ -178,7 +179,7 @@ impl Broker {
     /// [`TopicError::Settings`] if the topic is not compacted. Otherwise the first error of a partition: the
     /// others are compacted anyway, and a retry is harmless.
     pub async fn compact_topic(&self, name: &TopicName) -> Result<Compacted, TopicError> {
-        self.features.compaction.compact_topic(name).await
+        Ok(self.features.compaction.compact_topic(name).await?)
     }
 
     /// What compaction has done to a topic; none if the topic is not compacted.
@@ -189,7 +190,7 @@ impl Broker {
         &self,
         name: &TopicName,
     ) -> Result<Option<CompactionStatus>, TopicError> {
-        self.features.compaction.compaction_status(name).await
+        Ok(self.features.compaction.compaction_status(name).await?)
     }
 
     /// Whether the cluster encrypts new records, and which master keys it and its nodes have.
@@ -202,7 +203,7 @@ impl Broker {
     /// # Errors
     /// See [`TopicError`].
     pub async fn topic_encryption(&self, name: &TopicName) -> Result<TopicEncryption, TopicError> {
-        self.features.encryption.topic_encryption(name).await
+        Ok(self.features.encryption.topic_encryption(name).await?)
     }
 
     /// Starts a new data key for one topic, or for all. Stored records keep their keys.

@@ -1,9 +1,9 @@
 //! The embedded API with the rights of one caller.
 
+use crate::released::{GroupError, ProduceError, TopicError};
 use crate::{
-    AccessError, Acquire, Broker, ConsumeError, FetchError, Fetched, GroupError, LookupError,
-    Message, Once, Place, Placed, Poll, Polled, Produce, ProduceError, Produced, TopicDescription,
-    TopicError,
+    AccessError, Acquire, Broker, ConsumeError, FetchError, Fetched, LookupError, Message, Once,
+    Place, Placed, Poll, Polled, Produce, Produced, TopicDescription,
 };
 use pilgrimage_api::v1::{Identity, IssuedToken, NewToken, PasswordChange};
 use pilgrimage_core::auth::{AuthError, Operation, Resource, Scope};
@@ -268,7 +268,8 @@ impl UserBroker {
         acquire: &Acquire,
     ) -> Result<Vec<Message>, AccessError<GroupError>> {
         self.user.authorize_group(queue).await?;
-        self.user.authorize_acquire(queue, acquire).await?;
+        let allowed = self.user.authorize_acquire(queue, acquire).await;
+        allowed.map_err(released)?;
         let messages = self
             .broker
             .acquire(queue, acquire)
@@ -288,12 +289,17 @@ impl UserBroker {
         queue: &GroupName,
         actions: Vec<(Token, Action)>,
     ) -> Result<Vec<Result<(), LockLost>>, AccessError<GroupError>> {
-        self.user.authorize_acknowledge(queue).await?;
+        let allowed = self.user.authorize_acknowledge(queue).await;
+        allowed.map_err(released)?;
         self.broker
             .acknowledge(queue, actions)
             .await
             .map_err(AccessError::Broker)
     }
+}
+
+fn released(error: AccessError<crate::GroupError>) -> AccessError<GroupError> {
+    error.map_either(AccessError::Auth, |it| AccessError::Broker(it.into()))
 }
 
 fn name(topic: &str) -> Result<TopicName, AuthError> {

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use futures_util::{FutureExt, TryFutureExt};
 
-use crate::{Acquire, Broker, From, GroupError, Message};
+use crate::released::GroupError;
+use crate::{Acquire, Broker, From, Message};
 use pilgrimage_core::tasks::{Verdict, retry_while_locked, under_lock};
 use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::queue::{Action, Settings, Token};

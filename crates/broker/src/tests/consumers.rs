@@ -20,7 +20,7 @@ use uuid::Uuid;
 use super::*;
 use pilgrimage_core::types::{GroupName, Timestamp, TopicId};
 use pilgrimage_engine::queue::{Action, Settings};
-use pilgrimage_messaging::coordinators::error::Denial;
+use pilgrimage_messaging::coordinators::released::Denial;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

@@ -7,7 +7,16 @@ use serde::{Deserialize, Serialize};
 
 use super::acknowledge::Draft;
 use super::share::Share;
-use super::{Cancellation, Change, Position, Queue, Ranges, Refusal, Step, Transient, bounds};
+use super::{Cancellation, Change, Position, Queue, Ranges, Refusal, Step, bounds};
+
+/// Why a message was not cancelled. Nothing has changed.
+#[derive(Debug)]
+pub enum CancelError {
+    /// The queue has not read the record yet.
+    Unread,
+    /// The request is not valid for this queue.
+    Refused(Refusal),
+}
 
 /// The cancellations of one partition.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -73,7 +82,7 @@ impl Queue {
         &mut self,
         at: Position,
         now: u64,
-    ) -> Result<(Cancellation, Vec<Change>), Refusal> {
+    ) -> Result<(Cancellation, Vec<Change>), CancelError> {
         let (slot, offset) = (self.slot(at.topic, at.partition), at.offset.0);
         let share = slot.and_then(|slot| self.share(slot));
         // A scan would skip a finished record, and deliver the message that it replaces.
@@ -84,12 +93,8 @@ impl Queue {
                 let most = self.per_partition(bounds::ends());
                 (share.cancel_unread(offset, most), Vec::new())
             }
-            Some(_) => {
-                let why = "must wait until the queue has read the record, which is behind a backlog or an open \
-                           transaction; retry, or write a tombstone";
-                return Err(Transient::Unread.error(why.into()).into());
-            }
-            None => self.cancel(at, now)?,
+            Some(_) => return Err(CancelError::Unread),
+            None => self.cancel(at, now).map_err(CancelError::Refused)?,
         };
         let mut draft = Draft::default();
         let cancelled = slot.filter(|_| outcome == Cancellation::Cancelled);

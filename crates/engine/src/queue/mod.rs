@@ -56,8 +56,8 @@ mod uncopied;
 pub use crate::ranges::Ranges;
 pub use acknowledge::{Action, DeadLetter, LockLost};
 pub use acquire::Lease;
-pub use bytes::refusals::Transient;
 pub use cancel::{Cancellation, Outlook};
+pub use cancelled::CancelError;
 pub use change::{Cause, Change, Parking, Step};
 pub use describe::{Counts, Standing};
 pub use exits::Exits;
@@ -71,7 +71,7 @@ pub use salt::key_hint;
 pub use settings::Settings;
 pub use state::Queue;
 pub use token::{InvalidToken, Slot, Token};
-pub use uncopied::{Extent, Uncopied};
+pub use uncopied::{Extent, Uncopied, UncopiedLetters};
 
 use pilgrimage_core::types::{InvalidSettings, Offset, Partition, TopicId};
 use serde::{Deserialize, Serialize};

@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
-use pilgrimage_core::types::{GroupName, InvalidSettings, Offset, Partition, Timestamp, TopicId};
+use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Queue, Slot, Transient};
+use super::{Change, Queue, Slot};
 
 /// How long deaths are deferred after each attempt at a change, in milliseconds.
 const DEFERRAL_MS: u64 = 1_000;
@@ -32,10 +32,18 @@ pub struct Uncopied {
     pub error: Option<String>,
 }
 
+/// The refusal of a change that would destroy dead letters before they are copied.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("dead letters {why}")]
+pub struct UncopiedLetters {
+    /// The rest of the message: whose they are, and how many are left.
+    pub why: String,
+}
+
 impl Uncopied {
     /// # Errors
     /// The refusal of a change, if there are any.
-    pub fn check(&self, queue: &GroupName) -> Result<(), InvalidSettings> {
+    pub fn check(&self, queue: &GroupName) -> Result<(), UncopiedLetters> {
         if self.count == 0 {
             return Ok(());
         }
@@ -48,12 +56,7 @@ impl Uncopied {
             None => format!("are still being copied ({} left)", self.count),
         };
         let why = format!("of {owner} {state}; this change would destroy them, so retry it later");
-        Err(Transient::Uncopied.error(why))
-    }
-
-    /// Whether [`check`](Self::check) made this error.
-    pub fn is_cause_of(error: &InvalidSettings) -> bool {
-        Transient::of(error) == Some(Transient::Uncopied)
+        Err(UncopiedLetters { why })
     }
 }
 

@@ -25,7 +25,8 @@ use crate::{AdmittedApp, App};
 use pilgrimage_api::v1::{
     ChosenLetters, DelayedMessages, Discarded, DiscardedFields, Problem, Redriven,
 };
-use pilgrimage_broker::{Authenticated, GroupError, MessageError, QueueMessages, TopicError};
+use pilgrimage_broker::released::{GroupError, TopicError};
+use pilgrimage_broker::{Authenticated, MessageError, QueueMessages};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{Code, GroupName, Offset, Partition, TopicName};
 use pilgrimage_render::Decoded;

@@ -221,7 +221,7 @@ async fn produce_list(
         let partition = params.partition.map(Partition);
         let (stamp, share) =
             Box::pin(read_into(&mut list, app, form, partition, (headers, body))).await?;
-        let produced = Box::pin(list.finish(&params.how(once(headers, stamp)?))).await?;
+        let produced = Box::pin(list.produce(&params.how(once(headers, stamp)?))).await?;
         return answer(app, topic, params, &produced, share);
     }
     let (bytes, _share) = whole(app, headers, body).await?;

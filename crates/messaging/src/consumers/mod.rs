@@ -404,7 +404,10 @@ impl Consumers {
                 .filter_map(|it| view.topic_by_id(it.topic))
                 .any(|it| it.name.as_str() == name.as_str())
         });
-        listed.missing.map_or(Ok(own.map(|it| it.0).collect()), Err)
+        match listed.missing {
+            Some(error) => Err(error.into()),
+            None => Ok(own.map(|it| it.0).collect()),
+        }
     }
 
     /// Those of them that are coordinated here.

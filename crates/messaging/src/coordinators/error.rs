@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Coordinators;
+use super::{Coordinators, released};
 use crate::objects::NoRoom;
 use crate::{FetchError, ProduceError};
 use pilgrimage_core::types::{
@@ -10,12 +10,14 @@ use pilgrimage_core::types::{
 };
 use pilgrimage_engine::group;
 use pilgrimage_engine::queue;
+use pilgrimage_macros::released_as;
 use pilgrimage_node::coordinator::Lost;
-use pilgrimage_node::node::{MEMORY_LIMIT, RouteError, TopicError};
-use pilgrimage_node::partition::AppendError;
+use pilgrimage_node::node::{RouteError, TopicError};
 
 /// What the coordinator of a group said instead of an answer.
+#[released_as(denial, released::recognise)]
 #[derive(Debug, Clone, thiserror::Error, Serialize, Deserialize)]
+#[serde(from = "released::Denial", into = "released::Denial")]
 pub enum Denial {
     /// Nobody has read under this name, or it was deleted.
     #[error("there is no group {0}")]
@@ -64,27 +66,69 @@ pub enum Denial {
     /// The coordinator did not keep what was changed, or is not known to have.
     #[error(transparent)]
     Lost(#[from] Lost),
+    /// The coordinator's node is too near its memory limit for new work.
+    #[unreleased(released::memory_pressure)]
+    #[error("{}", released::memory_pressure(partition.clone()))]
+    MemoryPressure {
+        /// The coordinator's partition.
+        partition: TopicPartition,
+    },
+    /// The memory budget for objects is too small for what the request adds.
+    #[unreleased(released::no_room)]
+    #[error("memory_limit {0}")]
+    NoRoom(String),
+    /// The change would destroy dead letters that are not copied yet.
+    #[unreleased(released::uncopied)]
+    #[error(transparent)]
+    Uncopied(#[from] queue::UncopiedLetters),
+    /// The queue has not read the record that is to be cancelled.
+    #[unreleased(released::unread)]
+    #[error("cancellation {UNREAD}")]
+    Unread,
+    /// The state of the queue, a topic or the cluster does not allow this value of `latest_per_key`.
+    #[unreleased(released::latest_per_key)]
+    #[error("latest_per_key {0}")]
+    LatestPerKey(String),
+    /// The cluster level is too low for a forced deletion.
+    #[unreleased(released::cannot_force)]
+    #[error("force {0}")]
+    CannotForce(String),
+    /// A redrive stopped at a dead letter that it cannot take.
+    #[unreleased(released::letter_unavailable)]
+    #[error("dead letter {0}")]
+    LetterUnavailable(String),
 }
 
+pub(super) const UNREAD: &str = "must wait until the queue has read the record, which is behind a backlog or an open \
+    transaction; retry, or write a tombstone";
+
 impl Denial {
-    /// The refusal of the coordinator of `partition`, in the variants that older nodes know.
+    /// The refusal of the coordinator of `partition`.
     pub(super) fn no_room(no_room: &NoRoom, partition: &TopicPartition) -> Self {
+        let partition = partition.clone();
         match no_room.is_temporary() {
-            true => Self::Lost(Lost::Refused(AppendError::Overloaded {
-                partition: partition.clone(),
-                waiting: limits::PARTITION_QUEUE_BYTES,
-            })),
-            false => Self::Queue(no_room.explain().into()),
+            true => Self::MemoryPressure { partition },
+            false => Self::NoRoom(no_room.why()),
+        }
+    }
+}
+
+impl From<queue::CancelError> for Denial {
+    fn from(error: queue::CancelError) -> Self {
+        match error {
+            queue::CancelError::Unread => Self::Unread,
+            queue::CancelError::Refused(refusal) => refusal.into(),
         }
     }
 }
 
 /// Why a group or a queue did not do what it was asked.
+#[released_as(group_error)]
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum GroupError {
     /// The coordinator said so.
     #[error(transparent)]
-    Denied(Denial),
+    Denied(#[released_as(released::Denial)] Denial),
     /// The member has read from before the partition was given to it anew, or was reset.
     #[error(
         "{0} is already committed that far, or was reassigned or reset since the member read it; poll \
@@ -102,13 +146,21 @@ pub enum GroupError {
     Name(#[from] InvalidName),
     /// A topic is not there, or cannot be made.
     #[error(transparent)]
-    Topic(#[from] TopicError),
+    Topic(
+        #[from]
+        #[released_as(released::TopicError)]
+        TopicError,
+    ),
     /// Records could not be read.
     #[error(transparent)]
     Fetch(#[from] FetchError),
     /// Records could not be written.
     #[error(transparent)]
-    Produce(#[from] ProduceError),
+    Produce(
+        #[from]
+        #[released_as(released::ProduceError)]
+        ProduceError,
+    ),
     /// A queue takes its messages from other topics.
     #[error("queue {queue} does not consume topic {topic}")]
     NotItsTopic {
@@ -126,7 +178,7 @@ pub enum GroupError {
     TransactionTooLarge,
     /// The transaction is decided, and all of it will happen; not all of it has yet.
     #[error("the transaction is committed, but not all of its records are visible yet: {0}")]
-    NotAllThereYet(Box<GroupError>),
+    NotAllThereYet(#[released_as(Box<Self>)] Box<Self>),
     /// The coordinator could not be asked, or did not answer.
     #[error(transparent)]
     Route(#[from] RouteError),
@@ -148,15 +200,6 @@ impl GroupError {
                 Denial::LocksLost(_) => Code::LockLost,
                 Denial::Group(refusal) => refusal.code(),
                 Denial::Queue(refusal) => match refusal {
-                    // It is never invalid by itself, and the released enum can gain no variant.
-                    queue::Refusal::Settings(it)
-                        if matches!(&*it.setting, "latest_per_key" | "force") =>
-                    {
-                        Code::Conflict
-                    }
-                    queue::Refusal::Settings(it) if queue::Transient::of(it).is_some() => {
-                        Code::Overloaded
-                    }
                     queue::Refusal::Settings(_) => Code::InvalidSettings,
                     queue::Refusal::KeyOrderIsFixed => Code::Conflict,
                     queue::Refusal::UnknownPartition(..) => Code::PartitionNotFound,
@@ -164,8 +207,16 @@ impl GroupError {
                 },
                 Denial::Lost(Lost::Overloaded) => Code::Overloaded,
                 Denial::Lost(Lost::NotHere) => Code::NoLeader,
-                Denial::Lost(Lost::Refused(error)) => ProduceError::from(error.clone()).code(),
+                Denial::Lost(Lost::Refused(error)) => {
+                    ProduceError::Append(error.clone().into()).code()
+                }
                 Denial::Lost(Lost::Unknown(_)) => Code::LeadershipLost,
+                Denial::MemoryPressure { .. } | Denial::Uncopied(_) | Denial::Unread => {
+                    Code::Overloaded
+                }
+                Denial::NoRoom(_) => Code::LimitReached,
+                Denial::LatestPerKey(_) | Denial::CannotForce(_) => Code::Conflict,
+                Denial::LetterUnavailable(_) => Code::InvalidSettings,
             },
             Self::Stale(_) => Code::StaleMember,
             Self::NotOwner(_) => Code::NotOwner,
@@ -200,9 +251,7 @@ impl Coordinators {
             Denial::Group(group::Refusal::Moved {
                 topic, partition, ..
             }) => name(*topic, *partition).map(GroupError::Moved),
-            Denial::Queue(queue::Refusal::Settings(it)) if it.setting == MEMORY_LIMIT => {
-                Some(TopicError::LimitReached(it.to_string()).into())
-            }
+            Denial::NoRoom(_) => Some(TopicError::LimitReached(denial.to_string()).into()),
             _ => None,
         };
         explained.unwrap_or(GroupError::Denied(denial))

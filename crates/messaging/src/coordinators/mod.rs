@@ -3,6 +3,7 @@
 
 mod erased;
 pub mod error;
+pub mod released;
 mod runner;
 pub(super) mod stable_offset;
 
@@ -487,7 +488,7 @@ impl Coordinators {
         for answer in join_all(asked).await {
             match answer {
                 Ok(of_one) => listed.all.extend(of_one),
-                Err(error) => listed.missing = Some(error),
+                Err(error) => listed.missing = Some(error.into()),
             }
         }
         listed.all.sort_by(|(a, _), (b, _)| a.cmp(b));
@@ -504,7 +505,7 @@ pub struct Listed<T> {
     /// What there is, by name.
     pub all: Vec<T>,
     /// Why some are not among them; none if these are all.
-    pub missing: Option<GroupError>,
+    pub missing: Option<released::GroupError>,
     /// Whether others come after the last one.
     pub more: bool,
 }

@@ -124,7 +124,7 @@ impl DeadLetters {
         let request = FindSources(topic.clone());
         let listed = self.coordinators.consult_all(request).await;
         let names = listed.all.into_iter().map(|it| it.0).collect();
-        listed.missing.map_or(Ok(names), Err)
+        listed.missing.map_or(Ok(names), |error| Err(error.into()))
     }
 
     /// Waits briefly until the queue's dead messages are in its dead-letter topic.

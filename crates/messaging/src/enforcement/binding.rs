@@ -6,6 +6,7 @@ use uuid::Uuid;
 
 use super::key_forms::has_one_form;
 use super::{Enforcement, Part};
+use crate::error::released;
 use crate::schemas::key_schemas::{form_entry, key_schema};
 use crate::schemas::{REVISION, Stored, TOPIC_SCHEMA};
 use crate::topics::reminders::{mark_writes, misplaced_at};
@@ -34,6 +35,12 @@ impl TopicSchemaError {
     /// The code on the wire: `invalid_settings` if a subject is not valid or has no version.
     pub fn code(&self) -> Code {
         self.code
+    }
+}
+
+impl From<released::TopicError> for TopicSchemaError {
+    fn from(error: released::TopicError) -> Self {
+        Self::new(error.code(), error)
     }
 }
 

@@ -10,11 +10,11 @@ use super::key_forms::{Key, Keys, TopicKeys, has_one_form};
 use super::keys::{BatchPartition, key_refusal, missing_key};
 use super::lookup::{Resolver, Schemas};
 use super::{Enforcement, Part, headers_of};
-use crate::ProduceError;
 use crate::schemas::Stored;
+use crate::{ProduceError, RecordRefusal};
 use pilgrimage_api::v1::Addressed;
 use pilgrimage_core::record::{
-    Batch, Fingerprint, Format, InvalidRecord, Record, TraceContext, largest_compressed_in,
+    Batch, Fingerprint, Format, Record, TraceContext, largest_compressed_in,
 };
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Partition, TopicName, TopicPartition, limits};
@@ -71,13 +71,6 @@ impl Checked {
     }
 }
 
-/// The released enums cannot gain a variant, so the message travels in the one that has a text. Only the part after
-/// its first colon may quote the record, because the part before it is logged.
-pub(crate) fn refusal(index: usize, message: String) -> ProduceError {
-    let source = InvalidRecord::Due { header: message };
-    ProduceError::Record { index, source }
-}
-
 /// The check of a topic's keys or values.
 struct Rule<'a> {
     topic: &'a TopicName,
@@ -112,7 +105,7 @@ impl<'a> Rule<'a> {
         (key, value, format): (Option<&'r [u8]>, Option<&'r [u8]>, Format),
         headers: impl Iterator<Item = (&'r str, &'r [u8])>,
         encode: bool,
-    ) -> Result<Option<Vec<u8>>, String> {
+    ) -> Result<Option<Vec<u8>>, RecordRefusal> {
         let (data, format) = match self.part {
             Part::Key => (key, Format::Text),
             Part::Value => (value, format),
@@ -123,7 +116,9 @@ impl<'a> Rule<'a> {
         checked.map_err(|why| {
             schemas.may_be_stale = true;
             let (part, subject, topic) = (self.part.name(), self.subject.as_str(), self.topic);
-            format!("the {part} does not match subject {subject:?} of topic {topic}: {why}")
+            RecordRefusal::Schema(format!(
+                "the {part} does not match subject {subject:?} of topic {topic}: {why}"
+            ))
         })
     }
 
@@ -164,7 +159,7 @@ impl<'a> Rule<'a> {
                 record.format,
             );
             let checked = self.check(schemas, parts, headers_of(record), encode);
-            let Some(encoded) = checked.map_err(|message| refusal(index, message))? else {
+            let Some(encoded) = checked.map_err(|refusal| refusal.at(index))? else {
                 continue;
             };
             // Defaults can make a small record arbitrarily large.
@@ -228,11 +223,8 @@ fn check_parts(
     let bound = binding(&schemas.catalog, topic.id);
     if encode && bound == TopicSchema::default() {
         schemas.may_be_stale = true;
-        let message = format!(
-            "topic {0} has no schema to encode with; set one with PUT /v1/topics/{0}/schema",
-            topic.name
-        );
-        return [Ok(Vec::new()), Err(refusal(0, message))];
+        let refusal = RecordRefusal::NoSchema(topic.name.clone());
+        return [Ok(Vec::new()), Err(refusal.at(0))];
     }
     [Part::Key, Part::Value].map(|part| match Rule::new(schemas, &topic.name, &bound, part) {
         Some(mut rule) => rule.check_all(schemas, records, encode),
@@ -301,7 +293,7 @@ fn check_in_batches(
             if topic.cleanup.compacts() {
                 let key = record.key.ok_or_else(|| key_refusal(topic, count))?;
                 let placed = partition.check(topic, batch, key);
-                placed.map_err(|message| refusal(count, message))?;
+                placed.map_err(|why| RecordRefusal::WrongPartition(why).at(count))?;
             }
             if needs_first {
                 first = first.or_else(|| Key::in_batch(&record));
@@ -309,7 +301,7 @@ fn check_in_batches(
             for rule in rules.iter_mut().flatten() {
                 let parts = (record.key, record.value, record.format);
                 let checked = rule.check(schemas, parts, record.headers(), false);
-                checked.map_err(|message| refusal(count, message))?;
+                checked.map_err(|refusal| refusal.at(count))?;
             }
             count += 1;
         }

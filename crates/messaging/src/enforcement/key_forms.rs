@@ -11,13 +11,13 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use super::binding::{binding, subject};
-use super::check::{as_json, refusal};
+use super::check::as_json;
 use super::lookup::{Resolver, Schemas};
 use super::{Enforcement, Part, headers_of};
 use crate::schemas::Stored;
 use crate::schemas::key_schemas::{form_entry, form_in};
 use crate::topics::reminders::has_one_key_form;
-use crate::{FetchError, ProduceError};
+use crate::{FetchError, ProduceError, RecordRefusal};
 use pilgrimage_api::v1::Addressed;
 use pilgrimage_core::record::{Batch, Format, Record, RecordRef, largest_compressed_in};
 use pilgrimage_core::types::{Offset, Partition, limits};
@@ -184,7 +184,7 @@ impl Converter {
              so that equal keys meet: {why}",
             self.form.id
         );
-        refusal(index, message)
+        RecordRefusal::KeyForm(message).at(index)
     }
 }
 
@@ -322,7 +322,7 @@ impl<'a> TopicKeys<'a> {
                         form.id,
                         STANDARD.encode(other)
                     );
-                    return Ok(Some(refusal(index, message)));
+                    return Ok(Some(RecordRefusal::KeyForm(message).at(index)));
                 }
             }
         }

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Enforcement;
-use super::check::refusal;
 use super::key_forms::TopicKeys;
-use crate::{FetchError, LookupError, ProduceError};
+use crate::{FetchError, LookupError, ProduceError, RecordRefusal};
 use pilgrimage_api::v1::Addressed;
 use pilgrimage_core::record::{Batch, StoredRecord, partition_for_key};
 use pilgrimage_core::tasks::boxed;
@@ -24,9 +23,7 @@ pub(crate) fn missing_key(topic: &Topic, records: &[Addressed]) -> Option<Produc
 }
 
 pub(super) fn key_refusal(topic: &Topic, index: usize) -> ProduceError {
-    let name = &topic.entry.name;
-    let message = format!("topic {name} is compacted, so every record needs a key");
-    refusal(index, message)
+    RecordRefusal::MissingKey(topic.entry.name.clone()).at(index)
 }
 
 /// The partition of a request's batches, which are not split by key.

@@ -9,7 +9,7 @@ mod keys;
 mod lookup;
 
 pub use binding::TopicSchemaError;
-pub(crate) use check::{Checked, refusal};
+pub(crate) use check::Checked;
 pub use decode::DecodedRecord;
 pub use decode::Decoder;
 pub(super) use keys::missing_key;

@@ -51,7 +51,7 @@ impl Charger {
         charged.map_err(|no_room| {
             // The retry then sees what has been deleted.
             self.objects.touch();
-            let why = no_room.explain().to_string();
+            let why = no_room.explain();
             match no_room.is_temporary() {
                 true => KafkaGroupError::CoordinatorNotAvailable(why),
                 false => KafkaGroupError::NoRoom(why),

@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use super::requests::{Abort, ListActive};
 use super::{KafkaTransactionError, KafkaTransactions};
 use crate::coordinators::GroupError;
+use crate::coordinators::released;
 use pilgrimage_api::v1::{
     KafkaTransaction, KafkaTransactionFields, KafkaTransactionList, KafkaTransactionListFields,
     KafkaTransactionState,
@@ -36,7 +37,14 @@ pub enum AbortTransactionError {
     Committed(String),
     /// Its coordinator did not respond.
     #[error(transparent)]
-    Coordinator(#[from] GroupError),
+    Coordinator(#[from] released::GroupError),
+}
+
+#[doc(hidden)]
+impl From<GroupError> for AbortTransactionError {
+    fn from(error: GroupError) -> Self {
+        Self::Coordinator(error.into())
+    }
 }
 
 impl AbortTransactionError {

@@ -18,7 +18,7 @@ use crate::gate::{Ending, Gate, Metering};
 use crate::topics::MoveStatus;
 use crate::{
     Acquire, DEAD_LETTER_HEADERS, FinishedMessages, GroupError, Message, ProduceError, Receiver,
-    TransactionRequest,
+    RecordRefusal, TransactionRequest,
 };
 use pilgrimage_core::auth::{AuthError, Operation};
 use pilgrimage_core::record::{InvalidRecord, Record};
@@ -64,12 +64,14 @@ impl Setback {
 
 impl From<GroupError> for Setback {
     fn from(error: GroupError) -> Self {
-        match error {
-            GroupError::Produce(ProduceError::Record {
-                source: InvalidRecord::Due { .. },
-                ..
-            }) => Self::Fatal(REFUSED.into()),
-            error => Self::of(error.code(), &error),
+        let GroupError::Produce(ProduceError::Record { source, .. }) = &error else {
+            return Self::of(error.code(), &error);
+        };
+        match source {
+            RecordRefusal::Invalid(it) if !matches!(it, InvalidRecord::Due { .. }) => {
+                Self::of(error.code(), &error)
+            }
+            _ => Self::Fatal(REFUSED.into()),
         }
     }
 }

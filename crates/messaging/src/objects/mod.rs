@@ -32,9 +32,9 @@ use self::entries::EntryCosts;
 use crate::budget::{Exhausted, Holder, Part, PartUsage};
 use pilgrimage_account::objects::{Lack, Ledger};
 use pilgrimage_account::{Account, Meter};
-use pilgrimage_core::types::{Incarnation, InvalidSettings, NodeId, Partition};
+use pilgrimage_core::types::{Incarnation, NodeId, Partition};
 use pilgrimage_node::coordinator::Coordinator;
-use pilgrimage_node::node::{MEMORY_LIMIT, Node, TopicError, name_of};
+use pilgrimage_node::node::{Node, TopicError, name_of};
 use pilgrimage_node::partition::PartitionHandle;
 
 /// Coordinators by their partition of `__groups`.
@@ -68,7 +68,12 @@ impl NoRoom {
     }
 
     /// The cause and the remedy, as a sentence about the setting.
-    pub(crate) fn explain(&self) -> InvalidSettings {
+    pub(crate) fn explain(&self) -> String {
+        format!("memory_limit {}", self.why())
+    }
+
+    /// That sentence without the name of the setting.
+    pub(crate) fn why(&self) -> String {
         let Self { node, object, .. } = self;
         let mib = |bytes: usize| format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20));
         let cause = match self.lack {
@@ -82,31 +87,24 @@ impl NoRoom {
                 mib(size)
             ),
         };
-        let why = format!(
+        format!(
             "of node {node} leaves no room for {object}, which needs {} KiB: {cause}; delete topics, queues, groups, \
              subscriptions, schedules or schemas, or raise the limit",
             self.bytes.div_ceil(1024)
-        );
-        let setting = MEMORY_LIMIT.into();
-        InvalidSettings { setting, why }
+        )
     }
 }
 
 /// Why a node takes no new work under high pressure.
-pub(crate) fn nearly_reached(node: &str) -> InvalidSettings {
-    InvalidSettings {
-        setting: MEMORY_LIMIT.into(),
-        why: format!(
-            "of node {node} is nearly reached, so it takes no new work; try again shortly"
-        ),
-    }
+pub(crate) fn nearly_reached(node: &str) -> String {
+    format!("of node {node} is nearly reached, so it takes no new work; try again shortly")
 }
 
 impl From<NoRoom> for TopicError {
     fn from(no_room: NoRoom) -> Self {
         match no_room.is_temporary() {
-            true => Self::Settings(no_room.explain()),
-            false => Self::LimitReached(no_room.explain().to_string()),
+            true => Self::MemoryPressure(no_room.why()),
+            false => Self::LimitReached(no_room.explain()),
         }
     }
 }

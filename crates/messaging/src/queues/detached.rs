@@ -56,7 +56,7 @@ impl Queues {
             return Ok(());
         }
         let cut = self.coordinators.consult_all(CutDetached(ends.clone()));
-        cut.await.missing.map_or(Ok(()), Err)
+        cut.await.missing.map_or(Ok(()), |error| Err(error.into()))
     }
 
     /// Refuses to give a queue these topics if a cancelled message could then be delivered. New ones begin at `start`.

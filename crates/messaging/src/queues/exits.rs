@@ -13,7 +13,7 @@ use crate::topics::sqs::ExpireBacklog;
 use crate::{FetchError, GroupError};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName, Partition, Timestamp, TopicName};
-use pilgrimage_engine::queue::{Exits, Extent, Position, Refusal, Settings, Uncopied};
+use pilgrimage_engine::queue::{Exits, Extent, Position, Settings, Uncopied};
 use pilgrimage_node::coordinator::{Desk, Subject};
 use pilgrimage_node::node::{RouteError, TopicError};
 
@@ -22,8 +22,7 @@ pub(super) fn check_copied(
     name: &GroupName,
     extents: &[Extent],
 ) -> Result<(), Denial> {
-    let checked = drain(desk, name, extents).check(name);
-    checked.map_err(|refusal| Denial::Queue(refusal.into()))
+    Ok(drain(desk, name, extents).check(name)?)
 }
 
 /// Changes the settings of a queue, unless that would destroy letters.
@@ -153,7 +152,7 @@ impl Queues {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
-            if let GroupError::Denied(Denial::Queue(Refusal::Settings(refusal))) = &error
+            if let GroupError::Denied(Denial::Uncopied(refusal)) = &error
                 && wait.retries(refusal).await
             {
                 continue;
@@ -223,7 +222,7 @@ impl Queues {
                 return Ok(());
             };
             if !wait.retries(&refusal).await {
-                return Err(GroupError::Denied(Denial::Queue(refusal.into())));
+                return Err(GroupError::Denied(refusal.into()));
             }
         }
     }
@@ -247,9 +246,8 @@ impl Queues {
                     .consult(queue, ForceDelete(queue.clone()))
                     .await
             }
-            true => Err(GroupError::Denied(super::refuse(
-                "force",
-                "needs cluster level 5: run `pilgrimage cluster finalize`",
+            true => Err(GroupError::Denied(Denial::CannotForce(
+                "needs cluster level 5: run `pilgrimage cluster finalize`".into(),
             ))),
         };
         // A refused deletion must leave the SQS attributes, and a retry must remove what an earlier attempt left.

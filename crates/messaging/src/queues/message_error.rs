@@ -1,5 +1,6 @@
 //! The errors of operations on single messages and chosen dead letters.
 
+use crate::coordinators::released;
 use crate::{FetchError, GroupError};
 use pilgrimage_core::types::{Capability, Code};
 use pilgrimage_node::node::Node;
@@ -26,7 +27,14 @@ pub enum MessageError {
     NotFinalized,
     /// The queue or a topic failed.
     #[error(transparent)]
-    Queue(#[from] GroupError),
+    Queue(#[from] released::GroupError),
+}
+
+#[doc(hidden)]
+impl From<GroupError> for MessageError {
+    fn from(error: GroupError) -> Self {
+        Self::Queue(error.into())
+    }
 }
 
 impl MessageError {

@@ -162,9 +162,9 @@ question!(
         let (mut settings, is_busy) = (asked.settings, queue.has_work_in_progress());
         let enables_latest = asked.latest_per_key == Some(!queue.is_latest_per_key());
         if enables_latest && (is_busy || queue.is_latest_per_key()) {
-            return Err(refuse(
-                "latest_per_key",
-                "cannot be turned off, and can be turned on only while no message is unfinished",
+            return Err(Denial::LatestPerKey(
+                "cannot be turned off, and can be turned on only while no message is unfinished"
+                    .into(),
             ));
         }
         let enables_order = settings.key_ordered && !queue.settings().key_ordered && !is_busy;
@@ -193,7 +193,7 @@ question!(SwapSettings, "/queue/swap-settings", bool, |asked, desk| {
     Ok(true)
 });
 
-pub(crate) fn refuse(setting: &'static str, why: &str) -> Denial {
+fn refuse(setting: &'static str, why: &str) -> Denial {
     let (setting, why) = (setting.into(), why.into());
     Denial::Queue(InvalidSettings { setting, why }.into())
 }
@@ -534,9 +534,8 @@ impl Queues {
         if request.latest_per_key == Some(true)
             && !self.node.allows_by_now(Capability::LatestPerKey).await
         {
-            return Err(GroupError::Denied(refuse(
-                "latest_per_key",
-                "needs cluster level 4: run `pilgrimage cluster finalize`",
+            return Err(GroupError::Denied(Denial::LatestPerKey(
+                "needs cluster level 4: run `pilgrimage cluster finalize`".into(),
             )));
         }
         let has_own_topic = request

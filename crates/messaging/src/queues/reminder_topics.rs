@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use quick_cache::sync::Cache;
 
-use super::{Queues, refuse};
+use super::Queues;
+use crate::coordinators::error::Denial;
 use crate::read::Reader;
 use crate::topics::Topics;
 use crate::topics::reminders::{has_one_key_form, mark_writes, misplaced_at, reminders_entry};
@@ -122,7 +123,7 @@ impl ReminderTopics {
              to partition 0, where other producers could not cancel them; use a topic with one partition",
             topic.entry.name
         );
-        Err(GroupError::Denied(refuse("latest_per_key", &why)))
+        Err(GroupError::Denied(Denial::LatestPerKey(why)))
     }
 
     fn is_split_by_sqs(&self, topic: &Topic) -> bool {
@@ -159,7 +160,7 @@ impl ReminderTopics {
                      keys have moved; start at `latest` or after the time {}, once older transactions have ended",
                     grown.0
                 );
-                return Err(GroupError::Denied(refuse("latest_per_key", &why)));
+                return Err(GroupError::Denied(Denial::LatestPerKey(why)));
             }
         }
         Ok(())

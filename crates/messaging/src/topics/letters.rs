@@ -11,10 +11,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Topics;
 use crate::coordinators::question;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{
-    Capability, GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName,
-};
-use pilgrimage_engine::queue::{Extent, Uncopied};
+use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, TopicId, TopicName};
+use pilgrimage_engine::queue::{Extent, Uncopied, UncopiedLetters};
 use pilgrimage_node::coordinator::Desk;
 use pilgrimage_node::node::TopicError;
 use pilgrimage_node::replica::FirstUncopied;
@@ -42,11 +40,8 @@ impl CopyWait {
         }
     }
 
-    /// Waits for the next attempt. False if the refusal is final.
-    pub(crate) async fn retries(&mut self, refusal: &InvalidSettings) -> bool {
-        if !Uncopied::is_cause_of(refusal) {
-            return false;
-        }
+    /// Waits for the next attempt. False once the wait has timed out.
+    pub(crate) async fn retries(&mut self, refusal: &UncopiedLetters) -> bool {
         if self.refusal != refusal.why {
             (self.refusal, self.progressed) = (refusal.why.clone(), Instant::now());
         }
@@ -142,7 +137,7 @@ impl Topics {
         &self,
         topic: TopicId,
         extent: Extent,
-    ) -> Vec<(GroupName, InvalidSettings)> {
+    ) -> Vec<(GroupName, UncopiedLetters)> {
         let request = FindUncopied {
             topic,
             extent,

@@ -197,7 +197,7 @@ impl Topics {
     ) -> Result<Result<bool, TrimError>, NotLeader> {
         let key = PartitionKey::of(handle);
         let refusal = match self.node.allows_by_now(Capability::FinalTrims).await {
-            false => TrimError::Maintain(MaintainError::replica_away(handle.name())),
+            false => TrimError::Maintain(MaintainError::ReplicaAway(handle.name().clone())),
             true => match self.node.commit_start(key, epoch, start).await {
                 Ok(true) => return Ok(Ok(true)),
                 Ok(false) | Err(ApplyError::Closed(_)) => return Err(NotLeader::default()),
@@ -219,7 +219,7 @@ impl Topics {
 }
 
 fn unconfirmed(handle: &PartitionHandle) -> TrimError {
-    TrimError::Maintain(MaintainError::unconfirmed(handle.name()))
+    TrimError::Maintain(MaintainError::Unconfirmed(handle.name().clone()))
 }
 
 /// Whether the trim has reached these replicas in time.

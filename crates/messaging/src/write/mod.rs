@@ -39,7 +39,7 @@ use pilgrimage_core::record::{Batch, Header, Mark, Record, TransactionTag};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::memory::Pressure;
 use pilgrimage_core::types::{
-    Acks, Offset, Partition, Timestamp, TimestampType, TopicName, TopicPatch, limits,
+    Acks, Offset, Partition, Timestamp, TimestampType, TopicName, TopicPatch,
 };
 use pilgrimage_node::node::rpc::{Append, NotLeader};
 use pilgrimage_node::node::{Node, RouteError, Topic, TopicError, name_of};
@@ -419,8 +419,8 @@ impl Writer {
         let is_refused =
             self.node.pressure() == Pressure::High && !handle.name().topic.is_internal();
         if is_refused && !request.batches.iter().all(is_part) {
-            let (partition, waiting) = (handle.name().clone(), limits::PARTITION_QUEUE_BYTES);
-            return Err(AppendError::Overloaded { partition, waiting });
+            let partition = handle.name().clone();
+            return Err(AppendError::MemoryPressure { partition });
         }
         let batches = request.batches.iter();
         self.node.space().spend(batches.map(BytesMut::len).sum());
@@ -463,7 +463,7 @@ impl Writer {
         }
         if self.node.pressure() == Pressure::High {
             let name = name_of(&self.node.view(), self.node.id());
-            return Err(TopicError::Settings(nearly_reached(&name)).into());
+            return Err(TopicError::MemoryPressure(nearly_reached(&name)).into());
         }
         Ok(())
     }

@@ -20,6 +20,7 @@ use super::retry_lookup::known_since;
 use super::streamed_leader::{self, Answer, Ending, Listed, Outcomes, Word};
 use super::{AppendFailed, Placed, Produced, Writer, outcome};
 use crate::ProduceError;
+use crate::error::released;
 use pilgrimage_cluster::Lane;
 use pilgrimage_core::record::{BatchBuilder, Fingerprint, HEADER_LEN, Record};
 use pilgrimage_core::types::{NodeId, Partition, Timestamp, TopicName, limits};
@@ -250,8 +251,17 @@ impl RecordList {
     /// Adds a record, and the partition that it names. Waits while a leader takes no more.
     ///
     /// # Errors
-    /// See [`ProduceError`]: nothing is appended, and the list is of no more use.
+    /// See [`ProduceError`](released::ProduceError): nothing is appended, and the list is of no more use.
     pub async fn push(
+        &mut self,
+        addressed: &(Option<Partition>, Record),
+    ) -> Result<(), released::ProduceError> {
+        Ok(self.add_record(addressed).await?)
+    }
+
+    /// As [`push`](Self::push), with the internal error.
+    #[doc(hidden)]
+    pub async fn add_record(
         &mut self,
         addressed: &(Option<Partition>, Record),
     ) -> Result<(), ProduceError> {
@@ -332,10 +342,7 @@ impl RecordList {
         let partition = self.topic.name_of(partition);
         match failed {
             Failed::Asked(error) => self.writer.unanswered(partition, node, error).into(),
-            Failed::NoRoom => AppendFailed::Append(AppendError::Overloaded {
-                partition,
-                waiting: limits::INFLIGHT_PRODUCE_BYTES,
-            }),
+            Failed::NoRoom => AppendError::ForwardingBudget { partition }.into(),
         }
     }
 
@@ -343,8 +350,14 @@ impl RecordList {
     /// begun.
     ///
     /// # Errors
-    /// See [`ProduceError`].
-    pub async fn finish(mut self, how: &Produce) -> Result<Produced, ProduceError> {
+    /// See [`ProduceError`](released::ProduceError).
+    pub async fn finish(self, how: &Produce) -> Result<Produced, released::ProduceError> {
+        Ok(self.produce(how).await?)
+    }
+
+    /// As [`finish`](Self::finish), with the internal error.
+    #[doc(hidden)]
+    pub async fn produce(mut self, how: &Produce) -> Result<Produced, ProduceError> {
         let marking = self.checked(how)?;
         let (writer, key) = (self.writer.clone(), marking.extension.key.as_ref());
         writer.check_key(&self.topic, key).await?;

@@ -1,7 +1,7 @@
 //! Record validation. Every write path (records, batches, streamed lists, transactions) calls this module
 //! before it appends anything.
 
-use crate::ProduceError;
+use crate::{ProduceError, RecordRefusal};
 use pilgrimage_core::record::{Batch, InvalidRecord, Record, RedrivenCopy};
 use pilgrimage_core::types::{Partition, Timestamp, TopicName, TopicSettings};
 use pilgrimage_node::node::{Topic, UnknownPartition};
@@ -24,9 +24,9 @@ pub(crate) fn record(
     limit: Option<RecordLimit>,
 ) -> Result<(), ProduceError> {
     content(&topic.entry.settings, record, now, limit)
-        .map_err(|source| ProduceError::Record { index, source })?;
+        .map_err(|error| RecordRefusal::Invalid(error).at(index))?;
     if limit != Some(RecordLimit::FromQueue) {
-        no_copy(topic, record).map_err(|source| ProduceError::Record { index, source })?;
+        no_copy(topic, record).map_err(|refusal| refusal.at(index))?;
     }
     Ok(partition(
         &topic.entry.name,
@@ -46,7 +46,7 @@ pub(crate) fn for_new_topic(
     for (index, (named, record)) in records.iter().enumerate() {
         partition(topic, *named, defaults.partitions)?;
         content(defaults, record, now, None)
-            .map_err(|source| ProduceError::Record { index, source })?;
+            .map_err(|error| RecordRefusal::Invalid(error).at(index))?;
     }
     Ok(())
 }
@@ -63,7 +63,7 @@ pub(super) fn batch(
     let admitted = batch.admit(settings, now, |record| {
         let mut names = record.headers().map(|(name, _)| name);
         match topic.filter(|_| names.any(RedrivenCopy::is_header)) {
-            Some(topic) => no_copy(topic, &record.to_stored().record),
+            Some(topic) => Ok(no_copy(topic, &record.to_stored().record)?),
             None => Ok(()),
         }
     });
@@ -71,15 +71,11 @@ pub(super) fn batch(
 }
 
 /// Refuses a client's record that would pass for a redriven copy, which consumers skip.
-fn no_copy(topic: &Topic, record: &Record) -> Result<(), InvalidRecord> {
-    if RedrivenCopy::of_record(topic.entry.id, record).is_none() {
-        return Ok(());
+fn no_copy(topic: &Topic, record: &Record) -> Result<(), RecordRefusal> {
+    match RedrivenCopy::of_record(topic.entry.id, record) {
+        Some(_) => Err(RecordRefusal::MarkedAsRedriven),
+        None => Ok(()),
     }
-    let header = "the header redriven-for marks the record as a redriven copy in this topic: write it without that \
-                  header";
-    Err(InvalidRecord::Due {
-        header: header.into(),
-    })
 }
 
 /// Validates the partition that a request names, if any, for a topic with this many partitions.

@@ -5,7 +5,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::Subject;
 use super::desk::Desk;
-use crate::partition::AppendError;
+use crate::partition::released::AppendError;
 
 /// Why a coordinator did not answer.
 #[derive(Debug, Clone, thiserror::Error, Serialize, Deserialize)]

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use super::released;
 use super::routing::RouteError;
 use crate::partition::{self, MaintainError};
 use pilgrimage_cluster::SecretError;
@@ -12,11 +13,9 @@ use pilgrimage_core::auth::AuthError;
 use pilgrimage_core::types::{
     Code, InvalidName, InvalidSettings, Offset, Partition, TopicName, TopicPartition,
 };
-use pilgrimage_engine::queue::Uncopied;
+use pilgrimage_engine::queue::UncopiedLetters;
+use pilgrimage_macros::released_as;
 use pilgrimage_metadata as metadata;
-
-/// The setting that [`TopicError::Settings`] names while a node is too near its memory limit for new work.
-pub const MEMORY_LIMIT: &str = "memory_limit";
 
 /// Why a broker could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -105,6 +104,7 @@ pub struct UnknownPartition {
 }
 
 /// Why a topic could not be created, changed, described or deleted.
+#[released_as(topic_error, released::recognise)]
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum TopicError {
     /// No such topic.
@@ -140,7 +140,11 @@ pub enum TopicError {
     },
     /// The log refused.
     #[error(transparent)]
-    Maintain(#[from] MaintainError),
+    Maintain(
+        #[from]
+        #[released_as(partition::released::MaintainError)]
+        MaintainError,
+    ),
     /// The metadata could not be written; the change may have been made.
     #[error("metadata: {0}")]
     Metadata(String),
@@ -153,6 +157,14 @@ pub enum TopicError {
     /// The broker is closing.
     #[error("the broker is shutting down")]
     Closing,
+    /// A node is too near its memory limit for new work.
+    #[unreleased(released::memory_pressure)]
+    #[error("memory_limit {0}")]
+    MemoryPressure(String),
+    /// The change would destroy dead letters that are not copied yet.
+    #[unreleased(released::uncopied)]
+    #[error(transparent)]
+    Uncopied(#[from] UncopiedLetters),
 }
 
 impl TopicError {
@@ -163,9 +175,7 @@ impl TopicError {
             Self::Partition(_) => Code::PartitionNotFound,
             Self::Exists(_) => Code::TopicExists,
             Self::InvalidName(_) | Self::Reserved(_) => Code::InvalidName,
-            Self::Settings(it) if Uncopied::is_cause_of(it) => Code::Overloaded,
-            // It is no setting of a topic, and the released enum can gain no variant.
-            Self::Settings(it) if it.setting == MEMORY_LIMIT => Code::Overloaded,
+            Self::MemoryPressure(_) | Self::Uncopied(_) => Code::Overloaded,
             Self::Settings(_) => Code::InvalidSettings,
             Self::LimitReached(_) => Code::LimitReached,
             Self::BeyondEnd { .. } => Code::OffsetOutOfRange,
@@ -191,7 +201,7 @@ impl From<TopicError> for AuthError {
 }
 
 impl TopicError {
-    #[doc(hidden)]
+    /// The error for a change of `topic` that the metadata did not apply.
     pub fn from_apply(topic: &TopicName, error: &metadata::ApplyError) -> Self {
         use metadata::{ApplyError, Rejected};
         match error {

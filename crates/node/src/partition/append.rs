@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::handle::{AppendRequest, Appended, Message, PartitionHandle, State};
 use super::pause::POLL_INTERVAL;
-use super::{AppendError, encrypt};
+use super::{AppendError, encrypt, released};
 use pilgrimage_core::types::{Acks, TopicPartition, limits};
 
 /// A request costs at least this much room, so that tiny ones are bounded in number too.
@@ -65,24 +65,24 @@ impl PartitionHandle {
     /// Appends and waits for the acknowledgement that `acks` and the topic's durability ask for.
     ///
     /// # Errors
-    /// See [`AppendError`]; [`AppendError::is_uncertain`] tells whether the records may have been
+    /// See [`AppendError`](released::AppendError), whose `is_uncertain` tells whether the records may have been
     /// appended all the same.
     pub async fn append(
         &self,
         request: AppendRequest,
         acks: Acks,
-    ) -> Result<Vec<Appended>, AppendError> {
+    ) -> Result<Vec<Appended>, released::AppendError> {
         let mut roles = self.roles();
         roles.mark_unchanged();
         loop {
             if let Some(reservation) = self.reserve_unless_paused(&request)? {
-                return reservation.append(request, acks).await;
+                return Ok(reservation.append(request, acks).await?);
             }
             if tokio::time::timeout(POLL_INTERVAL, roles.changed())
                 .await
                 .is_ok()
             {
-                return Err(self.not_leader());
+                return Err(self.not_leader().into());
             }
         }
     }
@@ -91,10 +91,14 @@ impl PartitionHandle {
     ///
     /// # Errors
     /// Only those that are known at once.
-    pub fn append_unacknowledged(&self, request: AppendRequest) -> Result<(), AppendError> {
+    pub fn append_unacknowledged(
+        &self,
+        request: AppendRequest,
+    ) -> Result<(), released::AppendError> {
         let reservation = self.reserve_unless_paused(&request)?;
         let reservation = reservation.ok_or_else(|| self.not_leader())?;
-        reservation.enqueue(request, Acks::None).map(drop)
+        reservation.enqueue(request, Acks::None)?;
+        Ok(())
     }
 
     /// Reserves room for `request`. None if the leadership is elsewhere or is moving: the caller still has the

@@ -11,7 +11,7 @@ use super::encrypt::Unmasked;
 use super::follow::Heard;
 use super::recent::Recent;
 use super::tail::Tails;
-use super::{AppendError, ColdStore, MaintainError};
+use super::{AppendError, ColdStore, MaintainError, released};
 use pilgrimage_core::producer::Original;
 use pilgrimage_core::record::{Header, PartOf, Producer};
 use pilgrimage_core::replication::pipeline::Link;
@@ -513,8 +513,13 @@ impl PartitionHandle {
     /// Deletes everything below `before`; returns the first offset that is left.
     ///
     /// # Errors
-    /// See [`MaintainError`].
-    pub async fn trim(&self, before: Offset) -> Result<Offset, MaintainError> {
+    /// See [`MaintainError`](released::MaintainError).
+    pub async fn trim(&self, before: Offset) -> Result<Offset, released::MaintainError> {
+        Ok(self.trim_log(before).await?)
+    }
+
+    /// As [`trim`](Self::trim), with the internal error.
+    pub(crate) async fn trim_log(&self, before: Offset) -> Result<Offset, MaintainError> {
         self.ask(|reply| Message::Trim { before, reply }).await
     }
 
@@ -553,10 +558,10 @@ impl PartitionHandle {
     /// changed so much meanwhile that nothing was done.
     ///
     /// # Errors
-    /// See [`MaintainError`].
-    pub async fn install(&self, done: Mended) -> Result<bool, MaintainError> {
+    /// See [`MaintainError`](released::MaintainError).
+    pub async fn install(&self, done: Mended) -> Result<bool, released::MaintainError> {
         let done = Box::new(done);
-        self.ask(|reply| Message::Mended { done, reply }).await
+        Ok(self.ask(|reply| Message::Mended { done, reply }).await?)
     }
 
     /// Runs `work` on the log between two writes. It must not move the log's ends.
@@ -586,17 +591,17 @@ impl PartitionHandle {
     /// Syncs the log and ends the task.
     ///
     /// # Errors
-    /// See [`MaintainError`].
-    pub async fn close(&self) -> Result<(), MaintainError> {
-        self.ask(|reply| Message::Close { reply }).await
+    /// See [`MaintainError`](released::MaintainError).
+    pub async fn close(&self) -> Result<(), released::MaintainError> {
+        Ok(self.ask(|reply| Message::Close { reply }).await?)
     }
 
     /// Deletes the log and ends the task.
     ///
     /// # Errors
-    /// See [`MaintainError`].
-    pub async fn destroy(&self) -> Result<(), MaintainError> {
-        self.ask(|reply| Message::Destroy { reply }).await
+    /// See [`MaintainError`](released::MaintainError).
+    pub async fn destroy(&self) -> Result<(), released::MaintainError> {
+        Ok(self.ask(|reply| Message::Destroy { reply }).await?)
     }
 
     /// A task that has ended wants no news.

@@ -24,6 +24,7 @@ mod lead;
 mod once;
 mod pause;
 mod recent;
+pub mod released;
 mod slow;
 mod sought;
 mod tail;
@@ -52,10 +53,13 @@ pub(crate) use trim::StartEntry;
 use serde::{Deserialize, Serialize};
 
 use pilgrimage_core::types::{Code, Offset, TopicPartition};
+use pilgrimage_macros::released_as;
 use pilgrimage_storage::StorageError;
 
 /// Why an append was turned away, or its outcome is unknown.
+#[released_as(append_error)]
 #[derive(Debug, Clone, thiserror::Error, Serialize, Deserialize)]
+#[serde(from = "released::AppendError", into = "released::AppendError")]
 pub enum AppendError {
     /// This node does not lead the partition; nothing was appended.
     #[error("this node does not lead {partition}")]
@@ -149,6 +153,20 @@ pub enum AppendError {
         /// The partition.
         partition: TopicPartition,
     },
+    /// The leader is too near its memory limit for new records.
+    #[unreleased(released::memory_pressure)]
+    #[error("{}", released::memory_pressure(partition.clone()))]
+    MemoryPressure {
+        /// The partition.
+        partition: TopicPartition,
+    },
+    /// The leader's memory budget for forwarded records is exhausted.
+    #[unreleased(released::forwarding_budget)]
+    #[error("{}", released::forwarding_budget(partition.clone()))]
+    ForwardingBudget {
+        /// The partition.
+        partition: TopicPartition,
+    },
 }
 
 /// Why an idempotent producer's batch was not appended (PROTOCOL P3, P4, P6).
@@ -210,7 +228,9 @@ impl AppendError {
 }
 
 /// Why a partition could not be trimmed, closed or deleted.
+#[released_as(maintain_error, released::recognise)]
 #[derive(Debug, Clone, thiserror::Error, Serialize, Deserialize)]
+#[serde(from = "released::MaintainError", into = "released::MaintainError")]
 pub enum MaintainError {
     /// The task is gone.
     #[error("{0} is closing")]
@@ -226,62 +246,51 @@ pub enum MaintainError {
         /// What the storage said.
         reason: String,
     },
+    /// The disk is full.
+    #[unreleased(released::no_space)]
+    #[error("{0}: {NO_SPACE}")]
+    NoSpace(TopicPartition),
+    /// The records must stay in place for a backup or an upload.
+    #[unreleased(released::kept)]
+    #[error("{0}: {KEPT}")]
+    Kept(TopicPartition),
+    /// A replica would miss the trim.
+    #[unreleased(released::replica_away)]
+    #[error("{0}: {REPLICA_AWAY}")]
+    ReplicaAway(TopicPartition),
+    /// The trim has begun, and is not known to be final.
+    #[unreleased(released::unconfirmed)]
+    #[error("{0}: {UNCONFIRMED}")]
+    Unconfirmed(TopicPartition),
 }
 
-/// The reason of a [`MaintainError::Storage`] on a full disk.
+// Other nodes tell the refusals apart by these texts, so they must not change.
 const NO_SPACE: &str =
     "not enough free disk space; delete or trim topics, or lower their retention";
-
-/// The same while a log's records must stay in place.
 const KEPT: &str = "it is being backed up or uploaded; compact it afterwards";
-
-/// The same for a trim that a replica would miss. The type is released and sent between nodes, so it cannot grow.
 const REPLICA_AWAY: &str = "a replica is offline or out of sync, and below cluster level 6 it could bring the records \
     back; retry when all replicas are in sync, or upgrade all nodes and run `pilgrimage cluster finalize`";
-
-/// The same for a trim whose outcome is unknown.
 const UNCONFIRMED: &str =
     "the trim was not confirmed in time, so the records may remain or come back; retry it";
 
 impl MaintainError {
-    /// The refusal of a trim that could not be made final.
-    #[doc(hidden)]
-    pub fn replica_away(partition: &TopicPartition) -> Self {
-        let (partition, reason) = (partition.clone(), REPLICA_AWAY.into());
-        Self::Storage { partition, reason }
-    }
-
-    /// A trim that has begun, and is not known to be final.
-    #[doc(hidden)]
-    pub fn unconfirmed(partition: &TopicPartition) -> Self {
-        let (partition, reason) = (partition.clone(), UNCONFIRMED.into());
-        Self::Storage { partition, reason }
-    }
-
     pub(crate) fn code(&self) -> Code {
         match self {
-            Self::Storage { reason, .. } => match reason.as_str() {
-                NO_SPACE => Code::InsufficientStorage,
-                KEPT => Code::Overloaded,
-                REPLICA_AWAY => Code::Conflict,
-                UNCONFIRMED => Code::AckTimeout,
-                _ => Code::Internal,
-            },
-            Self::Closed(_) | Self::NotLeader(_) => Code::Internal,
+            Self::NoSpace(_) => Code::InsufficientStorage,
+            Self::Kept(_) => Code::Overloaded,
+            Self::ReplicaAway(_) => Code::Conflict,
+            Self::Unconfirmed(_) => Code::AckTimeout,
+            Self::Closed(_) | Self::NotLeader(_) | Self::Storage { .. } => Code::Internal,
         }
     }
 
-    pub(crate) fn kept(partition: &TopicPartition) -> Self {
-        let (partition, reason) = (partition.clone(), KEPT.into());
-        Self::Storage { partition, reason }
-    }
-
     pub(crate) fn storage(partition: &TopicPartition, error: &StorageError) -> Self {
-        Self::Storage {
-            partition: partition.clone(),
-            reason: match error.is_full() {
-                true => NO_SPACE.into(),
-                false => chain(error),
+        let partition = partition.clone();
+        match error.is_full() {
+            true => Self::NoSpace(partition),
+            false => Self::Storage {
+                partition,
+                reason: chain(error),
             },
         }
     }

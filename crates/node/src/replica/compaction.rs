@@ -109,7 +109,7 @@ async fn schedule(replicas: &Replicas) {
                 continue;
             }
             let started = Instant::now();
-            if let Err(error @ MaintainError::Storage { .. }) =
+            if let Err(error @ (MaintainError::Storage { .. } | MaintainError::NoSpace(_))) =
                 replicas.compact(&partition, Trigger::Due).await
             {
                 tracing::warn!(%error, "compaction failed");
@@ -262,7 +262,7 @@ impl Replicas {
                 return Ok(Ok(()));
             }
             if deadline <= Instant::now() {
-                return Err(MaintainError::kept(partition.name()));
+                return Err(MaintainError::Kept(partition.name().clone()));
             }
             tokio::time::sleep(KEPT_TIMEOUT / 100).await;
         }

@@ -254,7 +254,7 @@ impl Tiering {
                 }
             }
         }
-        handle.trim(before).await?;
+        handle.trim_log(before).await?;
         self.wake.notify_one();
         Ok(handle.start())
     }

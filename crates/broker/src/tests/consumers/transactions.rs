@@ -1,8 +1,10 @@
 //! What is sent again happens once, whatever has happened to the topics and to other keys since.
 
 use super::*;
+use crate::GroupError;
 use pilgrimage_engine::group::MemberId;
 use pilgrimage_engine::queue::{Token, Undecided};
+use pilgrimage_messaging::coordinators::error::Denial;
 use pilgrimage_messaging::queues::Acknowledge;
 use pilgrimage_messaging::transactions::requests::{Decide, Decided, Judge};
 use pilgrimage_messaging::transactions::two_phase::Prepare;

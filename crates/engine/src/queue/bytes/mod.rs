@@ -4,7 +4,6 @@
 //! levels 4 and 5 is written as a time, a hash or a count that nothing else has. `tests/golden.rs` pins all of them.
 
 pub(super) mod packed;
-pub(super) mod refusals;
 pub(super) mod runs;
 
 use std::num::NonZeroU64;

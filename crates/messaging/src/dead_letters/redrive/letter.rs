@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::{Redrive, unavailable};
 use crate::dead_letters::headers::{FIRST, header, is_cut, is_letter_of, message_of};
-use crate::enforcement::{Checked, refusal};
-use crate::{DEAD_LETTER_HEADERS, FetchError, GroupError};
+use crate::enforcement::Checked;
+use crate::{DEAD_LETTER_HEADERS, FetchError, GroupError, RecordRefusal};
 use pilgrimage_core::record::{Record, RedrivenCopy, StoredRecord, hash_key};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code, Offset, Partition, TopicName};
@@ -24,7 +24,8 @@ pub(super) struct Letter {
 impl Letter {
     /// The error that leaves this letter pending, and lets the redrive continue with others.
     pub(super) fn stays(&self, why: &str) -> GroupError {
-        refusal(0, format!("dead letter {} stays pending: {why}", self.name)).into()
+        let refusal = RecordRefusal::LetterPending(self.name.clone(), why.into());
+        refusal.at(0).into()
     }
 }
 

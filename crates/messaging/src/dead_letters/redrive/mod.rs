@@ -9,9 +9,9 @@ use super::DeadLetters;
 use super::handled::{HandledLetters, redrive_group};
 use super::headers::FIRST;
 use super::letter_queue::LetterQueue;
+use crate::coordinators::error::Denial;
 use crate::enforcement::Checked;
 use crate::queues::record_cursor::RecordCursor;
-use crate::queues::refuse;
 use crate::write::validate::RecordLimit;
 use crate::{GroupError, Once, Place, Produce, ProduceError};
 use pilgrimage_core::tasks::boxed;
@@ -64,7 +64,7 @@ struct Progress {
 /// The error that stops a redrive at a letter that somebody else may take.
 fn unavailable(partition: Partition, offset: Offset, why: &str) -> GroupError {
     let why = format!("{partition}:{offset} {why}");
-    GroupError::Denied(refuse("dead letter", &why))
+    GroupError::Denied(Denial::LetterUnavailable(why))
 }
 
 impl DeadLetters {

@@ -1,0 +1,169 @@
+//! The errors of groups and queues as the released Rust API and other nodes know them.
+
+pub use super::error::denial::Denial;
+pub use super::error::group_error::GroupError;
+pub use crate::error::released::{AppendError, ProduceError, TopicError};
+
+use super::error as internal;
+use pilgrimage_core::types::{Code, InvalidSettings, TopicPartition};
+use pilgrimage_engine::queue::{Refusal, UncopiedLetters};
+use pilgrimage_node::coordinator::Lost;
+use pilgrimage_node::node::released::{DEAD_LETTERS, MEMORY_LIMIT};
+use pilgrimage_node::partition;
+
+// The settings by which other nodes tell these refusals apart. They must not change.
+const CANCELLATION: &str = "cancellation";
+const DEAD_LETTER: &str = "dead letter";
+const FORCE: &str = "force";
+const LATEST_PER_KEY: &str = "latest_per_key";
+
+impl GroupError {
+    /// The code on the wire.
+    pub fn code(&self) -> Code {
+        internal::GroupError::from(self.clone()).code()
+    }
+}
+
+pub(super) fn memory_pressure(partition: TopicPartition) -> Denial {
+    Lost::Refused(partition::AppendError::MemoryPressure { partition }.into()).into()
+}
+
+pub(super) fn no_room(why: String) -> Denial {
+    setting(MEMORY_LIMIT, why)
+}
+
+pub(super) fn uncopied(letters: UncopiedLetters) -> Denial {
+    setting(DEAD_LETTERS, letters.why)
+}
+
+pub(super) fn unread() -> Denial {
+    setting(CANCELLATION, internal::UNREAD.into())
+}
+
+pub(super) fn latest_per_key(why: String) -> Denial {
+    setting(LATEST_PER_KEY, why)
+}
+
+pub(super) fn cannot_force(why: String) -> Denial {
+    setting(FORCE, why)
+}
+
+pub(super) fn letter_unavailable(why: String) -> Denial {
+    setting(DEAD_LETTER, why)
+}
+
+fn setting(name: &'static str, why: String) -> Denial {
+    let setting = name.into();
+    Denial::Queue(InvalidSettings { setting, why }.into())
+}
+
+pub(super) fn recognise(denial: &Denial) -> Option<internal::Denial> {
+    let Denial::Queue(Refusal::Settings(InvalidSettings { setting, why })) = denial else {
+        return None;
+    };
+    let why = why.clone();
+    Some(match &**setting {
+        MEMORY_LIMIT => internal::Denial::NoRoom(why),
+        DEAD_LETTERS => UncopiedLetters { why }.into(),
+        CANCELLATION => internal::Denial::Unread,
+        LATEST_PER_KEY => internal::Denial::LatestPerKey(why),
+        FORCE => internal::Denial::CannotForce(why),
+        DEAD_LETTER => internal::Denial::LetterUnavailable(why),
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::internal::{Denial, GroupError, UNREAD};
+    use crate::{ProduceError, RecordRefusal};
+    use pilgrimage_core::record::InvalidRecord;
+    use pilgrimage_core::types::{Code, Partition, TopicPartition};
+    use pilgrimage_engine::queue::UncopiedLetters;
+    use pilgrimage_node::node::TopicError;
+    use pilgrimage_node::partition::{AppendError, MaintainError};
+
+    fn partition() -> TopicPartition {
+        let (topic, partition) = ("t".parse().unwrap(), Partition(0));
+        TopicPartition { topic, partition }
+    }
+
+    /// Checks that the internal and the released error have this code, and the same message.
+    fn check(error: impl Into<GroupError>, code: Code) {
+        let error = error.into();
+        let released = super::GroupError::from(error.clone());
+        assert_eq!((error.code(), released.code()), (code, code), "{error}");
+        assert_eq!(error.to_string(), released.to_string());
+    }
+
+    #[test]
+    fn denials_are_sent_as_the_settings_that_older_nodes_expect() {
+        for (setting, why, code) in [
+            ("memory_limit", "is reached", Code::LimitReached),
+            ("dead letters", "are uncopied", Code::Overloaded),
+            ("cancellation", UNREAD, Code::Overloaded),
+            ("latest_per_key", "is fixed", Code::Conflict),
+            ("force", "needs a level", Code::Conflict),
+            ("dead letter", "is in flight", Code::InvalidSettings),
+            ("lock_ms", "is too long", Code::InvalidSettings),
+        ] {
+            let sent = json!({"Queue": {"Settings": {"setting": setting, "why": why}}});
+            let denial: Denial = from_value(sent.clone()).unwrap();
+            assert_eq!(json!(denial), sent);
+            check(GroupError::Denied(denial), code);
+        }
+    }
+
+    #[test]
+    fn memory_pressure_is_sent_as_an_overloaded_partition() {
+        let sent = json!({"Overloaded": {"partition": partition(), "waiting": 64 << 20}});
+        let (error, denial) = (
+            AppendError::MemoryPressure {
+                partition: partition(),
+            },
+            Denial::MemoryPressure {
+                partition: partition(),
+            },
+        );
+        assert_eq!(json!(error), sent);
+        assert_eq!(json!(denial), json!({"Lost": {"Refused": sent}}));
+        check(ProduceError::from(error), Code::Overloaded);
+        check(GroupError::Denied(denial), Code::Overloaded);
+    }
+
+    #[test]
+    fn the_refusals_of_topics_keep_their_codes_in_the_released_form() {
+        let why = String::from("of node a");
+        check(TopicError::MemoryPressure(why.clone()), Code::Overloaded);
+        check(TopicError::from(UncopiedLetters { why }), Code::Overloaded);
+        for (error, code) in [
+            (
+                MaintainError::NoSpace(partition()),
+                Code::InsufficientStorage,
+            ),
+            (MaintainError::Kept(partition()), Code::Overloaded),
+            (MaintainError::ReplicaAway(partition()), Code::Conflict),
+            (MaintainError::Unconfirmed(partition()), Code::AckTimeout),
+        ] {
+            let sent = json!(error);
+            assert!(sent["Storage"]["reason"].is_string(), "{sent}");
+            check(TopicError::Maintain(from_value(sent).unwrap()), code);
+        }
+    }
+
+    #[test]
+    fn a_schema_violation_is_released_as_due() {
+        let header = String::from("the value does not match");
+        let source = RecordRefusal::Schema(header.clone());
+        assert_eq!(
+            InvalidRecord::from(source.clone()),
+            InvalidRecord::Due { header }
+        );
+        check(
+            ProduceError::Partial(Box::new(source.at(1))),
+            Code::InvalidRecord,
+        );
+    }
+}
