@@ -248,7 +248,6 @@ fn a_key_is_known_as_long_as_its_request_may_be_repeated_however_many_there_are(
             key.hash[..8].copy_from_slice(&i.to_le_bytes());
         }
         state.apply(&mark, Offset(i), Timestamp(time));
-        assert_eq!(state.keys.len(), state.keys().count());
         state.len().1
     };
     let (old, young) = (

@@ -28,6 +28,7 @@ const ROWS: &[(&str, u8)] = &[
     ("move_tasks", 13),
     ("coordinator_host", TOP),
     ("features", TOP),
+    ("deduplication", TOP),
     ("memory", TOP),
     ("peer_server", TOP),
 ];

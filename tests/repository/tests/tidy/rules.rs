@@ -179,11 +179,14 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     // The claims of restored nodes: peers add theirs while this node decides.
     ("crates/node/src/membership/restore/meeting.rs", 2),
     // Who holds what of a budget: every request takes its share, and returns it.
-    ("crates/messaging/src/budget/share.rs", 1),
+    ("crates/account/src/share.rs", 1),
     // The open client connections: each listener adds its own, and closes those of others.
     ("crates/messaging/src/budget/connections.rs", 2),
     // The memory of objects: all coordinators and all requests charge it, and must not share its last room.
-    ("crates/messaging/src/objects/mod.rs", 2),
+    ("crates/messaging/src/objects/mod.rs", 1),
+    // The memory for deduplication, and the free slots of its file: every log uses them from its blocking thread.
+    ("crates/storage/src/deduplication.rs", 2),
+    ("crates/storage/src/key_pages.rs", 2),
     // The share of a parsed body: its extractor stores it, and the router drops it.
     ("crates/http/src/conn/holding.rs", 1),
     // Who waits for messages of a queue: each request looks up the line that it stands in.

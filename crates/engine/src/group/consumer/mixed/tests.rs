@@ -318,8 +318,11 @@ fn no_partition_is_read_twice_while_members_of_both_protocols_come_and_go() {
         };
         let (mut it, mut members) = (Coordinator::new(PARTITIONS as u32), Members::default());
         for step in 1..500 {
-            let (seat, name, was_mixed) =
-                (below(3), below(2).to_string(), it.group.has_consumers());
+            let (seat, name, was_mixed) = (
+                below(3),
+                format!("new-{}", below(2)),
+                it.group.has_consumers(),
+            );
             match (below(120), members.new.get_mut(&name)) {
                 (0, _) => members.fail_over(&mut it),
                 (1, None) => drop(members.new.insert(name, Client::default())),
