@@ -201,6 +201,8 @@ async fn a_bad_heartbeat_is_refused_with_its_cause() {
         assert!(response.error_message.is_some());
     }
     let classic = JoinGroupRequest {
+        session_timeout_ms: 10_000,
+        protocol_type: "connect".into(),
         group_id: "g".into(),
         ..Default::default()
     };
