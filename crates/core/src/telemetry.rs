@@ -184,6 +184,8 @@ pub const SCHEDULE_SKIPPED: &str = "pilgrimage_schedule_skipped_total";
 pub const SCHEDULES_FAILING: &str = "pilgrimage_schedules_failing";
 /// Messages of queues and subscriptions that were cancelled through this node.
 pub const QUEUE_CANCELLED: &str = "pilgrimage_queue_cancelled_total";
+/// Reads of the messages of queues that have failed.
+pub const QUEUE_READ_FAILURES: &str = "pilgrimage_queue_read_failures_total";
 /// Dead letters that were discarded through this node.
 pub const QUEUE_DISCARDED: &str = "pilgrimage_queue_discarded_total";
 /// Dead letters that were redriven through this node.

@@ -117,11 +117,22 @@ impl Queue {
         }
     }
 
-    fn end(&mut self, reservation: &Reservation) -> Option<Reserved> {
-        let reservations = &mut self.agenda.reservations;
+    /// Notes, before [`acquire`](Self::acquire), that the reads at these indexes were left out and have not failed.
+    pub fn leave_unread(&mut self, reservation: &Reservation, reads: &[usize]) {
+        if let Some(reserved) = self.reserved(reservation) {
+            reserved.unread.extend(reads);
+        }
+    }
+
+    pub(super) fn reserved(&mut self, reservation: &Reservation) -> Option<&mut Reserved> {
+        let reserved = self.agenda.reservations.get_mut(&reservation.id);
         // One of an earlier coordinator may have had the same number.
-        let known = reservations.get(&reservation.id)?.reservation == *reservation;
-        known.then(|| reservations.remove(&reservation.id))?
+        reserved.filter(|it| it.reservation.reads == reservation.reads)
+    }
+
+    fn end(&mut self, reservation: &Reservation) -> Option<Reserved> {
+        self.reserved(reservation)?;
+        self.agenda.reservations.remove(&reservation.id)
     }
 
     pub(super) fn return_all(&mut self, reserved: &Reserved) {
@@ -179,6 +190,7 @@ impl Queue {
                     }
                     self.carry_out(choice, &look, &mut acquiring);
                 }
+                None if acquiring.reserved.unread.contains(&index) => {}
                 None => {
                     let until = now.saturating_add(FAILED_MS);
                     self.reserved_bench(&look).leave_alone(until);

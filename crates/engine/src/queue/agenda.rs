@@ -59,6 +59,8 @@ pub(super) struct Agenda {
     pub(super) turn: Slot,
     /// The same for messages that are due again.
     pub(super) turn_again: Slot,
+    /// The same for parked messages.
+    pub(super) turn_parked: Slot,
     /// Reservations in a row for which there were enough due messages.
     pub(super) due_streak: u64,
     /// What consumers are about to get.
@@ -97,6 +99,8 @@ pub(super) struct Reserved {
     pub(super) has_runs: bool,
     /// Whether its leases count as deliveries.
     pub(super) is_counted: bool,
+    /// The indexes of the reads that the consumer has not tried.
+    pub(super) unread: BTreeSet<usize>,
 }
 
 /// A stretch of a partition that a consumer is about to get.

@@ -260,7 +260,7 @@ impl Bench<'_> {
         {
             self.share.live.leased -= 1;
         }
-        self.share.live.ready.remove(&offset);
+        self.share.live.ready.remove(offset);
         self.share.live.undelayed.remove(&offset);
         self.share.live.in_doubt.remove(&offset);
         self.agenda.exhausted.remove(&(self.slot, offset));

@@ -52,10 +52,10 @@ impl Bench<'_> {
         }
         let live = &share.live;
         let marks = [&share.replaced, &share.redriven, &live.replaced_ahead];
-        for offset in marks.into_iter().chain([&live.ready]).flatten() {
+        for offset in marks.into_iter().chain([&live.ready.offsets()]).flatten() {
             assert!(share.open.contains_key(offset), "{offset} is not tracked");
         }
-        assert!(live.undelayed.is_subset(&live.ready));
+        assert!(live.undelayed.is_subset(&live.ready.offsets()));
         let is_listed = |slots: &BTreeSet<Slot>| slots.contains(&self.slot);
         assert_eq!(is_listed(&self.agenda.dying), !share.dying.is_empty());
         assert_eq!(is_listed(&self.agenda.parked), !share.parked.is_empty());
@@ -78,7 +78,7 @@ impl Bench<'_> {
                 assert_eq!(parked, None);
             }
         }
-        for offset in &share.live.ready {
+        for offset in &share.live.ready.offsets() {
             assert!(share.is_first_of_key(*offset, share.open[offset].key));
         }
     }
@@ -88,13 +88,14 @@ impl Bench<'_> {
         let (share, agenda, slot) = (&*self.share, &*self.agenda, self.slot);
         let looks = agenda.reservations.values().flat_map(|it| &it.looks);
         let looks = Vec::from_iter(looks.filter(|it| it.slot == slot && it.is_tracked()));
+        let ready = share.live.ready.offsets();
         for (&offset, entry) in &share.open {
             let has_timer = match entry.stage {
                 Stage::Kept { at } => agenda.scheduled.contains(&(at, slot, offset)),
                 _ => agenda.timers.contains(&(self.due(entry), slot, offset)),
             };
             let moves_on = has_timer
-                || share.live.ready.contains(&offset)
+                || ready.contains(&offset)
                 || share.live.in_doubt.contains(&offset)
                 || !share.is_first_of_key(offset, entry.key)
                 || agenda.behind.contains_key(&(entry.key, slot))

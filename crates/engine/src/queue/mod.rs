@@ -38,6 +38,7 @@ mod overdue;
 mod parked;
 mod prepared;
 mod read;
+mod ready;
 pub mod released;
 mod replay;
 mod reserve;

@@ -80,8 +80,8 @@ impl Queue {
         if let Some(mut bench) = self.bench(slot) {
             match is_ready {
                 true => bench.share.live.ready.insert(offset),
-                false => bench.share.live.ready.remove(&offset),
-            };
+                false => bench.share.live.ready.remove(offset),
+            }
             bench.settle();
         }
     }

@@ -91,6 +91,7 @@ impl Queue {
             looks,
             has_runs: false,
             is_counted: true,
+            unread: BTreeSet::new(),
         };
         self.agenda.reservations.insert(id, reserved);
         Some(reservation)
@@ -138,10 +139,9 @@ impl Queue {
             let mut room = window.saturating_sub(live.leased).min(*left);
             while 0 < room
                 && let Some(offset) = match only_undelayed {
-                    true => live.undelayed.first(),
+                    true => live.undelayed.first().copied(),
                     false => live.ready.first(),
                 }
-                .copied()
             {
                 let last = looks.last_mut();
                 let last = last.filter(|look| {
@@ -157,7 +157,7 @@ impl Queue {
                         kind: LookKind::Tracked,
                     });
                 }
-                live.ready.remove(&offset);
+                live.ready.reserve(offset);
                 live.undelayed.remove(&offset);
                 room -= 1;
                 *left -= 1;

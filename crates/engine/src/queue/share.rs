@@ -12,6 +12,7 @@ use super::cancelled::Cancelled;
 use super::filtered::Filtered;
 use super::outcomes::{Outcome, Outcomes};
 use super::parked::{Notes, Parked, States};
+use super::ready::Ready;
 use super::{Cause, Key, Ranges, Step};
 
 /// One partition as one queue consumes it (KIP-932 calls it a share-partition).
@@ -82,7 +83,7 @@ pub(super) struct Live {
     /// How far the consumer has compared the records with its filter.
     pub(super) filtered: Option<Filtered>,
     /// What may be delivered again now.
-    pub(super) ready: BTreeSet<u64>,
+    pub(super) ready: Ready,
     /// Those of them that are new and had no delay.
     pub(super) undelayed: BTreeSet<u64>,
     /// The unfinished messages of each key.

@@ -125,6 +125,7 @@ const HELP: &[(&str, &str)] = &[
     (OFFLINE_PARTITIONS, "Leaderless partitions of the cluster."),
     (PEER_REFUSED, "Rejected handshakes, frames and datagrams."),
     (QUEUE_CANCELLED, "Messages cancelled through this node."),
+    (QUEUE_READ_FAILURES, "Failed reads of queues' messages."),
     (QUEUE_DIED, "Messages that became dead letters."),
     (QUEUE_DISCARDED, "Dead letters discarded through this node."),
     (QUEUE_MESSAGES, "Messages of a queue, by state."),

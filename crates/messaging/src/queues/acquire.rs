@@ -167,8 +167,9 @@ impl Deliveries {
             let stirred = self.coordinators.stirred(queue);
             // A reservation is not stored, so it need not wait for the flush of other requests' changes.
             // Taking its messages does wait, and so does an empty response.
-            let reserved = self.coordinators.consult_ahead(queue, reserve, early).await;
-            let (reserved, standing) = match (reserved, &acquire.make) {
+            let reader = &self.queues.message_reader;
+            let reserving = reader.reserve(queue, reserve, early, |it| it.as_ref().ok());
+            let reserving = match (reserving.await, &acquire.make) {
                 // The caller was authorised to use the queue, and not to create it again.
                 (Err(GroupError::Denied(Denial::NoQueue(_))), Some(_)) if has_existed => {
                     return Ok(Default::default());
@@ -192,14 +193,12 @@ impl Deliveries {
                 is_looked_at,
                 due_in_ms,
                 is_full,
-            } = match reserved {
+            } = match reserving.response {
                 Ok(reservation) => {
                     turn = None;
-                    let (messages, share) = self
-                        .queues
-                        .message_reader
-                        .take(queue, reservation, lock_ms, false, &mut |_| true)
-                        .await?;
+                    let taking = reader.take(queue, reservation, lock_ms, false, None);
+                    let (messages, share) = taking.await?;
+                    reserving.give_back.dismiss();
                     if !messages.is_empty() || is_closing || is_over(SEARCH) {
                         return Ok((messages, share));
                     }
@@ -224,7 +223,7 @@ impl Deliveries {
             }
             let others = is_looked_at && !is_over(OTHERS);
             if is_closing || (is_over(Duration::ZERO) && !others) {
-                match self.coordinators.stands(standing).await {
+                match self.coordinators.stands(reserving.standing).await {
                     Ok(()) => return Ok(Default::default()),
                     Err(Lost::NotHere) => early = false,
                     Err(lost) => return Err(GroupError::Denied(lost.into())),

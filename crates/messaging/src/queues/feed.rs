@@ -114,17 +114,12 @@ impl Feed {
             };
             match reserved {
                 Ok(reservation) => {
-                    let mut fits = |_| {
-                        // The records are read, and the rest may wait for a flush.
-                        drop(turn.take());
-                        true
-                    };
                     let taken = self.queues.message_reader.take(
                         &self.queue,
                         reservation,
                         None,
                         self.is_early,
-                        &mut fits,
+                        turn,
                     );
                     let (messages, share) = taken.await?;
                     if !messages.is_empty() {

@@ -92,13 +92,14 @@ impl MessageReader {
         only_in_flight: bool,
     ) -> Result<State, GroupError> {
         let deadline = Instant::now() + SCAN_TIMEOUT;
-        while self.has_scans()
-            && let Some(scans) = self
-                .coordinators
-                .consult(queue, ReserveScans(queue.clone(), only_in_flight))
-                .await?
-        {
-            Box::pin(self.take(queue, scans, None, false, &mut |_| true)).await?;
+        while self.has_scans() {
+            let request = ReserveScans(queue.clone(), only_in_flight);
+            let reserving = self.reserve(queue, request, false, Option::as_ref).await?;
+            let Some(scans) = reserving.response else {
+                break;
+            };
+            Box::pin(self.take(queue, scans, None, false, None)).await?;
+            reserving.give_back.dismiss();
             let state = self
                 .coordinators
                 .consult(queue, ReadState(queue.clone()))

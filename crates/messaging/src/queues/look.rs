@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::{StreamExt, stream};
 
-use super::foreign_copies;
 use super::message_reader::{AT_ONCE, MessageReader, TAKE_BYTES};
+use super::{Take, foreign_copies};
 use crate::FetchError;
 use crate::budget::{READ_COPIES, header_memory};
 use pilgrimage_core::record::{
@@ -26,14 +26,30 @@ const SMALL_MESSAGE: usize = 1024;
 const RUN_GAP: u64 = 4_096;
 const RUN_READS: usize = 256;
 
+/// What the read of a run has found.
+struct RunFound {
+    found: Found,
+    /// The offset from which no record was lost.
+    retained_from: Offset,
+    records: Vec<StoredRecord>,
+    /// For a scan, the second halves of its key hashes, and whether hidden records follow it.
+    key_tails: Vec<u64>,
+    has_hidden: bool,
+}
+
+/// Why a run has found nothing.
+enum Unread {
+    /// The consumer has enough bytes already.
+    NoRoom,
+    /// This node has not heard of the topic yet, or it was deleted.
+    NoTopic,
+    Failed(FetchError),
+}
+
 impl MessageReader {
-    /// For each read, what is there, the offset from which no record was lost, and the second halves of a scan's key
-    /// hashes; and the records of all.
-    pub(super) async fn look(
-        &self,
-        queue: &GroupName,
-        reads: &[Read],
-    ) -> (Vec<Option<Found>>, Vec<Offset>, Vec<Vec<u64>>, Records) {
+    /// Fills in what the reads of the reservation find, and returns their records.
+    pub(super) async fn look(&self, take: &mut Take) -> Records {
+        let (queue, reads) = (&take.queue, &take.reservation.reads[..]);
         let names = self.node.names(reads.iter().map(|read| read.topic));
         let (budget, held) = (&self.reader.budget, &AtomicUsize::new(0));
         let max_bytes = budget.bound(threshold("take_bytes", 65536, TAKE_BYTES));
@@ -51,26 +67,25 @@ impl MessageReader {
         let looks = runs.iter().map(|run| {
             let name = names.get(&run[0].topic);
             async move {
+                let name = name.ok_or(Unread::NoTopic)?;
                 if run[0].is_scan() {
-                    let (found, retained_from, tails, has_hidden) =
-                        Box::pin(self.scan(queue, name?, run[0])).await.ok()?;
-                    return Some((found, retained_from, Vec::new(), tails, has_hidden));
+                    let scan = Box::pin(self.scan(queue, name, run[0]));
+                    return scan.await.map_err(Unread::Failed);
                 }
-                // Each run returns a message, however large. The queue offers the others again in a second.
+                // Each run returns a message, however large.
                 let most = if budget.is_counted() {
                     max_bytes
                 } else {
                     4 * max_bytes
                 };
                 if most <= held.load(Ordering::Relaxed) {
-                    return None;
+                    return Err(Unread::NoRoom);
                 }
-                let look = self.look_at(queue, name?, run, each).await.ok()?;
-                held.fetch_add(
-                    look.2.iter().map(|it| memory(&it.record)).sum(),
-                    Ordering::Relaxed,
-                );
-                Some((look.0, look.1, look.2, Vec::new(), false))
+                let look = self.look_at(queue, name, run, each).await;
+                let look = look.map_err(Unread::Failed)?;
+                let bytes = look.records.iter().map(|it| memory(&it.record)).sum();
+                held.fetch_add(bytes, Ordering::Relaxed);
+                Ok(look)
             }
         });
         let looks: Vec<_> = looks.collect();
@@ -78,33 +93,40 @@ impl MessageReader {
             .buffered(budget.concurrency(max_bytes, AT_ONCE))
             .collect()
             .await;
-        let (mut found, mut retained_from, mut records) = (Vec::new(), Vec::new(), Records::new());
-        let (mut key_tails, mut with_hidden) = (Vec::new(), Vec::new());
+        let (mut found, mut records, mut with_hidden) = (Vec::new(), Records::new(), Vec::new());
+        let report = |error| self.failures.report(queue, &error, self.node.now());
         for (look, run) in looks.into_iter().zip(runs) {
             let count = found.len() + run.len();
-            retained_from.resize(count, look.as_ref().map_or(Offset::ZERO, |look| look.1));
-            let Some((all, _, stored, tails, has_hidden)) = look else {
-                found.resize(count, None);
-                continue;
+            let retained_from = look.as_ref().map_or(Offset::ZERO, |it| it.retained_from);
+            take.retained_from.resize(count, retained_from);
+            let look = match look {
+                Ok(look) => look,
+                Err(unread) => {
+                    match unread {
+                        Unread::NoRoom => take.unread.extend(found.len()..count),
+                        Unread::NoTopic => {}
+                        Unread::Failed(error) => report(error),
+                    }
+                    found.resize(count, None);
+                    continue;
+                }
             };
-            with_hidden.extend(has_hidden.then_some(found.len()));
-            if !tails.is_empty() {
-                key_tails.resize(found.len(), Vec::new());
-                key_tails.push(tails);
+            with_hidden.extend(look.has_hidden.then_some(found.len()));
+            if !look.key_tails.is_empty() {
+                take.key_tails.resize(found.len(), Vec::new());
+                take.key_tails.push(look.key_tails);
             }
-            records.extend(
-                stored
-                    .into_iter()
-                    .map(|it| ((run[0].topic, run[0].partition, it.offset), it)),
-            );
+            let stored = look.records.into_iter();
+            records.extend(stored.map(|it| ((run[0].topic, run[0].partition, it.offset), it)));
             match run {
-                [_] => found.push(Some(all)),
-                _ => found.extend(run.iter().map(|read| Some(part_of(&all, read)))),
+                [_] => found.push(Some(look.found)),
+                _ => found.extend(run.iter().map(|read| Some(part_of(&look.found, read)))),
             }
         }
         for scan in with_hidden {
             let marked = self.mark_doubts(&names, reads, scan, &records, &mut found);
-            if Box::pin(marked).await.is_none() {
+            if let Err(error) = Box::pin(marked).await {
+                report(error);
                 found[scan] = None;
             }
         }
@@ -112,10 +134,11 @@ impl MessageReader {
             self.drop_replaced_elsewhere(reads, &records, &mut found)
                 .await;
         }
-        (found, retained_from, key_tails, records)
+        take.found = found;
+        records
     }
 
-    /// Marks the messages whose keys occur in the hidden records after the read `scan`. None if that is unknown.
+    /// Marks the messages whose keys occur in the hidden records after the read `scan`.
     async fn mark_doubts(
         &self,
         names: &BTreeMap<TopicId, TopicName>,
@@ -123,9 +146,9 @@ impl MessageReader {
         scan: usize,
         records: &Records,
         found: &mut [Option<Found>],
-    ) -> Option<()> {
+    ) -> Result<(), FetchError> {
         let (topic, partition) = (reads[scan].topic, reads[scan].partition);
-        let since = found[scan].as_ref()?.to;
+        let since = found[scan].as_ref().map_or(reads[scan].from, |it| it.to);
         let (mut messages, mut keys) = (Vec::new(), Vec::new());
         for (read, found) in reads.iter().zip(found) {
             let is_here = (read.topic, read.partition) == (topic, partition) && !read.is_scan();
@@ -143,14 +166,14 @@ impl MessageReader {
         if !keys.is_empty() {
             let search = self
                 .reader
-                .find_hidden(names.get(&topic)?, partition, since, &keys);
-            for (message, occurs) in messages.into_iter().zip(search.await.ok()?.1) {
+                .find_hidden(&names[&topic], partition, since, &keys);
+            for (message, occurs) in messages.into_iter().zip(search.await?.1) {
                 if occurs {
                     message.kind = CandidateKind::InDoubt;
                 }
             }
         }
-        Some(())
+        Ok(())
     }
 
     /// Reads the keys and due times of the next records, and says whether hidden records follow them.
@@ -159,7 +182,7 @@ impl MessageReader {
         queue: &GroupName,
         topic: &TopicName,
         read: Read,
-    ) -> Result<(Found, Offset, Vec<u64>, bool), FetchError> {
+    ) -> Result<RunFound, FetchError> {
         // A new leader may not know yet that the last tombstone is committed.
         let acknowledged = if matches!(read.kind, ReadKind::ShortScan(_)) {
             Offset::ZERO
@@ -169,7 +192,7 @@ impl MessageReader {
                 .while_led(topic, read.partition, confirmed)
                 .await?
         };
-        let (found, retained_from, records) = self
+        let mut look = self
             .look_at(
                 queue,
                 topic,
@@ -177,6 +200,7 @@ impl MessageReader {
                 threshold("scan_bytes", 1024, READ_BYTES),
             )
             .await?;
+        let (found, records) = (&look.found, std::mem::take(&mut look.records));
         tuning::report(RarePath::IndexRebuild, || read.kind == ReadKind::Index);
         tuning::report(RarePath::PartialScan, || {
             read.kind == ReadKind::Scan && found.to < found.end
@@ -195,20 +219,21 @@ impl MessageReader {
         let tails = records
             .iter()
             .map(|it| it.record.key.as_deref().map_or(0, tail));
-        let has_hidden =
+        look.has_hidden =
             finds_replacements(&read) && found.end <= found.to && found.end < acknowledged;
-        Ok((found, retained_from, tails.collect(), has_hidden))
+        look.key_tails = tails.collect();
+        Ok(look)
     }
 
-    /// Reads a run. For a single read it returns `count` messages, from beyond it if the log is compacted. Also returns the
-    /// offset from which no record was lost. What was redriven for others is left out, like a compacted record.
+    /// Reads a run. For a single read it returns `count` messages, from beyond it if the log is compacted.
+    /// What was redriven for others is left out, like a compacted record.
     async fn look_at(
         &self,
         queue: &GroupName,
         topic: &TopicName,
         run: &[Read],
         max_bytes: usize,
-    ) -> Result<(Found, Offset, Vec<StoredRecord>), FetchError> {
+    ) -> Result<RunFound, FetchError> {
         let (read, is_sparse) = (&run[0], 1 < run.len());
         let (mut left, mut retained_from) = (u64::from(read.max_messages()), read.from);
         let (mut messages, mut records) = (Vec::new(), Vec::new());
@@ -228,6 +253,11 @@ impl MessageReader {
             let fetching = self.fetch_for_queue(topic, read, at, want.min(max_bytes));
             want = if is_sparse { FIRST_BYTES } else { READ_BYTES };
             let (mut batches, high_watermark) = match fetching.await {
+                // A queue that does not know the end of a log sends concurrent consumers beyond it.
+                Err(FetchError::OutOfRange { end: log_end, .. }) if !read.is_scan() => {
+                    end = log_end;
+                    break;
+                }
                 Err(error) => match error.goes_on() {
                     // What is gone is gone.
                     Some(next) if at < next => {
@@ -330,7 +360,13 @@ impl MessageReader {
             end,
             messages,
         };
-        Ok((found, retained_from, records))
+        Ok(RunFound {
+            found,
+            retained_from,
+            records,
+            key_tails: Vec::new(),
+            has_hidden: false,
+        })
     }
 }
 

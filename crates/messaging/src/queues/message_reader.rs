@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::read_cache::ReadCache;
+use super::read_failures::ReadFailures;
 use super::reminder_topics::ReminderTopics;
 use super::{Message, Take, UnreadableDelays};
 use crate::GroupError;
@@ -31,6 +33,7 @@ pub struct MessageReader {
     pub(super) reader: Arc<Reader>,
     pub(super) reminder_topics: Arc<ReminderTopics>,
     pub(super) cache: ReadCache,
+    pub(super) failures: ReadFailures,
     /// For health.
     pub unreadable_delays: UnreadableDelays,
 }
@@ -38,14 +41,14 @@ pub struct MessageReader {
 impl MessageReader {
     /// Reads where the queue says, and takes what it hands out of that. With `early`, it does not wait until
     /// the locks are committed. There are no messages if the reservation has ended, so the caller reserves again.
-    /// Nor are there any if `fits` refuses their size.
+    /// The `turn` ends once the records are read.
     pub(super) async fn take(
         &self,
         queue: &GroupName,
         reservation: Reservation,
         lock_ms: Option<u32>,
         early: bool,
-        fits: &mut (dyn FnMut(usize) -> bool + Send),
+        turn: Option<OwnedSemaphorePermit>,
     ) -> Result<(Vec<Message>, Share), GroupError> {
         let wanted = reservation
             .reads
@@ -53,21 +56,11 @@ impl MessageReader {
             .map(|read| read.max_messages() as usize)
             .sum();
         let mut share = self.reader.budget.take(self.expected_bytes(wanted)).await;
-        let (mut found, retained_from, key_tails, mut records) =
-            self.look(queue, &reservation.reads).await;
-        if !fits(records.values().map(|it| it.record.size()).sum()) {
-            found.fill_with(|| None);
-            records.clear();
-        }
+        let mut take = Take::new(queue, reservation);
+        take.lock_ms = lock_ms;
+        let mut records = self.look(&mut take).await;
+        drop(turn);
         share.shrink(READ_COPIES * records.values().map(memory_of).sum::<usize>());
-        let take = Take {
-            queue: queue.clone(),
-            reservation,
-            found,
-            retained_from,
-            key_tails,
-            lock_ms,
-        };
         let leases = match self.coordinators.consult_ahead(queue, take, early).await {
             // Reservations are not stored, so a new coordinator does not know this one.
             Err(GroupError::Denied(Denial::Queue(Refusal::ReservationOver))) => Vec::new(),

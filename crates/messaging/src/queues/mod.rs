@@ -6,6 +6,7 @@ mod acquire;
 pub(super) mod background_scans;
 pub(super) mod backlog;
 pub(super) mod detached;
+mod disconnects;
 mod due_summaries;
 pub(super) mod exits;
 pub mod feed;
@@ -18,6 +19,7 @@ pub(super) mod message_error;
 mod message_reader;
 mod moved_keys;
 pub(super) mod read_cache;
+mod read_failures;
 pub(super) mod record_cursor;
 mod reminder_topics;
 pub(super) mod replay;
@@ -39,6 +41,7 @@ use serde::{Deserialize, Serialize};
 
 use self::backlog::{Backlog, Backlogs};
 use self::read_cache::ReadCache;
+use self::read_failures::ReadFailures;
 use super::coordinators::error::Denial;
 use super::coordinators::{Question, question};
 use super::{From, GroupError};
@@ -301,7 +304,25 @@ pub(super) struct Take {
     /// For each scan, the second half of each message's key hash. Older versions ignore it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     key_tails: Vec<Vec<u64>>,
+    /// The indexes of the reads that were left out. Older versions take them for failed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    unread: Vec<usize>,
     pub(super) lock_ms: Option<u32>,
+}
+
+impl Take {
+    /// One that has found nothing yet.
+    fn new(queue: &GroupName, reservation: Reservation) -> Self {
+        Self {
+            queue: queue.clone(),
+            reservation,
+            found: Vec::new(),
+            retained_from: Vec::new(),
+            key_tails: Vec::new(),
+            unread: Vec::new(),
+            lock_ms: None,
+        }
+    }
 }
 
 question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
@@ -317,6 +338,7 @@ question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
     }
     let queue = find(desk, &asked.queue)?;
     let had = queue.has_messages(now, wall);
+    queue.leave_unread(&asked.reservation, &asked.unread);
     queue.salt_keys(&asked.reservation, &mut found, &asked.key_tails);
     let (mut leases, changes) = queue.acquire(
         &asked.reservation,
@@ -493,6 +515,7 @@ impl Queues {
                 reader: reader.clone(),
                 reminder_topics: reminder_topics.clone(),
                 cache: ReadCache::default(),
+                failures: ReadFailures::default(),
                 unreadable_delays: UnreadableDelays::default(),
             },
             reminder_topics,

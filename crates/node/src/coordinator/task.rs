@@ -375,6 +375,10 @@ impl Owner {
                     None => return true,
                 };
             }
+            // A reservation that comes back frees messages without a change to commit.
+            if gathered.entries.is_empty() && std::mem::take(&mut gathered.stirs) {
+                self.stir();
+            }
             let landing = OptionFuture::from(flight.as_mut().map(|flight| &mut flight.append));
             tokio::select! {
                 biased;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
+use std::ops::Range;
 
 use pilgrimage_core::types::Timestamp;
 
@@ -76,6 +77,9 @@ pub(in crate::queue) struct Index {
     blocks: BTreeMap<u64, Block>,
     by_key: SortedSet<[u32; 3]>,
     len: usize,
+    /// The offsets that the current search for due messages has yet to visit. Starting at the lowest each time would
+    /// let retries that are parked again starve the rest.
+    sweep: Range<u64>,
 }
 
 /// Half of the hash, and the offset. A lookup compares the other half in the entry.
@@ -198,22 +202,39 @@ impl Index {
         earliest.filter(|it| *it != NEVER)
     }
 
-    /// Up to `most` messages that are due and not blocked, by offset. The caller must remove them.
+    /// Up to `most` messages that are due and not blocked. The caller must remove them.
     pub(in crate::queue) fn pick_due(&mut self, wall: Timestamp, most: usize) -> Vec<Waiting> {
-        let mut picked = Vec::new();
-        for (number, block) in &mut self.blocks {
-            if picked.len() == most {
+        let mut picked = self.continue_sweep(wall, most);
+        if picked.is_empty() && 0 < most {
+            let last = self.blocks.last_key_value();
+            let last = last.and_then(|(number, it)| Some(it.entries.last()?.unpack(*number)));
+            self.sweep = 0..last.map_or(0, |it| it.offset + 1);
+            picked = self.continue_sweep(wall, most);
+        }
+        picked
+    }
+
+    fn continue_sweep(&mut self, wall: Timestamp, most: usize) -> Vec<Waiting> {
+        let (mut picked, sweep) = (Vec::new(), &mut self.sweep);
+        for (number, block) in self.blocks.range_mut(sweep.start / BLOCK..) {
+            if picked.len() == most || sweep.end <= sweep.start.max(number * BLOCK) {
                 break;
             } else if wall < block.earliest {
                 continue;
             }
             block.earliest = NEVER;
             for entry in block.entries.iter().filter(|it| !it.is_blocked()) {
-                match entry.due() <= wall && picked.len() < most {
-                    true => picked.push(entry.unpack(*number)),
-                    false => block.earliest = block.earliest.min(entry.due()),
+                let message = entry.unpack(*number);
+                if message.due <= wall && picked.len() < most && sweep.contains(&message.offset) {
+                    sweep.start = message.offset + 1;
+                    picked.push(message);
+                } else {
+                    block.earliest = block.earliest.min(message.due);
                 }
             }
+        }
+        if picked.len() < most {
+            *sweep = 0..0;
         }
         picked
     }

@@ -4,7 +4,8 @@ use pilgrimage_core::types::Timestamp;
 
 use crate::queue::acknowledge::Draft;
 use crate::queue::bounds::threshold;
-use crate::queue::{Change, Queue, Step};
+use crate::queue::reserve::turns;
+use crate::queue::{Change, Queue, Slot, Step};
 
 /// The most messages that one call unparks.
 const BATCH: usize = 5_000;
@@ -63,7 +64,7 @@ impl Queue {
     }
 
     /// Tracks messages that are due by `until`, up to `run` of a key. It stops when the queue tracks `limit` messages,
-    /// or `idle_limit` for a partition that has none ready.
+    /// or `idle_limit` for a partition that has none ready or has begun a round.
     fn unpark_due(
         &mut self,
         until: Timestamp,
@@ -71,14 +72,15 @@ impl Queue {
         limit: usize,
         idle_limit: usize,
     ) -> Option<Change> {
-        let slots = self.agenda.parked.clone();
+        let slots = turns(&self.agenda.parked, self.agenda.turn_parked, usize::MAX);
         let batch = (max_batch() / slots.len().max(1)).max(threshold("unpark_run", 1, RUN));
         let (mut draft, mut tracked) = (Draft::default(), self.agenda.messages);
         for slot in slots {
             let Some(bench) = self.bench(slot) else {
                 continue;
             };
-            let limit = match bench.share.live.ready.is_empty() {
+            let ready = &mut bench.share.live.ready;
+            let limit = match ready.take_new_round() || ready.is_empty() {
                 true => idle_limit,
                 false => limit,
             };
@@ -90,6 +92,7 @@ impl Queue {
                 for message in [first].into_iter().chain(followers) {
                     draft.extend([(slot, Step::Kept(message.due, message.key), message.offset)]);
                     tracked += 1;
+                    bench.agenda.turn_parked = Slot(slot.0, slot.1 + 1);
                 }
             }
         }

@@ -14,6 +14,7 @@ mod golden;
 mod idle;
 mod keeping;
 mod latest;
+mod liveness;
 mod parking;
 mod preparing;
 mod rebuild;
