@@ -180,6 +180,7 @@ carried!(
     queues::DescribeQueue,
     DescribeRetained,
     queues::exits::DeleteQueue,
+    queues::acknowledge::Exclude,
     queues::acknowledge::Expire,
     queues::exits::ExpireBelow,
     queues::detached::CutDetached,

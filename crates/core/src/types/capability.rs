@@ -77,6 +77,7 @@ capabilities! {
     6 TopicChanges      "One entry that changes the settings, replicas and configs of a topic, and the pause for it."
     6 TopicOwners       "Reminders that leave a topic's keys as they are, and compaction by force."
 
+    7 EndReasons        "Queues store why a message ended without a consumer, and the request that excludes delivered ones."
     7 JavaLz4           "Java consumers get lz4 instead of gzip by default, if the cluster was founded at this level."
     7 MixedGroups       "Classic members in a group that uses KIP-848."
 }

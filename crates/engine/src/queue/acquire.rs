@@ -13,7 +13,8 @@ use super::change::Moves;
 use super::parked::Parker;
 use super::share::{Entry, Stage};
 use super::{
-    CandidateKind, Change, Found, Queue, Ranges, Refusal, Reservation, Slot, Step, Token, bounds,
+    CandidateKind, Change, Found, Outcome, Queue, Ranges, Refusal, Reservation, Slot, Step, Token,
+    bounds,
 };
 
 /// How long a partition is left alone whose log could not be read, in milliseconds.
@@ -74,6 +75,7 @@ pub(super) struct Choice {
     pub(super) taken: Vec<u64>,
     pub(super) parker: Parker,
     steps: BTreeMap<Step, Ranges>,
+    ended: BTreeMap<Outcome, Ranges>,
 }
 
 impl Choice {
@@ -83,8 +85,12 @@ impl Choice {
         }
     }
 
-    pub(super) fn offsets(&self, step: &Step) -> Option<&Ranges> {
-        self.steps.get(step)
+    /// Finishes a message that no consumer has accepted.
+    pub(super) fn end(&mut self, outcome: Outcome, offset: u64) {
+        self.ended
+            .entry(outcome)
+            .or_default()
+            .insert(offset..offset + 1);
     }
 
     pub(super) fn step_one(&mut self, step: Step, offset: u64) {
@@ -248,8 +254,13 @@ impl Queue {
         };
         let compacted = Vec::from_iter(expired.within(retained_from..u64::MAX));
         self.agenda.exits.skipped += expired.remove(retained_from..u64::MAX);
+        // A read also leaves out a message that a record in another partition replaces.
+        let outcome = match self.latest_per_key {
+            true => Outcome::Replaced,
+            false => Outcome::Excluded,
+        };
         for offsets in compacted {
-            choice.step(Step::Accepted, offsets);
+            choice.step(self.ending(outcome), offsets);
         }
     }
 
@@ -266,6 +277,12 @@ impl Queue {
         }
         for message in &parked {
             choice.step_one(Step::Parked, message.offset);
+        }
+        for (outcome, offsets) in std::mem::take(&mut choice.ended) {
+            self.agenda.exits.count(outcome, offsets.len());
+            for range in offsets.iter() {
+                choice.step(self.ending(outcome), range.clone());
+            }
         }
         choice.steps.retain(|_, offsets| offsets.first().is_some());
         if !choice.steps.is_empty() {
@@ -333,10 +350,9 @@ impl Bench<'_> {
             }
             match found.at(offset).map(|it| it.kind) {
                 _ if self.share.live.replaced_ahead.contains(&offset) => {
-                    self.agenda.exits.replaced += 1;
-                    // Otherwise the fold would take it for accepted by its last consumer.
+                    // Below level 7, the fold would otherwise take it for accepted by its last consumer.
                     choice.step_one(Step::Released, offset);
-                    choice.step_one(Step::Accepted, offset);
+                    choice.end(Outcome::Replaced, offset);
                 }
                 None => choice.step_one(Step::Expired, offset),
                 Some(CandidateKind::InDoubt) if self.latest_per_key => {

@@ -29,6 +29,10 @@ impl Bench<'_> {
                 }
                 self.finish(offsets, End::Accepted);
             }
+            Step::Ended(outcome) => {
+                self.share.note_unfinished(outcome, offsets.clone());
+                self.finish(offsets, End::Accepted);
+            }
             Step::Expired => {
                 self.share
                     .note_unfinished(Outcome::Expired, offsets.clone());
@@ -104,7 +108,7 @@ impl Bench<'_> {
     }
 
     pub(super) fn end_replaced(&mut self, offset: u64) {
-        self.agenda.exits.replaced += 1;
+        self.agenda.exits.count(Outcome::Replaced, 1);
         self.share.note(Outcome::Replaced, offset);
         self.end(offset, End::Dead);
     }

@@ -6,7 +6,7 @@ use pilgrimage_core::types::{Offset, Partition, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
 use super::share::{Entry, Stage};
-use super::{Change, Position, Queue, Ranges, Refusal, Step, bounds};
+use super::{Change, Outcome, Position, Queue, Ranges, Refusal, bounds};
 
 /// What became of a request to cancel a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,9 +88,12 @@ impl Queue {
         }
         let mut offsets = Ranges::default();
         offsets.insert(offset..offset + 1);
-        let change = Change::Moved(vec![(slot, vec![(Step::Accepted, offsets)])]);
+        let change = Change::Moved(vec![(
+            slot,
+            vec![(self.ending(Outcome::Cancelled), offsets)],
+        )]);
         self.apply(&change, now);
-        self.agenda.exits.cancelled += 1;
+        self.agenda.exits.count(Outcome::Cancelled, 1);
         Ok((outcome, vec![change]))
     }
 

@@ -6,7 +6,8 @@ use std::num::NonZeroU64;
 use pilgrimage_core::types::{Offset, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
-use super::{Key, Position, Prepared, Ranges, Settings, Slot, released};
+use super::bytes::StoredStep;
+use super::{Key, Outcome, Position, Prepared, Ranges, Settings, Slot};
 
 /// One durable transition. A queue is the fold of its changes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -51,7 +52,7 @@ pub(super) type Moves = Vec<(Slot, Vec<(Step, Ranges)>)>;
 
 /// What becomes of a message. In the order in which the steps of one change are taken.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(from = "released::Step", into = "released::Step")]
+#[serde(from = "StoredStep", into = "StoredStep")]
 pub enum Step {
     /// It is a redriven dead letter, and waits for its turn.
     Redriven(Key),
@@ -71,8 +72,10 @@ pub enum Step {
     Released,
     /// It was given back for so many milliseconds. With the time of the wall clock at which they are over.
     Paused(u64, Timestamp),
-    /// It is finished: a consumer accepted it, it was cancelled, or compaction removed it.
+    /// A consumer has accepted it. Below cluster level 7, this also stands for [`Ended`](Self::Ended).
     Accepted,
+    /// It is finished without a consumer: cancelled, excluded or replaced. From cluster level 7.
+    Ended(Outcome),
     /// It is not delivered again.
     Died(Cause),
     /// Its copy is in the dead-letter topic.

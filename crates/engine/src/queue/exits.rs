@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::acknowledge::Draft;
 use super::share::{Share, Stage};
-use super::{Action, Change, Position, Queue, Ranges, Step, Token};
+use super::{Action, Change, Outcome, Position, Queue, Ranges, Step, Token};
 use crate::queue::bounds;
 
 /// Numbers of messages, by the way in which they left.
@@ -33,6 +33,17 @@ pub struct Exits {
 }
 
 impl Exits {
+    pub(super) fn count(&mut self, outcome: Outcome, messages: u64) {
+        match outcome {
+            Outcome::Cancelled => self.cancelled += messages,
+            Outcome::Replaced => self.replaced += messages,
+            Outcome::Excluded => self.skipped += messages,
+            Outcome::Skipped => self.purged += messages,
+            // Partitions count their dead and expired messages.
+            Outcome::Accepted | Outcome::Dead | Outcome::Expired => {}
+        }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -121,9 +132,24 @@ impl Queue {
 
     /// Finishes delivered messages as expired. Outdated tokens change nothing.
     pub fn expire(&mut self, tokens: &[Token], now: u64, wall: Timestamp) -> Vec<Change> {
+        self.end_delivered(tokens, &Step::Expired, now, wall)
+    }
+
+    /// The same for those that their consumer's filter excludes.
+    pub fn exclude(&mut self, tokens: &[Token], now: u64, wall: Timestamp) -> Vec<Change> {
+        self.end_delivered(tokens, &self.ending(Outcome::Excluded), now, wall)
+    }
+
+    fn end_delivered(
+        &mut self,
+        tokens: &[Token],
+        step: &Step,
+        now: u64,
+        wall: Timestamp,
+    ) -> Vec<Change> {
         let is_current = |it: &&Token| matches!(self.judge(it, &Action::Accept, wall), Ok(Some(_)));
         let (current, mut draft) = (tokens.iter().filter(is_current), Draft::default());
-        draft.extend(current.map(|it| (it.slot, Step::Expired, it.offset)));
+        draft.extend(current.map(|it| (it.slot, step.clone(), it.offset)));
         self.take(&mut draft, now).into_iter().collect()
     }
 

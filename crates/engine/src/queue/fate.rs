@@ -3,11 +3,13 @@
 use pilgrimage_core::types::{Offset, Partition, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
+use super::bytes::SentFate;
 use super::share::{Entry, Share, Stage};
 use super::{Outcome, Queue, bench};
 
 /// The state of a message. The numbers are its deliveries so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "SentFate", into = "SentFate")]
 pub enum Fate {
     /// No consumer has had it. Without a due time, its headers tell that.
     Undelivered(Option<Timestamp>),
@@ -17,12 +19,10 @@ pub enum Fate {
     Retrying(u32, Timestamp),
     /// It is dead, and its letter is not stored yet.
     Dying(u32),
-    /// It was cancelled by its offset.
-    Cancelled,
-    /// It is finished in another way.
+    /// It is finished in this way.
     Ended(Outcome),
-    /// A consumer has accepted it, unless a filter excludes it or it was redriven for another consumer.
-    Accepted,
+    /// It was accepted or excluded, below cluster level 7 or before the exclusions that the queue remembers.
+    AcceptedOrExcluded,
     /// It is finished, and the queue does not remember how.
     Forgotten,
 }
@@ -73,7 +73,7 @@ impl Queue {
 impl Share {
     fn fate_without_entry(&self, offset: u64) -> Fate {
         if self.cancelled.offsets.contains(offset) {
-            return Fate::Cancelled;
+            return Fate::Ended(Outcome::Cancelled);
         }
         if self.unseen.contains(offset) || self.parked.offsets.contains(offset) {
             return Fate::Undelivered(None);
@@ -89,7 +89,10 @@ impl Share {
             None | Some(Outcome::Replaced) if offset < self.cancelled.known_from => Fate::Forgotten,
             Some(outcome) => Fate::Ended(outcome),
             None if offset < outcomes.known_from => Fate::Forgotten,
-            None => Fate::Accepted,
+            None if outcomes.exact_from.is_some_and(|from| from <= offset) => {
+                Fate::Ended(Outcome::Accepted)
+            }
+            None => Fate::AcceptedOrExcluded,
         }
     }
 }

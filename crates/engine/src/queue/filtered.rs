@@ -10,7 +10,7 @@ use super::bench::Bench;
 use super::bounds::threshold;
 use super::filtered_keys::Replacements;
 use super::share::Share;
-use super::{Change, Position, Queue, Ranges, Slot, Standing, Step};
+use super::{Change, Outcome, Position, Queue, Ranges, Slot, Standing};
 
 /// A partition with more separate ranges of waiting matches gets no further ones.
 const WAITING_RANGES: usize = 256;
@@ -113,7 +113,7 @@ impl Queue {
             let skipped = next.map(|(stretch, share)| stretch.skipped(&share.unseen));
             let stretch = next.map(|(stretch, _)| stretch);
             if let Some(skipped) = skipped.filter(|it| it.first().is_some()) {
-                let moved = vec![(slot, vec![(Step::Accepted, skipped)])];
+                let moved = vec![(slot, vec![(self.ending(Outcome::Excluded), skipped)])];
                 self.move_all(&moved, now);
                 moves.extend(moved);
             }

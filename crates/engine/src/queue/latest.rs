@@ -18,7 +18,7 @@ use super::read::AT_ONCE;
 use super::reserve::{PARTITIONS, turns};
 use super::share::{Share, Stage};
 use super::{
-    Candidate, CandidateKind, Found, Key, Position, Queue, Reservation, Slot, Step, Token,
+    Candidate, CandidateKind, Found, Key, Outcome, Position, Queue, Reservation, Slot, Step, Token,
 };
 
 impl Queue {
@@ -215,6 +215,14 @@ struct Newest {
     kind: CandidateKind,
 }
 
+/// The outcome of a record that a scan does not keep. A tombstone was never a message.
+fn outcome_of(kind: CandidateKind) -> Outcome {
+    match kind {
+        CandidateKind::Tombstone => Outcome::Excluded,
+        _ => Outcome::Replaced,
+    }
+}
+
 impl Bench<'_> {
     /// Takes in a scan that began at `from`. Unless it `may_keep` new messages, it scans ahead.
     pub(super) fn scan(&mut self, from: u64, found: &Found, may_keep: bool, choice: &mut Choice) {
@@ -267,10 +275,9 @@ impl Bench<'_> {
             let entry = self.share.open.get(&older);
             match entry.and_then(|it| it.stage.locked_until()) {
                 Some(_) => _ = self.share.live.replaced_ahead.insert(older),
-                None => choice.step_one(Step::Accepted, older),
+                None => choice.end(Outcome::Replaced, older),
             }
         }
-        self.count_finished(found, choice);
     }
 
     /// Decides about the unseen offsets that a scan has covered. It keeps at most one message of each key.
@@ -304,16 +311,16 @@ impl Bench<'_> {
             } else if key.is_none()
                 || is_letter && self.share.outdates_letters(key, newest.get(&key))
             {
-                choice.step_one(Step::Accepted, offset);
+                choice.end(outcome_of(kind), offset);
             } else if let Some(older) = newest.insert(key, Newest { message, kind }) {
-                choice.step_one(Step::Accepted, older.message.offset);
+                choice.end(outcome_of(older.kind), older.message.offset);
             }
         }
         self.share.expire_unseen(next..found.to.0, choice);
         for Newest { message, kind } in newest.into_values() {
             // A replay does not know the keys of parked messages.
             if let Some(older) = self.share.parked.index.first_of(message.key) {
-                choice.step_one(Step::Accepted, older.offset);
+                choice.end(Outcome::Replaced, older.offset);
             }
             match kind {
                 // Keeping a message replaces the one before it, so a tombstone is kept and then finished.
@@ -321,12 +328,11 @@ impl Bench<'_> {
                     if self.share.latest().contains_key(&message.key) {
                         choice.step_one(Step::Kept(AT_ONCE, message.key), message.offset);
                     }
-                    choice.step_one(Step::Accepted, message.offset);
+                    choice.end(Outcome::Excluded, message.offset);
                 }
                 _ => self.keep_or_park(message, kind, choice),
             }
         }
-        self.count_finished(found, choice);
     }
 
     fn keep_or_park(&mut self, message: Waiting, kind: CandidateKind, choice: &mut Choice) {
@@ -341,21 +347,6 @@ impl Bench<'_> {
             // One that replaces a tracked message is kept and then parked.
             choice.step_one(Step::Kept(due, key), offset);
         }
-    }
-
-    /// Counts what a scan finishes. A tombstone is finished too, but was never a message.
-    fn count_finished(&mut self, found: &Found, choice: &Choice) {
-        let Some(finished) = choice.offsets(&Step::Accepted) else {
-            return;
-        };
-        let cancelled = &self.share.cancelled.offsets;
-        let tombstones = found.messages.iter().filter(|it| {
-            (it.kind == CandidateKind::Tombstone || cancelled.contains(it.offset.0))
-                && finished.contains(it.offset.0)
-        });
-        let tombstones = tombstones.count() as u64;
-        self.agenda.exits.replaced += finished.len() - tombstones;
-        self.agenda.exits.skipped += tombstones;
     }
 
     /// Makes `offset` the latest message of its key. The one before is finished, unless a consumer may have it.

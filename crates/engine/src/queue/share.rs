@@ -38,8 +38,7 @@ pub(super) struct Share {
     /// Dead messages whose copy is not in the dead-letter topic yet.
     #[serde(rename = "d", default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) dying: BTreeMap<u64, Dying>,
-    /// How messages ended that were not accepted at the first delivery: those with the highest
-    /// offsets.
+    /// Of the messages with the highest offsets that were not accepted at their first delivery.
     #[serde(rename = "e", default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) ends: BTreeMap<u64, End>,
     /// Messages that died, and are not dying any more.
@@ -207,7 +206,7 @@ pub(super) struct Dying {
     pub(super) generation: u64,
 }
 
-/// How a message ended, and at which delivery.
+/// Which acknowledgement of a finished message may be repeated, and with which delivery's token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum End {
     #[serde(rename = "a")]

@@ -14,7 +14,7 @@ use super::detached::Detached;
 use super::outcomes::Outcomes;
 use super::parked::Notes;
 use super::share::Share;
-use super::{Cause, Change, Exits, Position, Prepared, Refusal, Settings, Slot, Step};
+use super::{Cause, Change, Exits, Outcome, Position, Prepared, Refusal, Settings, Slot, Step};
 
 /// Longest time between two looks at the wall clock while messages are scheduled by it.
 pub(super) const WALL_CLOCK_MS: u64 = 10_000;
@@ -52,6 +52,9 @@ pub struct Queue {
     /// Whether its partitions remember outcomes. From cluster level 6.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) keeps_outcomes: bool,
+    /// Whether it stores [`Step::Ended`]. From cluster level 7.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) stores_reasons: bool,
     #[serde(skip)]
     pub(super) agenda: Agenda,
 }
@@ -91,6 +94,7 @@ impl Queue {
             spares_overdue: false,
             detached: Detached::default(),
             keeps_outcomes: false,
+            stores_reasons: false,
             agenda: Agenda::default(),
         };
         queue.follow(topics, starts, 0);
@@ -277,7 +281,8 @@ impl Queue {
                         for prepared in self.prepared.values_mut() {
                             prepared.forget(slot);
                         }
-                        self.agenda.exits.purged += share.unfinished(0..position.offset.0);
+                        let passed = share.unfinished(0..position.offset.0);
+                        self.agenda.exits.count(Outcome::Skipped, passed);
                         let mut anew = Share::new(generation, position.offset.0);
                         anew.live.end = share.live.end;
                         anew.outcomes = share.outcomes_after_reset(position.offset.0);
@@ -311,7 +316,7 @@ impl Queue {
     pub(super) fn move_all(&mut self, moves: &Moves, now: u64) {
         let ends = self.ends_per_partition();
         let cancellations = self.per_partition(bounds::ends());
-        let outcome_ranges = self.per_partition(bounds::outcomes()).max(1);
+        let partitions = self.partitions();
         for (slot, steps) in moves {
             let Some(mut bench) = self.bench(*slot) else {
                 continue;
@@ -329,7 +334,7 @@ impl Queue {
             };
             bench.share.cancelled.limit(cancellations, needed);
             if let Some(outcomes) = &mut bench.share.outcomes {
-                outcomes.limit(outcome_ranges);
+                outcomes.limit(partitions);
             }
             if bench.share.parked.is_empty() {
                 bench.share.notes = Notes::default();
@@ -343,8 +348,11 @@ impl Queue {
 
     /// What each partition may have of something of which all have so much.
     pub(super) fn per_partition(&self, all: usize) -> usize {
-        let partitions: usize = self.topics.values().map(|topic| topic.shares.len()).sum();
-        all / partitions.max(1)
+        all / self.partitions().max(1)
+    }
+
+    fn partitions(&self) -> usize {
+        self.topics.values().map(|topic| topic.shares.len()).sum()
     }
 
     /// Of how many messages of one partition it is remembered how they ended.
@@ -522,7 +530,8 @@ impl Queue {
             let cancelled = detached.remove(&partition).unwrap_or_default();
             let start = start.0.max(cancelled.known_from);
             let mut share = Share::new(self.generation, start);
-            share.outcomes = self.keeps_outcomes.then(|| Outcomes::starting_at(start));
+            let outcomes = Outcomes::starting_at(start, self.stores_reasons);
+            share.outcomes = self.keeps_outcomes.then_some(outcomes);
             share.restore(cancelled, self.latest_per_key);
             topic.shares.push(share);
         }

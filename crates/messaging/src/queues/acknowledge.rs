@@ -9,7 +9,7 @@ use super::{Acknowledge, Deliveries, find, keep};
 use crate::GroupError;
 use crate::coordinators::question;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::GroupName;
+use pilgrimage_core::types::{Capability, GroupName};
 use pilgrimage_engine::queue::{Action, LockLost, Token};
 
 /// How long a rejection or release waits while its queue defers deaths, and how often it is retried.
@@ -45,7 +45,30 @@ question!(Expire, "/queue/expire", (), |asked, desk| {
     Ok(())
 });
 
+/// Finishes delivered messages as excluded. From cluster level 7.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Exclude(GroupName, Vec<Token>);
+
+question!(Exclude, "/queue/exclude", (), |asked, desk| {
+    let (now, wall) = (desk.now, desk.wall);
+    let changes = find(desk, &asked.0)?.exclude(&asked.1, now, wall);
+    keep(desk, asked.0, changes, false);
+    Ok(())
+});
+
 impl Deliveries {
+    /// Finishes messages that a subscription has acquired and will not send. Below level 7 they count as accepted.
+    #[boxed]
+    pub async fn exclude(&self, queue: &GroupName, tokens: Vec<Token>) -> Result<(), GroupError> {
+        // The coordinator may have heard of the level before this node, and would take an acceptance for evidence.
+        if self.node.allows_by_now(Capability::EndReasons).await {
+            let request = Exclude(queue.clone(), tokens);
+            return self.coordinators.consult(queue, request).await;
+        }
+        let accepted = tokens.into_iter().map(|it| (it, Action::Accept)).collect();
+        self.acknowledge(queue, accepted).await.map(drop)
+    }
+
     /// Accepts, releases, rejects or renews messages; answers for each in turn.
     #[boxed]
     pub async fn acknowledge(

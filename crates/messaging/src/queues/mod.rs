@@ -150,10 +150,8 @@ question!(
             // An earlier queue of this name has had other tokens: it began at another time.
             let generation = desk.wall.0.unsigned_abs();
             let mut queue = Queue::new(generation, asked.settings, &topics, &asked.starts)?
-                .with_latest_per_key(asked.latest_per_key == Some(true));
-            if Capability::MessageTraces.level() <= desk.level {
-                queue = queue.with_outcomes();
-            }
+                .with_latest_per_key(asked.latest_per_key == Some(true))
+                .with_outcomes(desk.level);
             queue.resume(now, desk.wall);
             desk.put(subject, Held::Queue(released::wrap(queue)));
             return Ok(Some(true));
@@ -328,10 +326,10 @@ impl Take {
 question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
     let (now, wall, restored_at) = (desk.now, desk.wall, desk.restored_at);
     let (mut found, may_salt) = (asked.found, Capability::SaltedKeys.level() <= desk.level);
-    let may_trace = Capability::MessageTraces.level() <= desk.level;
+    let level = desk.level;
     let queue = find(desk, &asked.queue)?;
     let is_salted = may_salt && queue.ensure_salt(|| uuid::Uuid::new_v4().into_bytes());
-    let begins_outcomes = may_trace && queue.keep_outcomes();
+    let begins_outcomes = queue.keep_outcomes(level);
     // B3: the tokens that would come next may have been issued after a restored backup was taken.
     if queue.raise_generation(restored_at) || is_salted || begins_outcomes {
         store_whole(desk, &asked.queue)?;

@@ -9,10 +9,11 @@ pub(super) mod runs;
 use std::num::NonZeroU64;
 
 use pilgrimage_core::types::Timestamp;
+use serde::{Deserialize, Serialize};
 
 use super::bounds::SCAN_MESSAGES;
 use super::read::due_time;
-use super::{Candidate, CandidateKind, Key, Read, ReadKind, Step, released};
+use super::{Candidate, CandidateKind, Fate, Key, Outcome, Read, ReadKind, Step, released};
 
 /// The time of a `Kept` that is another step, and the hashes that tell which.
 const OTHER_STEP: Timestamp = Timestamp(i64::MAX);
@@ -35,6 +36,32 @@ fn hash_of(key: Key) -> u64 {
     key.map_or(0, NonZeroU64::get)
 }
 
+/// A step in a coordinator's log.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+pub(super) enum StoredStep {
+    Released(released::Step),
+    Ended { ended: Outcome },
+}
+
+impl From<Step> for StoredStep {
+    fn from(step: Step) -> Self {
+        match step {
+            Step::Ended(ended) => Self::Ended { ended },
+            step => Self::Released(step.into()),
+        }
+    }
+}
+
+impl From<StoredStep> for Step {
+    fn from(step: StoredStep) -> Self {
+        match step {
+            StoredStep::Released(step) => step.into(),
+            StoredStep::Ended { ended } => Self::Ended(ended),
+        }
+    }
+}
+
 impl From<Step> for released::Step {
     fn from(step: Step) -> Self {
         match step {
@@ -47,7 +74,7 @@ impl From<Step> for released::Step {
             Step::Held => Self::Held,
             Step::Released => Self::Released,
             Step::Paused(delay_ms, at) => Self::Paused(delay_ms, at),
-            Step::Accepted => Self::Accepted,
+            Step::Accepted | Step::Ended(_) => Self::Accepted,
             Step::Died(cause) => Self::Died(cause),
             Step::Buried => Self::Buried,
             Step::Expired => Self::Expired,
@@ -136,6 +163,49 @@ impl From<released::Candidate> for Candidate {
                 Some(IN_DOUBT) => CandidateKind::InDoubt,
                 at => CandidateKind::Message(at),
             },
+        }
+    }
+}
+
+/// A [`Fate`] between nodes. Those of level 6 know no `Ended(Outcome::Cancelled)`.
+#[derive(Serialize, Deserialize)]
+pub(super) enum SentFate {
+    Undelivered(Option<Timestamp>),
+    InFlight(u32),
+    Retrying(u32, Timestamp),
+    Dying(u32),
+    Cancelled,
+    Ended(Outcome),
+    Accepted,
+    Forgotten,
+}
+
+impl From<Fate> for SentFate {
+    fn from(fate: Fate) -> Self {
+        match fate {
+            Fate::Undelivered(due) => Self::Undelivered(due),
+            Fate::InFlight(deliveries) => Self::InFlight(deliveries),
+            Fate::Retrying(deliveries, due) => Self::Retrying(deliveries, due),
+            Fate::Dying(deliveries) => Self::Dying(deliveries),
+            Fate::Ended(Outcome::Cancelled) => Self::Cancelled,
+            Fate::Ended(outcome) => Self::Ended(outcome),
+            Fate::AcceptedOrExcluded => Self::Accepted,
+            Fate::Forgotten => Self::Forgotten,
+        }
+    }
+}
+
+impl From<SentFate> for Fate {
+    fn from(fate: SentFate) -> Self {
+        match fate {
+            SentFate::Undelivered(due) => Self::Undelivered(due),
+            SentFate::InFlight(deliveries) => Self::InFlight(deliveries),
+            SentFate::Retrying(deliveries, due) => Self::Retrying(deliveries, due),
+            SentFate::Dying(deliveries) => Self::Dying(deliveries),
+            SentFate::Cancelled => Self::Ended(Outcome::Cancelled),
+            SentFate::Ended(outcome) => Self::Ended(outcome),
+            SentFate::Accepted => Self::AcceptedOrExcluded,
+            SentFate::Forgotten => Self::Forgotten,
         }
     }
 }

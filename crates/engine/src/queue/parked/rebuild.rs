@@ -8,7 +8,7 @@ use crate::queue::acquire::Choice;
 use crate::queue::agenda::{Look, LookKind};
 use crate::queue::bench::Bench;
 use crate::queue::reserve::PARTITIONS;
-use crate::queue::{Found, Queue, Step};
+use crate::queue::{Found, Outcome, Queue, Step};
 
 impl Queue {
     /// Whether the index of a partition is incomplete, and its log can be read.
@@ -92,8 +92,7 @@ impl Bench<'_> {
             match found.at(offset) {
                 None => choice.step_one(Step::Expired, offset),
                 Some(message) if self.share.notes.is_replaced(offset, message.key()) => {
-                    self.agenda.exits.replaced += 1;
-                    choice.step_one(Step::Accepted, offset);
+                    choice.end(Outcome::Replaced, offset);
                 }
                 Some(message) => self.index_parked(Waiting {
                     offset,

@@ -1,14 +1,14 @@
 //! What a queue tells of single messages.
 
 use super::*;
-use Fate::{Accepted, Cancelled, Dying, Ended, Forgotten, InFlight, Retrying, Undelivered};
-use Outcome::{Dead, Expired, Replaced, Skipped};
+use Fate::{AcceptedOrExcluded, Dying, Ended, Forgotten, InFlight, Retrying, Undelivered};
+use Outcome::{Accepted, Cancelled, Dead, Excluded, Expired, Replaced, Skipped};
 
 fn remembering(mut bed: Bed, latest_per_key: bool) -> Bed {
     bed.queue = bed
         .queue
         .with_latest_per_key(latest_per_key)
-        .with_outcomes();
+        .with_outcomes(LEVEL);
     bed.shadow = bed.queue.clone();
     bed
 }
@@ -54,12 +54,12 @@ fn each_end_of_a_message_outlasts_a_failover_and_a_reset_that_leaves_it_behind()
     assert_eq!(
         fates(&bed),
         [
-            Accepted,
+            Ended(Accepted),
             Dying(1),
             retry,
             expired,
             InFlight(1),
-            Cancelled,
+            Ended(Cancelled),
             new
         ]
     );
@@ -69,17 +69,20 @@ fn each_end_of_a_message_outlasts_a_failover_and_a_reset_that_leaves_it_behind()
     assert_eq!(
         fates(&bed),
         [
-            Accepted,
+            Ended(Accepted),
             Ended(Dead),
             skipped,
             expired,
             skipped,
-            Cancelled,
+            Ended(Cancelled),
             skipped
         ]
     );
     reset(&mut bed, 1);
-    assert_eq!(fates(&bed), [Accepted, new, new, new, new, Cancelled, new]);
+    assert_eq!(
+        fates(&bed),
+        [Ended(Accepted), new, new, new, new, Ended(Cancelled), new]
+    );
 }
 
 #[test]
@@ -103,7 +106,14 @@ fn a_message_that_is_replaced_in_flight_counts_as_accepted_only_if_its_consumer_
     assert_eq!(bed.taken(9), []);
     let (replaced, delayed) = (Ended(Replaced), Undelivered(Some(later)));
     let expected = [
-        replaced, Accepted, replaced, replaced, replaced, delayed, delayed, delayed,
+        replaced,
+        Ended(Accepted),
+        replaced,
+        replaced,
+        replaced,
+        delayed,
+        delayed,
+        delayed,
     ];
     assert_eq!(fates(&bed), expected);
 }
@@ -113,7 +123,7 @@ fn a_message_whose_end_is_not_remembered_never_counts_as_accepted() {
     let mut bed = Bed::with(settings(), 2 * bounds::outcomes() as u64 + 5);
     let first = bed.take(1)[0].token;
     bed.say(first, Action::Accept).unwrap();
-    assert!(bed.queue.keep_outcomes() && !bed.queue.keep_outcomes());
+    assert!(bed.queue.keep_outcomes(LEVEL) && !bed.queue.keep_outcomes(LEVEL));
     bed.shadow = bed.queue.stored();
     assert_eq!(fates(&bed)[..2], [Forgotten, Undelivered(None)]);
     assert_eq!(bed.queue.outcome_bytes(), 0);
@@ -135,7 +145,13 @@ fn a_message_whose_end_is_not_remembered_never_counts_as_accepted() {
     }
     assert_eq!(
         fates(&bed)[1..6],
-        [Forgotten, Forgotten, Forgotten, Accepted, Ended(Dead)]
+        [
+            Forgotten,
+            Forgotten,
+            Forgotten,
+            Ended(Accepted),
+            Ended(Dead)
+        ]
     );
     assert_eq!(bed.queue.outcome_bytes(), 32 * (bounds::outcomes() - 1));
 }
@@ -154,4 +170,32 @@ fn a_checkpoint_after_more_partitions_forgets_the_same_outcomes_as_its_fold() {
     assert_eq!(fates(&bed)[0], Ended(Expired));
     bed.run_for(1_500);
     assert_eq!(fates(&bed), [Forgotten, InFlight(1), Ended(Expired)]);
+}
+
+#[test]
+fn only_a_message_that_cannot_have_been_excluded_counts_as_accepted() {
+    let mut bed = Bed::with(settings(), 300);
+    bed.queue = bed.queue.with_outcomes(6);
+    bed.shadow = bed.queue.stored();
+    let exclude_and_accept = |bed: &mut Bed| {
+        let leases = bed.take(2);
+        let changes = bed.queue.exclude(&[leases[0].token], bed.now, bed.wall);
+        let stored = json!(changes)[0]["moved"][0][1][0][0].take();
+        bed.write(changes);
+        bed.say(leases[1].token, Action::Accept).unwrap();
+        stored
+    };
+    assert_eq!(exclude_and_accept(&mut bed), "accepted");
+    assert!(bed.queue.keep_outcomes(7));
+    bed.shadow = bed.queue.stored();
+    assert_eq!(exclude_and_accept(&mut bed), json!({"ended": "excluded"}));
+    bed.fail_over();
+    let (unsure, sure) = ([AcceptedOrExcluded; 2], [Ended(Excluded), Ended(Accepted)]);
+    assert_eq!(fates(&bed)[..4], [unsure, sure].concat());
+    for _ in 2..150 {
+        exclude_and_accept(&mut bed);
+    }
+    assert_eq!([&fates(&bed)[2..4], &fates(&bed)[298..]], [unsure, sure]);
+    let for_level_6 = json!([AcceptedOrExcluded, Ended(Cancelled)]);
+    assert_eq!(for_level_6, json!(["Accepted", "Cancelled"]));
 }

@@ -113,7 +113,11 @@ impl QueueProgress {
         let is_replaced = self.latest_per_key && records[index + 1..].iter().any(replaces);
         let is_tombstone = self.latest_per_key && stored.record.value.is_none();
         match fate {
-            Fate::Undelivered(_) | Fate::Ended(Outcome::Replaced) if is_tombstone => {
+            Fate::Undelivered(_)
+            | Fate::Ended(Outcome::Replaced | Outcome::Excluded)
+            | Fate::AcceptedOrExcluded
+                if is_tombstone =>
+            {
                 let why = "a tombstone cancels the message of its key, and is not delivered";
                 trace.set(State::Excluded, Some(why));
             }
@@ -138,8 +142,9 @@ impl QueueProgress {
                 trace.set(State::Dead, Some("its dead letter is not stored yet"));
                 trace.deliveries = Some(count);
             }
-            Fate::Cancelled => trace.state = State::Cancelled,
-            Fate::Accepted => trace.state = State::Done,
+            Fate::Ended(Outcome::Cancelled) => trace.state = State::Cancelled,
+            Fate::Ended(Outcome::Accepted) | Fate::AcceptedOrExcluded => trace.state = State::Done,
+            Fate::Ended(Outcome::Excluded) => trace.state = State::Excluded,
             Fate::Ended(Outcome::Dead) => trace.state = State::Dead,
             Fate::Ended(Outcome::Expired) => trace.state = State::Expired,
             Fate::Ended(Outcome::Replaced) => trace.state = State::Replaced,

@@ -6,7 +6,7 @@ use super::*;
 
 /// Where a message is.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Fate {
+enum Truth {
     /// Nobody has it; from that time of the wall clock on somebody may.
     Free(Timestamp),
     /// A consumer gave it back for a while.
@@ -43,7 +43,7 @@ impl Pause {
 struct Message {
     /// None in a queue that uses no keys.
     key: Option<u64>,
-    fate: Fate,
+    truth: Truth,
     /// Its deliveries since the last reset.
     attempt: u32,
     latest: Option<Token>,
@@ -54,6 +54,8 @@ struct Message {
     is_cancelled: bool,
     is_excluded: bool,
     is_trimmed: bool,
+    /// Whether it was accepted before a reset left it behind.
+    was_accepted: bool,
     /// With `latest_per_key`, the next record of its key.
     replaced_by: Option<u64>,
     /// Whether the queue may finish it in favour of another record of its key, one of the two being a redriven copy.
@@ -63,7 +65,10 @@ struct Message {
 
 impl Message {
     fn is_open(&self) -> bool {
-        !matches!(self.fate, Fate::Accepted(_) | Fate::Dead(_) | Fate::Gone)
+        !matches!(
+            self.truth,
+            Truth::Accepted(_) | Truth::Dead(_) | Truth::Gone
+        )
     }
 
     /// Whether the queue may finish it without being asked.
@@ -130,7 +135,7 @@ pub(super) struct History {
     messages: BTreeMap<(u32, u64), Message>,
     tokens: BTreeSet<Token>,
     /// What becomes of held messages if their transaction happens.
-    held: BTreeMap<(u32, u64), (u128, Fate)>,
+    held: BTreeMap<(u32, u64), (u128, Truth)>,
     /// The dead-letter topic: what was copied, by which delivery.
     copies: BTreeMap<(u32, u64), Token>,
     pub(super) seen: BTreeMap<&'static str, u64>,
@@ -176,7 +181,7 @@ impl History {
         }
         let known = Message {
             key,
-            fate: Fate::Free(message.due()),
+            truth: Truth::Free(message.due()),
             attempt: 0,
             latest: None,
             locked_until: 0,
@@ -185,6 +190,7 @@ impl History {
             is_cancelled: false,
             is_excluded: false,
             is_trimmed: false,
+            was_accepted: false,
             replaced_by: None,
             may_yield,
         };
@@ -263,12 +269,14 @@ impl History {
                 for (at, message) in messages {
                     message.attempt = 0;
                     message.latest = None;
-                    message.fate = match message.fate {
-                        _ if from <= at.1 && !message.is_cancelled => Fate::Free(message.due),
-                        _ if from <= at.1 => Fate::Gone,
+                    message.was_accepted |= matches!(message.truth, Truth::Accepted(_));
+                    message.was_accepted &= at.1 < from;
+                    message.truth = match message.truth {
+                        _ if from <= at.1 && !message.is_cancelled => Truth::Free(message.due),
+                        _ if from <= at.1 => Truth::Gone,
                         // The letter is still written, or was.
-                        Fate::Dead(by) => Fate::Dead(by),
-                        _ => Fate::Gone,
+                        Truth::Dead(by) => Truth::Dead(by),
+                        _ => Truth::Gone,
                     };
                 }
                 self.saw("reset");
@@ -296,18 +304,18 @@ impl History {
                         let attempt = message.attempt;
                         return Err(format!("{offset} died after {attempt} deliveries"));
                     }
-                    message.fate = Fate::Dead(latest);
+                    message.truth = Truth::Dead(latest);
                     self.saw(if last {
                         "died after the last delivery"
                     } else {
                         "rejected"
                     });
                 }
-                (Step::Accepted, _) if !matches!(event, Event::Said { .. }) => {
+                (Step::Accepted | Step::Ended(_), _) if !matches!(event, Event::Said { .. }) => {
                     if !message.may_vanish() {
                         return Err(format!("{offset} was finished unasked: {message:?}"));
                     }
-                    message.fate = Fate::Gone;
+                    message.truth = Truth::Gone;
                     self.saw("finished unasked");
                 }
                 (Step::Parked, _) => self.saw("parked"),
@@ -318,7 +326,7 @@ impl History {
                     if !message.is_trimmed {
                         return Err(format!("{offset} expired, though the log has it"));
                     }
-                    message.fate = Fate::Gone;
+                    message.truth = Truth::Gone;
                     self.saw("expired");
                 }
                 _ => {}
@@ -334,18 +342,18 @@ impl History {
         }
         let message = self.messages.get(&place).copied();
         let message = message.ok_or_else(|| format!("{lease:?} of no message"))?;
-        match message.fate {
-            Fate::Free(due) if due <= wall => {}
-            Fate::Paused(pause) if pause.until <= at => {}
-            Fate::Promised(until) if until <= at => {}
-            fate => return Err(format!("{lease:?} at {at}, though it is {fate:?}")),
+        match message.truth {
+            Truth::Free(due) if due <= wall => {}
+            Truth::Paused(pause) if pause.until <= at => {}
+            Truth::Promised(until) if until <= at => {}
+            truth => return Err(format!("{lease:?} at {at}, though it is {truth:?}")),
         }
         if lease.attempt != message.attempt + 1 || self.settings.max_deliveries < lease.attempt {
             return Err(format!("{lease:?} after {} deliveries", message.attempt));
         }
         let known = self.messages.entry(place);
         known.and_modify(|message| {
-            message.fate = Fate::Promised(at + lock_ms);
+            message.truth = Truth::Promised(at + lock_ms);
             message.attempt = lease.attempt;
             message.latest = Some(lease.token);
             message.locked_until = at + lock_ms;
@@ -386,8 +394,8 @@ impl History {
                 false
             } else if other.may_be_replaced() {
                 // Nothing tells when a replaced message is finished, but not while it is locked.
-                other.fate == Fate::Held
-                    || matches!(other.fate, Fate::Promised(until) if at < until)
+                other.truth == Truth::Held
+                    || matches!(other.truth, Truth::Promised(until) if at < until)
             } else if self.has_runs && is_here {
                 is_in_run |= is_earlier;
                 is_earlier && !before.iter().any(|it| (it.partition.0, it.offset.0) == *of)
@@ -429,11 +437,11 @@ impl History {
     fn cancelled(&mut self, position: &Position, outcome: Cancellation, at: u64) -> Checked {
         let place = (position.partition.0, position.offset.0);
         let message = self.messages.get_mut(&place).unwrap();
-        let is_locked = message.fate == Fate::Held
-            || matches!(message.fate, Fate::Promised(until) if at < until);
+        let is_locked = message.truth == Truth::Held
+            || matches!(message.truth, Truth::Promised(until) if at < until);
         let is_right = match outcome {
             Cancellation::Cancelled => !is_locked && (message.is_open() || message.may_vanish()),
-            Cancellation::InFlight => matches!(message.fate, Fate::Held | Fate::Promised(_)),
+            Cancellation::InFlight => matches!(message.truth, Truth::Held | Truth::Promised(_)),
             Cancellation::Finished => !message.is_open() || message.may_vanish(),
             Cancellation::TooScattered => false,
         };
@@ -443,7 +451,7 @@ impl History {
             ));
         }
         if outcome == Cancellation::Cancelled {
-            (message.is_cancelled, message.fate) = (true, Fate::Gone);
+            (message.is_cancelled, message.truth) = (true, Truth::Gone);
             self.saw("cancelled");
         }
         Ok(())
@@ -456,20 +464,20 @@ impl History {
             let message = self.messages.get_mut(&place);
             let message = message.ok_or_else(|| format!("{token:?} was never given out"))?;
             let is_held = self.held.get(&place).is_some_and(|(by, _)| *by == id);
-            if !matches!(message.fate, Fate::Promised(_)) && !is_held
+            if !matches!(message.truth, Truth::Promised(_)) && !is_held
                 || message.latest != Some(*token)
             {
                 return Err(format!("{token:?} is held though it is {message:?}"));
             }
             let then = match action {
-                Action::Accept => Fate::Accepted(*token),
+                Action::Accept => Truth::Accepted(*token),
                 Action::Release { delay_ms } if message.attempt < most => match delay_ms {
-                    Some(ms) => Fate::Paused(Pause::new(*ms, 0, wall)),
-                    None => Fate::Free(Timestamp(0)),
+                    Some(ms) => Truth::Paused(Pause::new(*ms, 0, wall)),
+                    None => Truth::Free(Timestamp(0)),
                 },
-                _ => Fate::Dead(*token),
+                _ => Truth::Dead(*token),
             };
-            message.fate = Fate::Held;
+            message.truth = Truth::Held;
             self.held.insert(place, (id, then));
         }
         self.saw("held for a transaction");
@@ -480,15 +488,15 @@ impl History {
         let ends = self.held.extract_if(.., |_, (by, _)| *by == id);
         for (place, (_, then)) in ends {
             if let Some(message) = self.messages.get_mut(&place) {
-                message.fate = match happened {
+                message.truth = match happened {
                     true => match then {
-                        Fate::Paused(pause) => Fate::Paused(Pause {
+                        Truth::Paused(pause) => Truth::Paused(Pause {
                             until: at + pause.delay_ms,
                             ..pause
                         }),
                         then => then,
                     },
-                    false => Fate::Promised(message.locked_until),
+                    false => Truth::Promised(message.locked_until),
                 };
             }
         }
@@ -510,39 +518,39 @@ impl History {
             return Err(format!("{token:?} was never given out"));
         };
         let latest = message.latest == Some(token);
-        let valid = match (message.fate, action) {
-            (Fate::Promised(_), _) => latest,
+        let valid = match (message.truth, action) {
+            (Truth::Promised(_), _) => latest,
             // The same again; or the step that was just taken.
-            (Fate::Free(_) | Fate::Paused(_), Action::Release { .. }) => latest,
-            (Fate::Accepted(by), Action::Accept) => by == token,
-            (Fate::Dead(_), Action::Reject { .. } | Action::Release { .. }) => latest,
+            (Truth::Free(_) | Truth::Paused(_), Action::Release { .. }) => latest,
+            (Truth::Accepted(by), Action::Accept) => by == token,
+            (Truth::Dead(_), Action::Reject { .. } | Action::Release { .. }) => latest,
             _ => false,
         };
         // The queue may have finished it meanwhile, and need not remember how.
         let is_unknown = message.may_be_replaced() || message.is_cancelled;
         let valid = valid && (answer.is_ok() || !is_unknown);
         if valid != answer.is_ok() && !is_unknown {
-            let now = (message.fate, message.latest);
+            let now = (message.truth, message.latest);
             return Err(format!(
                 "{action:?} by {token:?} got {answer:?}, though it is {now:?}"
             ));
         }
-        let what = match (message.fate, action) {
+        let what = match (message.truth, action) {
             _ if !valid => "lock lost",
-            (Fate::Promised(_), Action::Accept) => {
-                message.fate = Fate::Accepted(token);
+            (Truth::Promised(_), Action::Accept) => {
+                message.truth = Truth::Accepted(token);
                 "accepted"
             }
-            (Fate::Promised(_), Action::Release { delay_ms }) => {
-                message.fate = match delay_ms {
-                    Some(ms) => Fate::Paused(Pause::new(*ms, at, wall)),
-                    None => Fate::Free(Timestamp(0)),
+            (Truth::Promised(_), Action::Release { delay_ms }) => {
+                message.truth = match delay_ms {
+                    Some(ms) => Truth::Paused(Pause::new(*ms, at, wall)),
+                    None => Truth::Free(Timestamp(0)),
                 };
                 "released"
             }
-            (Fate::Promised(_), Action::Renew { lock_ms }) => {
+            (Truth::Promised(_), Action::Renew { lock_ms }) => {
                 message.locked_until = at + u64::from(*lock_ms);
-                message.fate = Fate::Promised(message.locked_until);
+                message.truth = Truth::Promised(message.locked_until);
                 "renewed"
             }
             _ => "said again",
@@ -554,7 +562,7 @@ impl History {
     /// Another coordinator has taken over. Of a pause it knows what its own clock tells, and how long it was.
     pub(super) fn replaced(&mut self, at: u64, wall: Timestamp) {
         for message in self.messages.values_mut() {
-            if let Fate::Paused(pause) = &mut message.fate {
+            if let Truth::Paused(pause) = &mut message.truth {
                 let left = (pause.over.0 - wall.0).max(0) as u64;
                 pause.until = at + left.min(pause.delay_ms);
             }
@@ -564,14 +572,48 @@ impl History {
     /// The dead-letter topic takes a copy, once for each token.
     pub(super) fn copied(&mut self, letter: &DeadLetter) -> Checked {
         let place = (letter.partition.0, letter.offset.0);
-        let fate = self.messages.get(&place).map(|message| message.fate);
+        let truth = self.messages.get(&place).map(|message| message.truth);
         let before = self.copies.insert(place, letter.token);
-        if fate != Some(Fate::Dead(letter.token)) || before.is_some_and(|by| by != letter.token) {
+        if truth != Some(Truth::Dead(letter.token)) || before.is_some_and(|by| by != letter.token) {
             return Err(format!(
-                "{letter:?} was copied, though it is {fate:?}, {before:?}"
+                "{letter:?} was copied, though it is {truth:?}, {before:?}"
             ));
         }
         self.saw("copied");
+        Ok(())
+    }
+
+    /// Each outcome that the queue reports must have happened.
+    pub(super) fn check_outcomes(&self, queue: &Queue, now: u64, wall: Timestamp) -> Checked {
+        for (place, message) in &self.messages {
+            let position = (Partition(place.0), Offset(place.1));
+            let Fate::Ended(outcome) = queue.fates(TOPIC, &[position], now, wall).unwrap()[0]
+            else {
+                continue;
+            };
+            let is_true = match outcome {
+                Outcome::Accepted => {
+                    message.was_accepted || matches!(message.truth, Truth::Accepted(_))
+                }
+                Outcome::Cancelled => message.is_cancelled,
+                Outcome::Dead => matches!(message.truth, Truth::Dead(_)),
+                // A filter also passes over what the log has lost.
+                Outcome::Excluded => {
+                    message.is_excluded
+                        || message.is_trimmed
+                        || message.kind == CandidateKind::Tombstone
+                }
+                Outcome::Expired => message.is_trimmed,
+                Outcome::Replaced if queue.stores_reasons => message.may_be_replaced(),
+                Outcome::Replaced => message.may_vanish(),
+                Outcome::Skipped => message.truth == Truth::Gone,
+            };
+            if !is_true {
+                return Err(format!(
+                    "{place:?} is {outcome:?}, though it is {message:?}"
+                ));
+            }
+        }
         Ok(())
     }
 
@@ -579,14 +621,14 @@ impl History {
     /// copied.
     pub(super) fn ended(&self) -> Checked {
         for (place, message) in &self.messages {
-            let ended = match message.fate {
-                Fate::Free(_) | Fate::Paused(_) | Fate::Promised(_) => message.may_vanish(),
-                Fate::Held => false,
-                Fate::Accepted(_) => !self.copies.contains_key(place),
-                Fate::Dead(_) => {
+            let ended = match message.truth {
+                Truth::Free(_) | Truth::Paused(_) | Truth::Promised(_) => message.may_vanish(),
+                Truth::Held => false,
+                Truth::Accepted(_) => !self.copies.contains_key(place),
+                Truth::Dead(_) => {
                     self.settings.dead_letter.is_none() || self.copies.contains_key(place)
                 }
-                Fate::Gone => true,
+                Truth::Gone => true,
             };
             if !ended {
                 return Err(format!("{place:?} ended as {message:?}"));

@@ -98,7 +98,7 @@ impl World {
             budget.covers_tracked = rng.percent(40);
             budget
         });
-        let level = if rng.percent(85) { LEVEL } else { 5 };
+        let level = [5, 6, LEVEL, LEVEL, LEVEL, LEVEL][rng.below(6) as usize];
         let has_runs = !is_plain && settings.key_ordered && !latest_per_key && rng.percent(50);
         // The messages then lie in two blocks of parked offsets.
         let first = if !is_plain && rng.percent(50) {
@@ -125,7 +125,9 @@ impl World {
             told.max_deliveries += 1;
         }
         let queue = Queue::new(1, told, &shapes(TOPIC, partitions), &[]).unwrap();
-        let mut queue = queue.with_latest_per_key(latest_per_key);
+        let mut queue = queue
+            .with_latest_per_key(latest_per_key)
+            .with_outcomes(level);
         queue.set_filtered(router.is_some());
         Self {
             rng,
@@ -631,7 +633,11 @@ impl World {
     /// Has changes written down. What they tell counts once they are committed.
     fn write(&mut self, changes: Vec<Change>, event: Event) -> Result<(), String> {
         for change in &changes {
-            if self.level < LEVEL && matches!(change, Change::Parking(..)) {
+            let has_reason =
+                steps(std::slice::from_ref(change)).any(|it| matches!(it, Step::Ended(_)));
+            if self.level < 6 && matches!(change, Change::Parking(..))
+                || self.level < 7 && has_reason
+            {
                 return Err(format!("{change:?} at level {}", self.level));
             }
             let stored = serde_json::to_string(change).unwrap();
@@ -758,6 +764,8 @@ impl World {
                 self.queue.assert_invariants();
             }
             if self.uncommitted.is_empty() && standings.iter().map(|at| at.done).eq(ends) {
+                self.history
+                    .check_outcomes(&self.queue, self.now(), self.wall())?;
                 return self.history.ended();
             }
         }
