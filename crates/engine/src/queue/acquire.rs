@@ -270,6 +270,7 @@ impl Queue {
             true => Step::Leased(acquiring.lock_ms),
             false => Step::Renewed(acquiring.lock_ms),
         };
+        let is_rebuilding = self.reserved_bench(look).lacks_parked_keys();
         let taken = std::mem::take(&mut choice.taken);
         let parked = std::mem::take(&mut choice.parker).finish();
         for offset in &taken {
@@ -296,8 +297,11 @@ impl Queue {
             debug_assert!(lease.is_some(), "a message that was just leased is tracked");
             acquiring.leases.extend(lease);
         }
-        let mut bench = self.reserved_bench(look);
-        parked.into_iter().for_each(|it| bench.index_parked(it));
+        // Otherwise the rebuild indexes them, after the earlier ones of their keys.
+        if !is_rebuilding {
+            let mut bench = self.reserved_bench(look);
+            parked.into_iter().for_each(|it| bench.index_parked(it));
+        }
         if look.kind != LookKind::Tracked {
             self.update_claim();
         }

@@ -101,6 +101,8 @@ pub(super) struct Reserved {
     pub(super) is_counted: bool,
     /// The indexes of the reads that the consumer has not tried.
     pub(super) unread: BTreeSet<usize>,
+    /// For the keys whose histories it has looked up, whether one of their messages may be parked.
+    pub(super) may_be_parked: BTreeMap<(Slot, u64), bool>,
 }
 
 /// A stretch of a partition that a consumer is about to get.

@@ -71,7 +71,7 @@ impl Queue {
 }
 
 impl Share {
-    fn fate_without_entry(&self, offset: u64) -> Fate {
+    pub(super) fn fate_without_entry(&self, offset: u64) -> Fate {
         if self.cancelled.offsets.contains(offset) {
             return Fate::Ended(Outcome::Cancelled);
         }

@@ -65,7 +65,7 @@ pub use exits::Exits;
 pub use fate::Fate;
 pub use filtered::{Demand, Restart, Stretch, pass_excluded};
 pub use outcomes::Outcome;
-pub use parked::{Claim, ParkingBudget};
+pub use parked::{Claim, KeyHistory, ParkingBudget};
 pub use prepared::{Prepared, Undecided};
 pub use read::{Candidate, CandidateKind, Found, Key, Read, ReadKind, Reservation};
 pub use salt::key_hint;

@@ -44,6 +44,23 @@ impl Sorter<'_> {
         let is_behind = !bench.share.is_first_of_key(offset, key) || self.keys.contains(&key);
         let waits = is_later || is_behind || bench.agenda.is_begun(key);
         let (waiting, parker) = (Waiting { offset, key, due }, &mut self.choice.parker);
+        if let Some(hash) = message.key.filter(|_| bench.lacks_parked_keys()) {
+            match self
+                .acquiring
+                .reserved
+                .may_be_parked
+                .get(&(bench.slot, hash))
+            {
+                Some(false) => {}
+                // The next read looks its key up.
+                None if !is_later && !self.choice.taken.is_empty() => return false,
+                Some(true) | None => {
+                    let is_parked = parker.park(waiting);
+                    bench.share.live.needs_index |= !is_parked;
+                    return is_parked;
+                }
+            }
+        }
         if parker.has_key(bench.share, key) {
             let is_parked = parker.park(waiting);
             if !is_parked {

@@ -26,6 +26,9 @@ pub struct Reservation {
     pub id: u64,
     /// The stretches of the logs to read.
     pub reads: Vec<Read>,
+    /// The indexes of the reads whose due messages need a [`KeyHistory`](super::KeyHistory). From cluster level 7.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub needs_histories: Vec<usize>,
 }
 
 /// A stretch of a partition's log.

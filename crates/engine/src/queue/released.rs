@@ -149,7 +149,11 @@ fn release(changes: Vec<engine::Change>) -> Vec<Change> {
 impl Reservation {
     fn to_engine(&self) -> engine::Reservation {
         let (id, reads) = (self.id, convert(self.reads.clone()));
-        engine::Reservation { id, reads }
+        engine::Reservation {
+            id,
+            reads,
+            needs_histories: Vec::new(),
+        }
     }
 }
 
@@ -283,7 +287,7 @@ impl Queue {
 
     /// Finds where to look for up to `max` messages. None if there is nothing to look at.
     pub fn reserve(&mut self, max: usize, now: u64, wall: Timestamp) -> Option<Reservation> {
-        let engine::Reservation { id, reads } = self.0.reserve(max, now, wall)?;
+        let engine::Reservation { id, reads, .. } = self.0.reserve(max, now, wall)?;
         let reads = convert(reads);
         Some(Reservation { id, reads })
     }

@@ -1,6 +1,6 @@
 //! Chooses where a consumer looks for messages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pilgrimage_core::types::{Offset, Partition, Timestamp, limits};
 
@@ -83,7 +83,11 @@ impl Queue {
             })
         });
         let reads = reads.collect();
-        let reservation = Reservation { id, reads };
+        let reservation = Reservation {
+            id,
+            reads,
+            needs_histories: self.looks_needing_histories(&looks),
+        };
         let reserved = Reserved {
             reservation: reservation.clone(),
             max,
@@ -92,6 +96,7 @@ impl Queue {
             has_runs: false,
             is_counted: true,
             unread: BTreeSet::new(),
+            may_be_parked: BTreeMap::new(),
         };
         self.agenda.reservations.insert(id, reserved);
         Some(reservation)

@@ -105,7 +105,7 @@ pub(super) struct Live {
     pub(super) looking: usize,
     /// Number of reads for the index of parked messages.
     pub(super) indexing: usize,
-    /// Whether a scan has found something that must wait for that index.
+    /// Whether a read has found something that must wait for that index.
     pub(super) needs_index: bool,
     /// Its log could not be read: nobody is sent there before that time.
     pub(super) alone_until: u64,

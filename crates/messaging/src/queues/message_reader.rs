@@ -61,6 +61,9 @@ impl MessageReader {
         let mut records = self.look(&mut take).await;
         drop(turn);
         share.shrink(READ_COPIES * records.values().map(memory_of).sum::<usize>());
+        if !take.reservation.needs_histories.is_empty() {
+            take.histories = self.key_histories(&take, &records).await;
+        }
         let leases = match self.coordinators.consult_ahead(queue, take, early).await {
             // Reservations are not stored, so a new coordinator does not know this one.
             Err(GroupError::Denied(Denial::Queue(Refusal::ReservationOver))) => Vec::new(),

@@ -12,6 +12,7 @@ pub(super) mod exits;
 pub mod feed;
 pub(super) mod foreign_copies;
 mod full;
+mod key_histories;
 pub(super) mod late_deletes;
 pub mod latest;
 mod look;
@@ -54,8 +55,8 @@ use pilgrimage_core::types::{
     Capability, GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName, limits,
 };
 use pilgrimage_engine::queue::{
-    Action, Change, Found, Lease, LockLost, Parking, Position, Queue, Reservation, Settings,
-    Standing, Token, released,
+    Action, Change, Found, KeyHistory, Lease, LockLost, Parking, Position, Queue, Reservation,
+    Settings, Standing, Token, released,
 };
 use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
 use pilgrimage_node::node::Node;
@@ -305,6 +306,9 @@ pub(super) struct Take {
     /// The indexes of the reads that were left out. Older versions take them for failed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     unread: Vec<usize>,
+    /// From cluster level 7.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    histories: Vec<KeyHistory>,
     pub(super) lock_ms: Option<u32>,
 }
 
@@ -318,6 +322,7 @@ impl Take {
             retained_from: Vec::new(),
             key_tails: Vec::new(),
             unread: Vec::new(),
+            histories: Vec::new(),
             lock_ms: None,
         }
     }
@@ -337,6 +342,7 @@ question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
     let queue = find(desk, &asked.queue)?;
     let had = queue.has_messages(now, wall);
     queue.leave_unread(&asked.reservation, &asked.unread);
+    queue.learn_histories(&asked.reservation, &asked.histories);
     queue.salt_keys(&asked.reservation, &mut found, &asked.key_tails);
     let (mut leases, changes) = queue.acquire(
         &asked.reservation,

@@ -9,6 +9,7 @@
 
 mod budget;
 mod index;
+mod key_history;
 mod notes;
 mod offsets;
 mod park;
@@ -22,6 +23,7 @@ mod unpark;
 pub(super) use budget::overdraft;
 pub use budget::{Claim, ParkingBudget};
 pub(super) use index::Waiting;
+pub use key_history::KeyHistory;
 pub(super) use notes::Notes;
 pub(super) use park::Parker;
 pub(super) use states::States;

@@ -52,7 +52,7 @@ impl Bench<'_> {
     pub(in crate::queue) fn awaits_index(&self) -> bool {
         match self.latest_per_key {
             true => self.share.scans_await_index(self.agenda),
-            false => self.settings.key_ordered && self.share.parked.lacks_index(),
+            false => self.lacks_parked_keys() && !self.can_use_histories(),
         }
     }
 

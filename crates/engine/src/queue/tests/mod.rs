@@ -114,6 +114,29 @@ impl Log {
     }
 }
 
+/// The histories that a reservation asks for, each with at most two records.
+fn histories(logs: &[Log], reservation: &Reservation, found: &[Option<Found>]) -> Vec<KeyHistory> {
+    let mut histories = Vec::new();
+    for &read in &reservation.needs_histories {
+        let Read {
+            partition, from, ..
+        } = reservation.reads[read];
+        let messages = found[read].iter().flat_map(|it| &it.messages);
+        for key in messages.filter_map(|it| it.key).take(3) {
+            let earlier = logs[partition.0 as usize].messages.range(..from.0);
+            let earlier = earlier.filter(|(_, it)| it.key == Some(key));
+            let mut older = Vec::from_iter(earlier.map(|(_, it)| it.offset));
+            histories.push(KeyHistory {
+                read,
+                key,
+                offsets: older.split_off(older.len().saturating_sub(2)),
+                searched_from: Offset(older.last().map_or(0, |it| it.0 + 1)),
+            });
+        }
+    }
+    histories
+}
+
 /// A queue over logs, and everything that was written down of it.
 struct Bed {
     queue: Queue,
@@ -176,6 +199,8 @@ impl Bed {
 
     fn acquire(&mut self, reserved: &(Reservation, Vec<Option<Found>>)) -> Vec<Lease> {
         let (reservation, found) = reserved;
+        self.queue
+            .learn_histories(reservation, &histories(&self.logs, reservation, found));
         let (leases, changes) = self
             .queue
             .acquire(reservation, found, &[], None, self.now, self.wall)

@@ -163,3 +163,22 @@ fn the_due_times_of_an_index_from_level_5_are_noted_within_their_limit() {
     let due = after(DAY_MS);
     assert_eq!(notes(&mut bed), json!({"e": {"0": due, "1": due}}));
 }
+
+#[test]
+fn an_ordered_queue_delivers_a_new_key_at_once_and_holds_back_a_parked_one() {
+    shrink([("scan_messages", 1_000)]);
+    let mut bed = pending((true, false), |offset| match offset {
+        12_400 => DAY_MS,
+        _ => 2 * DAY_MS,
+    });
+    fail_over(&mut bed, LEVEL);
+    let behind = bed.logs[0].append(Some(12_400 + 1), None);
+    let new = bed.logs[0].append(Some(PENDING + 1), None);
+    assert_eq!(
+        (next(&mut bed), bed.queue.is_rebuilding()),
+        ((new, 1), true)
+    );
+    assert_eq!(bed.taken(1), []);
+    bed.pass(DAY_MS);
+    assert_eq!(drain(&mut bed), [12_400, behind]);
+}

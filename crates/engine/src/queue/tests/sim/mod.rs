@@ -67,7 +67,7 @@ const MUTANTS: [Mutant; 14] = [
 ];
 
 /// What must come up in the runs, or they prove nothing.
-const PATHS: [&str; 32] = [
+const PATHS: [&str; 33] = [
     "accepted",
     "asked too late",
     "cancelled",
@@ -83,6 +83,7 @@ const PATHS: [&str; 32] = [
     "held for a transaction",
     "kept without an answer",
     "lock lost",
+    "looked up a key",
     "lost with the coordinator",
     "noted a due time",
     "noted a newer record",

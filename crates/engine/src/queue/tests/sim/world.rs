@@ -438,6 +438,11 @@ impl World {
     }
 
     fn take(&mut self, (reservation, found, ends): Reading) -> Result<(), String> {
+        let histories = histories(&self.logs, &reservation, &found);
+        if !histories.is_empty() {
+            self.history.saw("looked up a key");
+        }
+        self.queue.learn_histories(&reservation, &histories);
         let lock_ms = self.rng.percent(30).then(|| self.rng.below(20_000) as u32);
         let (now, wall) = (self.now(), self.wall());
         let now = now
