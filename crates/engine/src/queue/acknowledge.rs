@@ -6,8 +6,8 @@ use pilgrimage_core::types::{Offset, Partition, Timestamp, TopicId, limits};
 use serde::{Deserialize, Serialize};
 
 use super::change::Moves;
-use super::share::{End, Stage};
-use super::{Cause, Change, Queue, Ranges, Slot, Step, Token};
+use super::share::Stage;
+use super::{Cause, Change, Outcome, Queue, Ranges, Slot, Step, Token};
 
 /// What a consumer does with a message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -145,17 +145,16 @@ impl Queue {
         }
         let Some(entry) = share.entry(token.offset) else {
             let end = match share.dying.get(&token.offset) {
-                Some(dying) => Some(End::Dead(dying.attempt)),
+                Some(dying) => Some((Outcome::Dead, dying.attempt)),
                 None => share.ends.get(&token.offset).copied(),
             };
             return match (end, action) {
                 (None, Action::Accept) => Ok(None),
-                (Some(End::Accepted(attempt)), Action::Accept)
-                | (Some(End::Dead(attempt)), Action::Reject { .. } | Action::Release { .. })
-                    if attempt == token.attempt =>
-                {
-                    Ok(None)
-                }
+                (Some((Outcome::Accepted, attempt)), Action::Accept)
+                | (
+                    Some((Outcome::Dead, attempt)),
+                    Action::Reject { .. } | Action::Release { .. },
+                ) if attempt == token.attempt => Ok(None),
                 _ => Err(LockLost),
             };
         };

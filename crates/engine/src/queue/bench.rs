@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::agenda::{Agenda, Look, LookKind};
 use super::read::AT_ONCE;
-use super::share::{Dying, End, Entry, Live, Share, Stage};
+use super::share::{Dying, Entry, Live, Share, Stage};
 use super::{Cause, Key, Outcome, Settings, Slot, Step};
 
 /// A partition, with all that has to change when a message of it does.
@@ -27,16 +27,16 @@ impl Bench<'_> {
                 if self.latest_per_key {
                     self.share.note_replaced(offsets.clone(), &restored);
                 }
-                self.finish(offsets, End::Accepted);
+                self.finish(offsets, Outcome::Accepted);
             }
             Step::Ended(outcome) => {
                 self.share.note_unfinished(outcome, offsets.clone());
-                self.finish(offsets, End::Accepted);
+                self.finish(offsets, outcome);
             }
             Step::Expired => {
                 self.share
                     .note_unfinished(Outcome::Expired, offsets.clone());
-                self.share.expired += self.finish(offsets, |_| End::Expired);
+                self.share.expired += self.finish(offsets, Outcome::Expired);
             }
             Step::Parked => self.park(offsets),
             Step::Kept(at, key) => {
@@ -110,14 +110,15 @@ impl Bench<'_> {
     pub(super) fn end_replaced(&mut self, offset: u64) {
         self.agenda.exits.count(Outcome::Replaced, 1);
         self.share.note(Outcome::Replaced, offset);
-        self.end(offset, End::Dead);
+        // As for a dead message, its consumer may repeat the release.
+        self.end(offset, Outcome::Dead);
     }
 
     /// Finishes messages wherever they are, and returns their number. The range may be huge.
-    fn finish(&mut self, offsets: Range<u64>, end: impl Fn(u32) -> End) -> u64 {
+    fn finish(&mut self, offsets: Range<u64>, outcome: Outcome) -> u64 {
         let mut count = self.share.see(offsets.clone()) + self.finish_parked(offsets.clone());
         while let Some((&offset, _)) = self.share.open.range(offsets.clone()).next() {
-            self.end(offset, &end);
+            self.end(offset, outcome);
             count += 1;
         }
         count
@@ -149,11 +150,11 @@ impl Bench<'_> {
         }
     }
 
-    pub(super) fn end(&mut self, offset: u64, end: impl Fn(u32) -> End) {
+    pub(super) fn end(&mut self, offset: u64, outcome: Outcome) {
         let entry = self.remove(offset);
         // Who never had it has nothing to ask.
         if let Some(entry) = entry.filter(|entry| 0 < entry.attempt) {
-            self.share.remember(offset, end(entry.attempt));
+            self.share.remember(offset, outcome, entry.attempt);
         }
     }
 

@@ -7,7 +7,7 @@ use pilgrimage_core::types::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::acquire::Choice;
-use super::bytes::runs;
+use super::bytes::{ends, runs};
 use super::cancelled::Cancelled;
 use super::filtered::Filtered;
 use super::outcomes::{Outcome, Outcomes};
@@ -38,9 +38,15 @@ pub(super) struct Share {
     /// Dead messages whose copy is not in the dead-letter topic yet.
     #[serde(rename = "d", default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) dying: BTreeMap<u64, Dying>,
-    /// Of the messages with the highest offsets that were not accepted at their first delivery.
-    #[serde(rename = "e", default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) ends: BTreeMap<u64, End>,
+    /// The outcome and last attempt of the highest offsets that were not accepted at their first delivery. They tell
+    /// which acknowledgement may be repeated.
+    #[serde(
+        rename = "e",
+        default,
+        skip_serializing_if = "BTreeMap::is_empty",
+        with = "ends"
+    )]
+    pub(super) ends: BTreeMap<u64, (Outcome, u32)>,
     /// Messages that died, and are not dying any more.
     #[serde(rename = "x", default, skip_serializing_if = "is_zero")]
     pub(super) dead: u64,
@@ -206,17 +212,6 @@ pub(super) struct Dying {
     pub(super) generation: u64,
 }
 
-/// Which acknowledgement of a finished message may be repeated, and with which delivery's token.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum End {
-    #[serde(rename = "a")]
-    Accepted(u32),
-    #[serde(rename = "d")]
-    Dead(u32),
-    #[serde(rename = "l")]
-    Expired,
-}
-
 impl Share {
     pub(super) fn new(generation: u64, from: u64) -> Self {
         Self {
@@ -359,11 +354,17 @@ impl Share {
     pub(super) fn bury(&mut self, offset: u64, attempt: u32) {
         self.dead += 1;
         self.note(Outcome::Dead, offset);
-        self.remember(offset, End::Dead(attempt));
+        self.remember(offset, Outcome::Dead, attempt);
     }
 
-    pub(super) fn remember(&mut self, offset: u64, end: End) {
-        if end != End::Accepted(1) {
+    pub(super) fn remember(&mut self, offset: u64, outcome: Outcome, attempt: u32) {
+        let end = match outcome {
+            Outcome::Dead => (outcome, attempt),
+            Outcome::Expired => (outcome, 0),
+            // A late acceptance does no harm.
+            _ => (Outcome::Accepted, attempt),
+        };
+        if end != (Outcome::Accepted, 1) {
             self.ends.insert(offset, end);
         }
     }

@@ -3,6 +3,7 @@
 //! The bytes are the JSON of the [`released`] types. Those cannot gain a field or a variant, so what came with
 //! levels 4 and 5 is written as a time, a hash or a count that nothing else has. `tests/golden.rs` pins all of them.
 
+pub(super) mod ends;
 pub(super) mod packed;
 pub(super) mod runs;
 

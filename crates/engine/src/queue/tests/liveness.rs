@@ -9,8 +9,8 @@ const STEP_MS: u64 = 500;
 /// The most unfinished messages, and how many of them never succeed.
 const UNFINISHED: usize = 16;
 const FAILING: usize = 6;
-/// A message waits for a sweep of the parked ones and two rounds, which take turns with new messages.
-const LONGEST_WAIT: u64 = 6 * UNFINISHED as u64;
+/// Each round unparks at least one message. A round has at most nine, and two partitions take turns.
+const LONGEST_WAIT: u64 = (UNFINISHED - FAILING + 2) as u64 * 9 * 2;
 
 struct Unfinished {
     due_step: u64,
