@@ -10,69 +10,44 @@
 //! is the coordinator's monotonic clock in milliseconds, by which locks and pauses end; `wall` is
 //! for messages that are scheduled. A new coordinator gives every lock its stored length again
 //! ([`resume`](Queue::resume)), so that none is shorter than was promised.
+//!
+//! Start with `state/` and `delivery/`. `parked/` has the messages that wait in compact form, `keys/` and `filters/` the
+//! optional modes, `endings/` the ways out, `reports/` the descriptions, and `bytes/` the stored forms.
 
-mod acknowledge;
-mod acquire;
-mod agenda;
-mod bench;
 mod bounds;
 mod bytes;
-mod cancel;
-mod cancelled;
-mod change;
-mod describe;
-mod detached;
-mod exits;
-mod fate;
-mod filtered;
-mod filtered_keys;
-mod idle;
-#[cfg(test)]
-mod invariants;
-mod key_modes;
-mod latest;
-mod new_messages;
-mod obstacles;
-mod outcomes;
-mod overdue;
+mod delivery;
+mod endings;
+mod filters;
+mod keys;
 mod parked;
-mod prepared;
-mod read;
-mod ready;
 pub mod released;
-mod replay;
-mod reserve;
-mod runs;
-mod salt;
+mod reports;
 mod settings;
-mod share;
-mod standing;
 mod state;
-mod takeover;
 #[cfg(test)]
 mod tests;
 mod token;
-mod uncopied;
 
 pub use crate::ranges::Ranges;
-pub use acknowledge::{Action, DeadLetter, LockLost};
-pub use acquire::Lease;
-pub use cancel::{Cancellation, Outlook};
-pub use cancelled::CancelError;
-pub use change::{Cause, Change, Parking, Step};
-pub use describe::{Counts, Standing};
-pub use exits::Exits;
-pub use fate::Fate;
-pub use filtered::{Demand, Restart, Stretch, pass_excluded};
-pub use outcomes::Outcome;
+pub use delivery::acknowledge::{Action, DeadLetter, LockLost};
+pub use delivery::acquire::Lease;
+pub use delivery::read::{Candidate, CandidateKind, Found, Key, Read, ReadKind, Reservation};
+pub use delivery::transactions::{Prepared, Undecided};
+pub use endings::cancel::{Cancellation, Outlook};
+pub use endings::cancelled::CancelError;
+pub use endings::exits::Exits;
+pub use endings::outcomes::Outcome;
+pub use endings::uncopied::{Extent, Uncopied, UncopiedLetters};
+pub use filters::stretches::{Demand, Restart, Stretch, pass_excluded};
+pub use keys::salt::key_hint;
 pub use parked::{Claim, KeyHistory, ParkingBudget};
-pub use prepared::{Prepared, Undecided};
-pub use read::{Candidate, CandidateKind, Found, Key, Read, ReadKind, Reservation};
-pub use salt::key_hint;
+pub use reports::counts::{Counts, Standing};
+pub use reports::status::Fate;
 pub use settings::Settings;
-pub use state::Queue;
+pub use state::change::{Cause, Change, Parking, Step};
+pub use state::queue::Queue;
 pub use token::{InvalidToken, Slot, Token};
-pub use uncopied::{Extent, Uncopied, UncopiedLetters};
 
 use pilgrimage_core::types::{InvalidSettings, Offset, Partition, TopicId};
 use serde::{Deserialize, Serialize};

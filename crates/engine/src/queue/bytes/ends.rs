@@ -16,7 +16,7 @@ enum Stored {
     Expired,
 }
 
-pub(in crate::queue) fn serialize<S: Serializer>(
+pub(crate) fn serialize<S: Serializer>(
     ends: &BTreeMap<u64, (Outcome, u32)>,
     to: S,
 ) -> Result<S::Ok, S::Error> {
@@ -27,7 +27,7 @@ pub(in crate::queue) fn serialize<S: Serializer>(
     }))
 }
 
-pub(in crate::queue) fn deserialize<'de, D: Deserializer<'de>>(
+pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
     from: D,
 ) -> Result<BTreeMap<u64, (Outcome, u32)>, D::Error> {
     let ends = BTreeMap::deserialize(from)?.into_iter();

@@ -13,7 +13,7 @@ use pilgrimage_core::types::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::bounds::SCAN_MESSAGES;
-use super::read::due_time;
+use super::delivery::read::due_time;
 use super::{Candidate, CandidateKind, Fate, Key, Outcome, Read, ReadKind, Step, released};
 
 /// The time of a `Kept` that is another step, and the hashes that tell which.

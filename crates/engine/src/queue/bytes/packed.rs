@@ -11,7 +11,7 @@ use pilgrimage_core::types::Timestamp;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::queue::parked::States;
-use crate::queue::share::{Entry, Stage};
+use crate::queue::state::partition::{Entry, Stage};
 
 const KEPT: u64 = 0;
 const RELEASED: u64 = 1;
@@ -40,7 +40,7 @@ fn numbers(entry: &Entry) -> impl Iterator<Item = u64> {
 }
 
 /// The bytes that a state takes before Base64.
-pub(in crate::queue) fn length(entry: &Entry) -> usize {
+pub(crate) fn length(entry: &Entry) -> usize {
     let lengths = numbers(entry).map(|number| (number | 1).ilog2() as usize / 7 + 1);
     GAP_BYTES + lengths.sum::<usize>()
 }

@@ -6,13 +6,13 @@ use std::num::NonZeroU64;
 use serde::{Deserialize, Deserializer, Serializer};
 
 use super::hash_of;
-use crate::queue::read::due_time;
-use crate::queue::share::{Entry, Stage};
+use crate::queue::delivery::read::due_time;
+use crate::queue::state::partition::{Entry, Stage};
 
 /// The offsets since the previous run, the number of messages, and their attempt, stage and key.
 type Run = (u64, u64, u32, Stage, u64);
 
-pub(in crate::queue) fn serialize<S: Serializer>(
+pub(crate) fn serialize<S: Serializer>(
     open: &BTreeMap<u64, Entry>,
     to: S,
 ) -> Result<S::Ok, S::Error> {
@@ -31,7 +31,7 @@ pub(in crate::queue) fn serialize<S: Serializer>(
     to.collect_seq(runs)
 }
 
-pub(in crate::queue) fn deserialize<'de, D: Deserializer<'de>>(
+pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
     from: D,
 ) -> Result<BTreeMap<u64, Entry>, D::Error> {
     let mut open = BTreeMap::new();

@@ -14,7 +14,7 @@ const THRESHOLD: usize = 10_000;
 /// How many messages a queue may track beyond the budget, so that it delivers whatever the others hold.
 const OVERDRAFT: usize = 250;
 
-pub(in crate::queue) fn overdraft() -> usize {
+pub(crate) fn overdraft() -> usize {
     threshold("queue_overdraft", 8, OVERDRAFT)
 }
 
@@ -23,9 +23,9 @@ pub(in crate::queue) fn overdraft() -> usize {
 pub struct ParkingBudget {
     memory: Gauge,
     capacity: usize,
-    pub(in crate::queue) threshold: usize,
+    pub(crate) threshold: usize,
     /// Whether tracked messages are charged too.
-    pub(in crate::queue) covers_tracked: bool,
+    pub(crate) covers_tracked: bool,
 }
 
 impl ParkingBudget {
@@ -77,7 +77,7 @@ impl ParkingBudget {
 /// The part of the budget that one queue or one index of keys has, given back when dropped.
 #[derive(Debug)]
 pub struct Claim {
-    pub(in crate::queue) budget: ParkingBudget,
+    pub(crate) budget: ParkingBudget,
     held: usize,
     tracked: usize,
     /// How many of the tracked messages came within the queue's share, or with a takeover. None before the first count.
@@ -102,7 +102,7 @@ impl Claim {
     }
 
     /// The same for the messages that a queue tracks.
-    pub(in crate::queue) fn track(&mut self, messages: usize) {
+    pub(crate) fn track(&mut self, messages: usize) {
         if self.budget.covers_tracked {
             let before = std::mem::replace(&mut self.tracked, messages);
             (self.budget).exchange(STATE_WEIGHT * before, STATE_WEIGHT * messages);
@@ -112,13 +112,13 @@ impl Claim {
     }
 
     /// How many messages the queue may track within the budget: it leaves as much room to the others as it takes.
-    pub(in crate::queue) fn share(&self) -> Option<usize> {
+    pub(crate) fn share(&self) -> Option<usize> {
         let free = self.budget.left_of(self.budget.capacity) / STATE_WEIGHT;
         (self.budget.covers_tracked).then_some(free.midpoint(self.tracked))
     }
 
     /// The same with its overdraft.
-    pub(in crate::queue) fn limit(&self) -> Option<usize> {
+    pub(crate) fn limit(&self) -> Option<usize> {
         Some(self.share()?.max(self.covered? + overdraft()))
     }
 

@@ -9,14 +9,14 @@ use pilgrimage_core::types::Timestamp;
 use super::offsets::{BLOCK, OffsetSet, block_range};
 use super::sorted::{SortedSet, insert_at, remove_at};
 use crate::queue::Key;
-use crate::queue::read::AT_ONCE;
+use crate::queue::delivery::read::AT_ONCE;
 
 /// A parked message.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(in crate::queue) struct Waiting {
-    pub(in crate::queue) offset: u64,
-    pub(in crate::queue) key: Key,
-    pub(in crate::queue) due: Timestamp,
+pub(crate) struct Waiting {
+    pub(crate) offset: u64,
+    pub(crate) key: Key,
+    pub(crate) due: Timestamp,
 }
 
 /// A message in 16 bytes.
@@ -72,7 +72,7 @@ impl Block {
 }
 
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(in crate::queue) struct Index {
+pub(crate) struct Index {
     /// By `offset / BLOCK`. No block is empty.
     blocks: BTreeMap<u64, Block>,
     by_key: SortedSet<[u32; 3]>,
@@ -106,12 +106,12 @@ impl Index {
         times.collect()
     }
 
-    pub(in crate::queue) fn get(&self, offset: u64) -> Option<Waiting> {
+    pub(crate) fn get(&self, offset: u64) -> Option<Waiting> {
         let block = self.blocks.get(&(offset / BLOCK))?;
         Some(block.entries[block.position(offset).ok()?].unpack(offset / BLOCK))
     }
 
-    pub(in crate::queue) fn insert(&mut self, message: Waiting, is_blocked: bool) {
+    pub(crate) fn insert(&mut self, message: Waiting, is_blocked: bool) {
         let Waiting { offset, key, due } = message;
         let block = self.blocks.entry(offset / BLOCK).or_insert(Block {
             entries: Vec::new(),
@@ -152,13 +152,13 @@ impl Index {
         Some(entry.key)
     }
 
-    pub(in crate::queue) fn keys(&self) -> impl Iterator<Item = Key> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = Key> {
         let entries = self.blocks.values().flat_map(|block| &block.entries);
         entries.map(|entry| entry.key)
     }
 
     /// The messages of a key, by offset.
-    pub(in crate::queue) fn of_key(&self, key: Key) -> impl Iterator<Item = Waiting> {
+    pub(crate) fn of_key(&self, key: Key) -> impl Iterator<Item = Waiting> {
         let items = key.into_iter().flat_map(|hash| {
             let first = key_item(hash, 0);
             let items = self.by_key.starting_at(first);
@@ -169,12 +169,12 @@ impl Index {
         messages.filter(move |message| message.key == key)
     }
 
-    pub(in crate::queue) fn first_of(&self, key: Key) -> Option<Waiting> {
+    pub(crate) fn first_of(&self, key: Key) -> Option<Waiting> {
         self.of_key(key).next()
     }
 
     /// Lets the first message of a key fall due.
-    pub(in crate::queue) fn unblock(&mut self, key: Key) {
+    pub(crate) fn unblock(&mut self, key: Key) {
         if let Some(first) = self.first_of(key)
             && let Some(block) = self.blocks.get_mut(&(first.offset / BLOCK))
             && let Ok(index) = block.position(first.offset)
@@ -187,7 +187,7 @@ impl Index {
     }
 
     /// Makes a message due at once, because its timer has ended.
-    pub(in crate::queue) fn set_due(&mut self, offset: u64) {
+    pub(crate) fn set_due(&mut self, offset: u64) {
         if let Some(block) = self.blocks.get_mut(&(offset / BLOCK))
             && let Ok(index) = block.position(offset)
         {
@@ -197,13 +197,13 @@ impl Index {
     }
 
     /// No message falls due before this time.
-    pub(in crate::queue) fn earliest(&self) -> Option<Timestamp> {
+    pub(crate) fn earliest(&self) -> Option<Timestamp> {
         let earliest = self.blocks.values().map(|block| block.earliest).min();
         earliest.filter(|it| *it != NEVER)
     }
 
     /// Up to `most` messages that are due and not blocked. The caller must remove them.
-    pub(in crate::queue) fn pick_due(&mut self, wall: Timestamp, most: usize) -> Vec<Waiting> {
+    pub(crate) fn pick_due(&mut self, wall: Timestamp, most: usize) -> Vec<Waiting> {
         let mut picked = self.continue_sweep(wall, most);
         if picked.is_empty() && 0 < most {
             let last = self.blocks.last_key_value();
@@ -240,11 +240,7 @@ impl Index {
     }
 
     /// The messages from `start` on whose time has come, blocked or not.
-    pub(in crate::queue) fn past_due(
-        &self,
-        start: u64,
-        wall: Timestamp,
-    ) -> impl Iterator<Item = Waiting> {
+    pub(crate) fn past_due(&self, start: u64, wall: Timestamp) -> impl Iterator<Item = Waiting> {
         let blocks = self.blocks.range(start / BLOCK..);
         let blocks = blocks.filter(move |(_, block)| block.earliest <= wall || block.blocked != 0);
         let all =

@@ -6,9 +6,9 @@
 use pilgrimage_core::types::{Capability, Offset};
 use serde::{Deserialize, Serialize};
 
-use crate::queue::agenda::{Look, LookKind};
-use crate::queue::bench::Bench;
-use crate::queue::share::Share;
+use crate::queue::state::agenda::{Look, LookKind};
+use crate::queue::state::partition::Share;
+use crate::queue::state::transition::Bench;
 use crate::queue::{Fate, Outcome, Queue, Reservation};
 
 /// The newest records of a key that come before a read.
@@ -41,7 +41,7 @@ impl Queue {
     }
 
     /// The indexes of the looks that need the histories of their keys.
-    pub(in crate::queue) fn looks_needing_histories(&mut self, looks: &[Look]) -> Vec<usize> {
+    pub(crate) fn looks_needing_histories(&mut self, looks: &[Look]) -> Vec<usize> {
         let new = (0..looks.len()).filter(|index| looks[*index].kind == LookKind::New);
         new.filter(|index| self.reserved_bench(&looks[*index]).lacks_parked_keys())
             .collect()
@@ -68,7 +68,7 @@ impl Share {
 
 impl Bench<'_> {
     /// Whether a new message may have to wait behind a parked one that is not indexed.
-    pub(in crate::queue) fn lacks_parked_keys(&self) -> bool {
+    pub(crate) fn lacks_parked_keys(&self) -> bool {
         self.is_indexed_in_order() && self.share.parked.lacks_index()
     }
 

@@ -35,14 +35,14 @@ use serde::{Deserialize, Serialize};
 use self::index::Index;
 use self::offsets::OffsetSet;
 use super::Key;
-use super::agenda::Agenda;
-use super::bench::Bench;
-use super::share::Share;
+use super::state::agenda::Agenda;
+use super::state::partition::Share;
+use super::state::transition::Bench;
 
 /// The parked messages of one partition. The index has a subset of the offsets.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(super) struct Parked {
+pub(crate) struct Parked {
     pub(super) offsets: OffsetSet,
     #[serde(skip)]
     pub(super) index: Index,

@@ -11,8 +11,8 @@ use pilgrimage_core::types::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::offsets::block_range;
-use crate::queue::bench::Bench;
 use crate::queue::bounds::threshold;
+use crate::queue::state::transition::Bench;
 use crate::queue::{Change, Found, Key, Parking, Queue, Slot};
 
 /// The most due times, and the most keys, in the notes of a queue.
@@ -20,7 +20,7 @@ const NOTED: usize = 50_000;
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(in crate::queue) struct Notes {
+pub(crate) struct Notes {
     /// By block. It only orders the rebuild, so it may be outdated or missing.
     #[serde(rename = "e", skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) earliest: BTreeMap<u64, Timestamp>,
@@ -30,23 +30,23 @@ pub(in crate::queue) struct Notes {
 }
 
 impl Notes {
-    pub(in crate::queue) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.earliest.is_empty() && self.newer.is_empty()
     }
 
-    pub(in crate::queue) fn is_replaced(&self, offset: u64, key: Key) -> bool {
+    pub(crate) fn is_replaced(&self, offset: u64, key: Key) -> bool {
         key.and_then(|key| self.newer.get(&key)) > Some(&offset)
     }
 
     /// The log has lost its records from `end` on. What they have replaced stays finished.
-    pub(in crate::queue) fn cut(&mut self, end: u64) {
+    pub(crate) fn cut(&mut self, end: u64) {
         self.newer.values_mut().for_each(|it| *it = end.min(*it));
     }
 }
 
 impl Bench<'_> {
     /// The fold of [`Change::Parking`].
-    pub(in crate::queue) fn apply_parking(&mut self, change: &Parking) {
+    pub(crate) fn apply_parking(&mut self, change: &Parking) {
         let (notes, offsets) = (&mut self.share.notes, &self.share.parked.offsets);
         match change {
             Parking::WithState(offsets) => {
@@ -76,7 +76,7 @@ impl Queue {
 
     /// Stores the keys of a scan that comes before the index is complete. If they are too many, or a record needs more
     /// than its key to be judged, the partition waits for the index instead.
-    pub(in crate::queue) fn note_newer(&mut self, slot: Slot, found: &Found) -> Option<Change> {
+    pub(crate) fn note_newer(&mut self, slot: Slot, found: &Found) -> Option<Change> {
         let share = self.share(slot).filter(|it| it.parked.lacks_index())?;
         // A redriven copy depends on its key's message, and an unsalted hash would not match that of the rebuild.
         let (mut keys, mut needs_index) = (BTreeMap::new(), !share.live.unsalted.is_empty());
@@ -98,7 +98,7 @@ impl Queue {
     }
 
     /// Stores what has changed in the indexes.
-    pub(in crate::queue) fn note_indexes(&mut self) -> Vec<Change> {
+    pub(crate) fn note_indexes(&mut self) -> Vec<Change> {
         if self.agenda.parked.is_empty() || !self.agenda.stores_parking() {
             return Vec::new();
         }

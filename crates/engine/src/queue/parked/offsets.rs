@@ -22,7 +22,7 @@ pub(super) fn block_range(block: u64) -> Range<u64> {
 /// Stored as pairs of a block's number and its contents in Base64. Those are a bitmap if they have 512 bytes, and
 /// otherwise a list of little-endian `u16`.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(in crate::queue) struct OffsetSet {
+pub(crate) struct OffsetSet {
     /// By `offset / BLOCK`, the sorted remainders. No block is empty.
     blocks: BTreeMap<u64, Vec<u16>>,
     len: usize,
@@ -31,16 +31,16 @@ pub(in crate::queue) struct OffsetSet {
 }
 
 impl OffsetSet {
-    pub(in crate::queue) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    pub(in crate::queue) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// Roughly its size as JSON. Removing an offset never raises it.
-    pub(in crate::queue) fn stored_bytes(&self) -> usize {
+    pub(crate) fn stored_bytes(&self) -> usize {
         self.blocks.len() * BLOCK_OVERHEAD + self.content_bytes / 3 * 4
     }
 
@@ -49,12 +49,12 @@ impl OffsetSet {
         self.blocks.iter().map(|(number, it)| (*number, it.len()))
     }
 
-    pub(in crate::queue) fn contains(&self, offset: u64) -> bool {
+    pub(crate) fn contains(&self, offset: u64) -> bool {
         let block = self.blocks.get(&(offset / BLOCK));
         block.is_some_and(|block| block.binary_search(&((offset % BLOCK) as u16)).is_ok())
     }
 
-    pub(in crate::queue) fn insert(&mut self, offset: u64) {
+    pub(crate) fn insert(&mut self, offset: u64) {
         let block = self.blocks.entry(offset / BLOCK).or_default();
         let low = (offset % BLOCK) as u16;
         if let Err(index) = block.binary_search(&low) {
@@ -88,12 +88,12 @@ impl OffsetSet {
         })
     }
 
-    pub(in crate::queue) fn within(&self, range: Range<u64>) -> impl Iterator<Item = u64> {
+    pub(crate) fn within(&self, range: Range<u64>) -> impl Iterator<Item = u64> {
         let slices = self.slices(range);
         slices.flat_map(|(base, lows)| lows.iter().map(move |low| base + u64::from(*low)))
     }
 
-    pub(in crate::queue) fn count(&self, range: Range<u64>) -> u64 {
+    pub(crate) fn count(&self, range: Range<u64>) -> u64 {
         self.slices(range).map(|(_, lows)| lows.len() as u64).sum()
     }
 }

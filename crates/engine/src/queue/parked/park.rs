@@ -6,7 +6,7 @@ use pilgrimage_core::types::Capability;
 
 use super::budget::STATE_WEIGHT;
 use super::{Claim, ParkingBudget, Waiting};
-use crate::queue::share::Share;
+use crate::queue::state::partition::Share;
 use crate::queue::{Key, Queue, Slot};
 
 /// The most bytes that the parked messages of a queue take in its stored state, which must fit into one batch.
@@ -14,11 +14,11 @@ const STORED_BYTES: usize = 8 * 1024 * 1024;
 
 /// Collects the messages that one read parks.
 #[derive(Debug, Default)]
-pub(in crate::queue) struct Parker {
+pub(crate) struct Parker {
     /// How many more can be parked.
-    pub(in crate::queue) room: usize,
+    pub(crate) room: usize,
     /// How many more are tracked instead: of those that wait, and of those that have no delay.
-    pub(in crate::queue) to_track: usize,
+    pub(crate) to_track: usize,
     to_track_undelayed: usize,
     messages: Vec<Waiting>,
     keys: BTreeSet<Key>,
@@ -27,7 +27,7 @@ pub(in crate::queue) struct Parker {
 impl Parker {
     /// Parks the message if the queue tracks enough others. One without a delay has an allowance of its own, so that
     /// it need not wait behind millions that are overdue.
-    pub(in crate::queue) fn offer(&mut self, message: Waiting, is_undelayed: bool) -> bool {
+    pub(crate) fn offer(&mut self, message: Waiting, is_undelayed: bool) -> bool {
         let to_track = match is_undelayed {
             true => &mut self.to_track_undelayed,
             false => &mut self.to_track,
@@ -40,7 +40,7 @@ impl Parker {
     }
 
     /// Parks the message if there is room.
-    pub(in crate::queue) fn park(&mut self, message: Waiting) -> bool {
+    pub(crate) fn park(&mut self, message: Waiting) -> bool {
         if self.room == 0 {
             return false;
         }
@@ -51,16 +51,16 @@ impl Parker {
     }
 
     /// Whether a message of this key is parked, by this read or an earlier one.
-    pub(in crate::queue) fn has_key(&self, share: &Share, key: Key) -> bool {
+    pub(crate) fn has_key(&self, share: &Share, key: Key) -> bool {
         key.is_some() && (self.keys.contains(&key) || share.parked.index.first_of(key).is_some())
     }
 
-    pub(in crate::queue) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.messages.len()
     }
 
     /// The messages by offset.
-    pub(in crate::queue) fn finish(mut self) -> Vec<Waiting> {
+    pub(crate) fn finish(mut self) -> Vec<Waiting> {
         self.messages.sort_unstable_by_key(|it| it.offset);
         self.messages
     }
@@ -91,7 +91,7 @@ impl Queue {
         slots.filter_map(|slot| Some((*slot, self.share(*slot)?)))
     }
 
-    pub(in crate::queue) fn update_claim(&mut self) {
+    pub(crate) fn update_claim(&mut self) {
         let weight = |it: &Share| {
             let states = (STATE_WEIGHT - 1) * it.states.entries().len();
             it.parked.offsets.len() + states + it.notes.newer.len()
@@ -113,7 +113,7 @@ impl Queue {
     }
 
     /// The parker for a read of this partition.
-    pub(in crate::queue) fn parker(&self, slot: Slot) -> Parker {
+    pub(crate) fn parker(&self, slot: Slot) -> Parker {
         let (Some(claim), Some(share)) = (&self.agenda.claim, self.share(slot)) else {
             return Parker::default();
         };

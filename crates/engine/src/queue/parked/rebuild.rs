@@ -4,10 +4,10 @@ use pilgrimage_core::types::Timestamp;
 
 use super::Waiting;
 use super::offsets::block_range;
-use crate::queue::acquire::Choice;
-use crate::queue::agenda::{Look, LookKind};
-use crate::queue::bench::Bench;
-use crate::queue::reserve::PARTITIONS;
+use crate::queue::delivery::acquire::Choice;
+use crate::queue::delivery::reserve::PARTITIONS;
+use crate::queue::state::agenda::{Look, LookKind};
+use crate::queue::state::transition::Bench;
 use crate::queue::{Found, Outcome, Queue, Step};
 
 impl Queue {
@@ -18,7 +18,7 @@ impl Queue {
     }
 
     /// Looks that continue the incomplete indexes. Unless they `may_overlap`, only where nobody is reading.
-    pub(in crate::queue) fn index_looks(&mut self, may_overlap: bool) -> Vec<Look> {
+    pub(crate) fn index_looks(&mut self, may_overlap: bool) -> Vec<Look> {
         let shares = self.shares_with_parked().filter(|(_, share)| {
             let is_free = share.live.indexing == 0 && share.live.alone_until <= self.agenda.now;
             share.parked.lacks_index() && (is_free || may_overlap)
@@ -49,7 +49,7 @@ impl Bench<'_> {
     }
 
     /// Whether newer records must wait for the index, because they may have the key of a parked message.
-    pub(in crate::queue) fn awaits_index(&self) -> bool {
+    pub(crate) fn awaits_index(&self) -> bool {
         match self.latest_per_key {
             true => self.share.scans_await_index(self.agenda),
             false => self.lacks_parked_keys() && !self.can_use_histories(),
@@ -71,14 +71,14 @@ impl Bench<'_> {
     }
 
     /// Indexes the messages that are parked with their state, which needs no read.
-    pub(in crate::queue) fn index_states(&mut self) {
+    pub(crate) fn index_states(&mut self) {
         for (offset, entry) in self.share.states.entries().clone() {
             self.index_parked(self.waiting(offset, &entry));
         }
     }
 
     /// Takes in a read that began at `from`. Parked messages that the log no longer has expire.
-    pub(in crate::queue) fn extend_index(&mut self, from: u64, found: &Found, choice: &mut Choice) {
+    pub(crate) fn extend_index(&mut self, from: u64, found: &Found, choice: &mut Choice) {
         // The index has started over since this read was sent.
         if self.is_indexed_in_order() && self.next_to_index().is_some_and(|it| it.1 < from) {
             return;

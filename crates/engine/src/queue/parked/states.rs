@@ -11,12 +11,12 @@ use pilgrimage_core::types::Timestamp;
 use super::Waiting;
 use super::budget::STATE_WEIGHT;
 use super::index::LATEST;
-use crate::queue::acknowledge::Draft;
-use crate::queue::bench::Bench;
 use crate::queue::bounds::threshold;
 use crate::queue::bytes::packed;
-use crate::queue::read::AT_ONCE;
-use crate::queue::share::{Entry, Stage};
+use crate::queue::delivery::acknowledge::Draft;
+use crate::queue::delivery::read::AT_ONCE;
+use crate::queue::state::partition::{Entry, Stage};
+use crate::queue::state::transition::Bench;
 use crate::queue::{Change, Parking, Queue, Ranges, Step};
 
 /// The most messages that one call parks.
@@ -27,23 +27,23 @@ const SOON_MS: u64 = 1_000;
 
 /// The states of parked messages, by offset.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(in crate::queue) struct States {
+pub(crate) struct States {
     entries: BTreeMap<u64, Entry>,
     /// The sum of their packed lengths.
     bytes: usize,
 }
 
 impl States {
-    pub(in crate::queue) fn entries(&self) -> &BTreeMap<u64, Entry> {
+    pub(crate) fn entries(&self) -> &BTreeMap<u64, Entry> {
         &self.entries
     }
 
-    pub(in crate::queue) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
     /// For changes of what is not stored.
-    pub(in crate::queue) fn values_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
         self.entries.values_mut()
     }
 
@@ -52,13 +52,13 @@ impl States {
         self.bytes.div_ceil(3) * 4
     }
 
-    pub(in crate::queue) fn insert(&mut self, offset: u64, entry: Entry) {
+    pub(crate) fn insert(&mut self, offset: u64, entry: Entry) {
         self.bytes += packed::length(&entry);
         let before = self.entries.insert(offset, entry);
         debug_assert!(before.is_none(), "a message is parked only once");
     }
 
-    pub(in crate::queue) fn remove(&mut self, offsets: Range<u64>) -> Vec<(u64, Entry)> {
+    pub(crate) fn remove(&mut self, offsets: Range<u64>) -> Vec<(u64, Entry)> {
         let removed = Vec::from_iter(self.entries.extract_if(offsets, |_, _| true));
         let lengths = removed.iter().map(|(_, entry)| packed::length(entry));
         self.bytes -= lengths.sum::<usize>();
@@ -178,14 +178,14 @@ impl Bench<'_> {
         }
     }
 
-    pub(in crate::queue) fn attach_parked(&mut self, offset: u64, entry: &Entry) {
+    pub(crate) fn attach_parked(&mut self, offset: u64, entry: &Entry) {
         if !matches!(entry.stage, Stage::Kept { .. }) {
             self.attach(offset, entry);
         }
     }
 
     /// Tracks the messages again that are parked with their state, and returns their offsets.
-    pub(in crate::queue) fn restore(&mut self, offsets: Range<u64>) -> Vec<u64> {
+    pub(crate) fn restore(&mut self, offsets: Range<u64>) -> Vec<u64> {
         if self.share.states.is_empty() {
             return Vec::new();
         }

@@ -2,9 +2,9 @@
 
 use pilgrimage_core::types::Timestamp;
 
-use crate::queue::acknowledge::Draft;
 use crate::queue::bounds::threshold;
-use crate::queue::reserve::turns;
+use crate::queue::delivery::acknowledge::Draft;
+use crate::queue::delivery::reserve::turns;
 use crate::queue::{Change, Queue, Slot, Step};
 
 /// The most messages that one call unparks.
@@ -100,7 +100,7 @@ impl Queue {
     }
 
     /// Whether [`unpark`](Self::unpark) may find a message for a partition that has none ready.
-    pub(in crate::queue) fn has_due_parked(&self, wall: Timestamp) -> bool {
+    pub(crate) fn has_due_parked(&self, wall: Timestamp) -> bool {
         self.shares_with_parked().any(|(_, share)| {
             let earliest = || share.parked.index.earliest();
             share.live.ready.is_empty() && earliest().is_some_and(|due| due <= wall)
@@ -117,7 +117,7 @@ impl Queue {
             true => due
                 .0
                 .abs_diff(wall.0)
-                .min(crate::queue::state::WALL_CLOCK_MS),
+                .min(crate::queue::state::queue::WALL_CLOCK_MS),
             false => RETRY_MS,
         });
         let tracked = self.next_tick().map(|due| due.saturating_sub(now));

@@ -1,7 +1,7 @@
 //! A simple model of the router, which compares records with a subscription's filter.
 
 use super::*;
-use crate::queue::salt::hint_of;
+use crate::queue::keys::salt::hint_of;
 
 #[derive(Default)]
 pub(super) struct Router {

@@ -14,7 +14,7 @@ pub(super) fn shrink(thresholds: impl IntoIterator<Item = (&'static str, u64)>) 
 }
 
 /// Takes the place of [`pilgrimage_core::tuning::threshold`], whose setting holds for the whole process.
-pub(in crate::queue) fn threshold<T: Ord + TryFrom<u64>>(name: &str, least: u64, default: T) -> T {
+pub(crate) fn threshold<T: Ord + TryFrom<u64>>(name: &str, least: u64, default: T) -> T {
     let shrunk = SHRUNK.with_borrow(|all| all.get(name).copied());
     match shrunk.and_then(|it| T::try_from(it.max(least)).ok()) {
         Some(shrunk) => shrunk.min(default),

@@ -1,0 +1,387 @@
+//! Handing messages out: what a reservation's reads have found becomes leases and steps.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use pilgrimage_core::types::{Offset, Partition, Timestamp, TopicId, limits};
+use serde::{Deserialize, Serialize};
+
+use crate::queue::parked::Parker;
+use crate::queue::state::agenda::{Look, LookKind, Reserved};
+use crate::queue::state::change::Moves;
+use crate::queue::state::partition::{Entry, Stage};
+use crate::queue::state::transition::Bench;
+use crate::queue::{
+    CandidateKind, Change, Found, Outcome, Queue, Ranges, Refusal, Reservation, Slot, Step, Token,
+    bounds,
+};
+
+/// How long a partition is left alone whose log could not be read, in milliseconds.
+const FAILED_MS: u64 = 1_000;
+
+/// A message that a consumer has for a while.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lease {
+    /// The topic.
+    pub topic: TopicId,
+    /// The partition.
+    pub partition: Partition,
+    /// The offset.
+    pub offset: Offset,
+    /// Which delivery of the message this is: 1, 2, ...
+    pub attempt: u32,
+    /// Shows that the consumer has it.
+    pub token: Token,
+    /// When the lease ends, by the clock that `now` is read from. The consumer has what is left of
+    /// it when it gets the answer.
+    pub until: u64,
+}
+
+/// One acquire, while it goes through its looks.
+pub(crate) struct Acquiring {
+    pub(crate) reserved: Reserved,
+    lock_ms: u32,
+    now: u64,
+    pub(crate) wall: Timestamp,
+    leases: Vec<Lease>,
+    moves: Moves,
+    /// Where its scans have reached the end of the log. Elsewhere, a newer record may have replaced any message.
+    scanned_to: BTreeMap<Slot, u64>,
+}
+
+impl Acquiring {
+    /// How many more messages the consumer takes.
+    pub(crate) fn room(&self) -> usize {
+        self.reserved.max - self.leases.len()
+    }
+
+    /// The steps that were taken since the last call.
+    fn take_moves(&mut self) -> Option<Change> {
+        (!self.moves.is_empty()).then(|| Change::Moved(std::mem::take(&mut self.moves)))
+    }
+
+    /// Whether the next message of its key may follow this one, which was just leased.
+    fn is_in_run(&self, slot: Slot, offset: u64) -> bool {
+        let mut leased = self.leases.iter().map(|it| (it.token.slot, it.offset.0));
+        self.reserved.has_runs && leased.any(|it| it == (slot, offset))
+    }
+}
+
+/// What becomes of the messages of one look.
+#[derive(Default)]
+pub(crate) struct Choice {
+    /// Those to hand out.
+    pub(crate) taken: Vec<u64>,
+    pub(crate) parker: Parker,
+    steps: BTreeMap<Step, Ranges>,
+    ended: BTreeMap<Outcome, Ranges>,
+}
+
+impl Choice {
+    pub(crate) fn step(&mut self, step: Step, offsets: Range<u64>) {
+        if !offsets.is_empty() {
+            self.steps.entry(step).or_default().insert(offsets);
+        }
+    }
+
+    /// Finishes a message that no consumer has accepted.
+    pub(crate) fn end(&mut self, outcome: Outcome, offset: u64) {
+        self.ended
+            .entry(outcome)
+            .or_default()
+            .insert(offset..offset + 1);
+    }
+
+    pub(crate) fn step_one(&mut self, step: Step, offset: u64) {
+        self.step(step, offset..offset + 1);
+    }
+}
+
+impl Look {
+    /// Whether the read has got anywhere.
+    fn is_answered_by(&self, found: &Found) -> bool {
+        match self.kind {
+            // What was delivered before and lies beyond the end of the log was cut off by an unclean election.
+            LookKind::Tracked => self.offsets.start < found.to.max(found.end).0,
+            LookKind::ShortScan | LookKind::Index => self.offsets.start < found.to.0,
+            LookKind::New | LookKind::Scan => true,
+        }
+    }
+}
+
+impl Queue {
+    /// Whether others are about to get messages: what they leave is nobody's yet.
+    pub fn is_looked_at(&self) -> bool {
+        !self.agenda.reservations.is_empty()
+    }
+
+    /// Gives a reservation back unused.
+    pub fn abandon(&mut self, reservation: &Reservation) {
+        if let Some(reserved) = self.end(reservation) {
+            self.return_all(&reserved);
+        }
+    }
+
+    /// Notes, before [`acquire`](Self::acquire), that the reads at these indexes were left out and have not failed.
+    pub fn leave_unread(&mut self, reservation: &Reservation, reads: &[usize]) {
+        if let Some(reserved) = self.reserved(reservation) {
+            reserved.unread.extend(reads);
+        }
+    }
+
+    pub(crate) fn reserved(&mut self, reservation: &Reservation) -> Option<&mut Reserved> {
+        let reserved = self.agenda.reservations.get_mut(&reservation.id);
+        // One of an earlier coordinator may have had the same number.
+        reserved.filter(|it| it.reservation.reads == reservation.reads)
+    }
+
+    fn end(&mut self, reservation: &Reservation) -> Option<Reserved> {
+        self.reserved(reservation)?;
+        self.agenda.reservations.remove(&reservation.id)
+    }
+
+    pub(crate) fn return_all(&mut self, reserved: &Reserved) {
+        for look in &reserved.looks {
+            self.reserved_bench(look).give_back(look);
+        }
+    }
+
+    /// Hands out what the reads of a reservation have found, each in its turn, for `lock_ms` or as
+    /// the queue is set. Messages that have to wait, for their time or for others of their key, are
+    /// remembered. The answer may be empty though there are more messages. Where a read has failed
+    /// (none), nobody is sent for a second.
+    ///
+    /// `retained_from` may have an offset for each read: what is missing from there on was removed by compaction, and
+    /// counts as skipped instead of expired.
+    ///
+    /// # Errors
+    /// [`Refusal::ReservationOver`].
+    pub fn acquire(
+        &mut self,
+        reservation: &Reservation,
+        found: &[Option<Found>],
+        retained_from: &[Offset],
+        lock_ms: Option<u32>,
+        now: u64,
+        wall: Timestamp,
+    ) -> Result<(Vec<Lease>, Vec<Change>), Refusal> {
+        let mut reserved = self.end(reservation).ok_or(Refusal::ReservationOver)?;
+        let looks = std::mem::take(&mut reserved.looks);
+        let lock_ms = lock_ms.unwrap_or(self.settings.lock_ms);
+        let mut acquiring = Acquiring {
+            reserved,
+            lock_ms: lock_ms.min(limits::QUEUE_LOCK_MS_MAX),
+            now,
+            wall,
+            leases: Vec::new(),
+            moves: Moves::new(),
+            scanned_to: BTreeMap::new(),
+        };
+        let (mut changes, mut has_new) = (Vec::new(), false);
+        for (index, mut look) in looks.into_iter().enumerate() {
+            let found = found.get(index).and_then(Option::as_ref);
+            match found.filter(|found| look.is_answered_by(found)) {
+                Some(found) => {
+                    if matches!(look.kind, LookKind::Scan | LookKind::ShortScan)
+                        && let Some(noted) = self.note_newer(look.slot, found)
+                    {
+                        changes.extend(acquiring.take_moves());
+                        changes.push(noted);
+                    }
+                    has_new |= !look.is_tracked();
+                    let mut choice = self.choose(&mut look, found, &mut acquiring);
+                    if let Some(from) = retained_from.get(index) {
+                        self.skip_compacted(&mut choice, from.0);
+                    }
+                    self.carry_out(choice, &look, &mut acquiring);
+                }
+                None if acquiring.reserved.unread.contains(&index) => {}
+                None => {
+                    let until = now.saturating_add(FAILED_MS);
+                    self.reserved_bench(&look).leave_alone(until);
+                }
+            }
+            self.reserved_bench(&look).give_back(&look);
+        }
+        changes.extend(acquiring.take_moves());
+        if has_new {
+            changes.extend(self.note_indexes());
+        }
+        Ok((acquiring.leases, changes))
+    }
+
+    /// Decides about the records of one look. What it does not come to is left of `look`.
+    fn choose(&mut self, look: &mut Look, found: &Found, acquiring: &mut Acquiring) -> Choice {
+        let mut choice = Choice::default();
+        if look.kind != LookKind::Tracked {
+            choice.parker = self.parker(look.slot);
+        }
+        let (has_room, is_filtered) = (0 < self.room(), self.is_filtered);
+        let pieces = self.per_partition(bounds::ends());
+        let (mut bench, from) = (self.reserved_bench(look), look.offsets.start);
+        match look.kind {
+            LookKind::Index => bench.extend_index(from, found, &mut choice),
+            LookKind::Tracked => bench.choose_tracked(look, found, acquiring, &mut choice),
+            _ if bench.awaits_index() => {}
+            LookKind::New => bench.choose_new(look, found, acquiring, pieces, &mut choice),
+            LookKind::Scan => {
+                let may_keep = has_room && !is_filtered;
+                let found = match may_keep {
+                    true => bench.affordable(found, &choice),
+                    false => Cow::Borrowed(found),
+                };
+                bench.scan(from, &found, may_keep, &mut choice);
+                if !bench.share.live.is_scanning {
+                    acquiring.scanned_to.insert(look.slot, found.to.0);
+                }
+            }
+            LookKind::ShortScan => {
+                let is_next = from <= bench.share.first_unseen();
+                if let Some(reported) = bench.share.reported(found).filter(|_| has_room && is_next)
+                {
+                    bench.keep_latest(&bench.affordable(&reported, &choice), &mut choice);
+                }
+            }
+        }
+        choice
+    }
+
+    /// Lets the missing offsets from `retained_from` on count as skipped.
+    fn skip_compacted(&mut self, choice: &mut Choice, retained_from: u64) {
+        let Some(expired) = choice.steps.get_mut(&Step::Expired) else {
+            return;
+        };
+        let compacted = Vec::from_iter(expired.within(retained_from..u64::MAX));
+        self.agenda.exits.skipped += expired.remove(retained_from..u64::MAX);
+        // A read also leaves out a message that a record in another partition replaces.
+        let outcome = match self.latest_per_key {
+            true => Outcome::Replaced,
+            false => Outcome::Excluded,
+        };
+        for offsets in compacted {
+            choice.step(self.ending(outcome), offsets);
+        }
+    }
+
+    /// Takes the steps of a choice, and leases what it has taken.
+    fn carry_out(&mut self, mut choice: Choice, look: &Look, acquiring: &mut Acquiring) {
+        let step = match acquiring.reserved.is_counted {
+            true => Step::Leased(acquiring.lock_ms),
+            false => Step::Renewed(acquiring.lock_ms),
+        };
+        let is_rebuilding = self.reserved_bench(look).lacks_parked_keys();
+        let taken = std::mem::take(&mut choice.taken);
+        let parked = std::mem::take(&mut choice.parker).finish();
+        for offset in &taken {
+            choice.step_one(step.clone(), *offset);
+        }
+        for message in &parked {
+            choice.step_one(Step::Parked, message.offset);
+        }
+        for (outcome, offsets) in std::mem::take(&mut choice.ended) {
+            self.agenda.exits.count(outcome, offsets.len());
+            for range in offsets.iter() {
+                choice.step(self.ending(outcome), range.clone());
+            }
+        }
+        choice.steps.retain(|_, offsets| offsets.first().is_some());
+        if !choice.steps.is_empty() {
+            let moved = vec![(look.slot, Vec::from_iter(choice.steps))];
+            self.move_all(&moved, acquiring.now);
+            acquiring.moves.extend(moved);
+        }
+        let until = acquiring.now.saturating_add(acquiring.lock_ms.into());
+        for offset in taken {
+            let lease = self.lease(look.slot, offset, until);
+            debug_assert!(lease.is_some(), "a message that was just leased is tracked");
+            acquiring.leases.extend(lease);
+        }
+        // Otherwise the rebuild indexes them, after the earlier ones of their keys.
+        if !is_rebuilding {
+            let mut bench = self.reserved_bench(look);
+            parked.into_iter().for_each(|it| bench.index_parked(it));
+        }
+        if look.kind != LookKind::Tracked {
+            self.update_claim();
+        }
+    }
+
+    pub(crate) fn lease(&self, slot: Slot, offset: u64, until: u64) -> Option<Lease> {
+        let share = self.share(slot)?;
+        let attempt = share.open.get(&offset)?.attempt;
+        Some(Lease {
+            topic: self.topics.get(&slot.0)?.id,
+            partition: Partition(slot.1),
+            offset: Offset(offset),
+            attempt,
+            token: Token {
+                generation: share.generation,
+                slot,
+                offset,
+                attempt,
+            },
+            until,
+        })
+    }
+}
+
+impl Bench<'_> {
+    /// Chooses among tracked messages that were due when they were reserved.
+    fn choose_tracked(
+        &mut self,
+        look: &Look,
+        found: &Found,
+        acquiring: &Acquiring,
+        choice: &mut Choice,
+    ) {
+        let scanned_to = acquiring.scanned_to.get(&self.slot).copied();
+        if self.latest_per_key && scanned_to.is_none() {
+            return;
+        }
+        let room = acquiring.room().min(self.window());
+        let to = found.to.0.clamp(look.offsets.start, look.offsets.end);
+        for (&offset, entry) in self.share.open.range(look.offsets.start..to) {
+            // Its last consumer may have come back to it meanwhile, or another partition have taken its key.
+            if !self.is_due(entry, acquiring) || self.agenda.holds_back(self.slot, entry) {
+                continue;
+            }
+            let before = self.share.predecessor(entry.key, offset);
+            if self.share.replaced.contains(&offset)
+                || before.is_some_and(|it| !acquiring.is_in_run(self.slot, it))
+            {
+                continue;
+            }
+            match found.at(offset).map(|it| it.kind) {
+                _ if self.share.live.replaced_ahead.contains(&offset) => {
+                    // Below level 7, the fold would otherwise take it for accepted by its last consumer.
+                    choice.step_one(Step::Released, offset);
+                    choice.end(Outcome::Replaced, offset);
+                }
+                None => choice.step_one(Step::Expired, offset),
+                Some(CandidateKind::InDoubt) if self.latest_per_key => {
+                    // If another scan has got further meanwhile, there may be none to end the wait.
+                    if Some(self.share.first_unscanned()) <= scanned_to {
+                        self.share.live.in_doubt.insert(offset);
+                    }
+                }
+                Some(_) if choice.taken.len() < room => choice.taken.push(offset),
+                Some(_) => {}
+            }
+        }
+    }
+
+    /// How many more messages of the partition consumers may have.
+    pub(crate) fn window(&self) -> usize {
+        let window = self.settings.max_in_flight as usize;
+        window.saturating_sub(self.share.live.leased)
+    }
+
+    fn is_due(&self, entry: &Entry, acquiring: &Acquiring) -> bool {
+        let is_due = match entry.stage {
+            Stage::Kept { at } => at <= acquiring.wall,
+            _ => self.due(entry) <= acquiring.now,
+        };
+        is_due && (entry.attempt < self.settings.max_deliveries || !acquiring.reserved.is_counted)
+    }
+}

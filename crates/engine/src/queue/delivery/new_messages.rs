@@ -1,0 +1,190 @@
+//! Decides about messages that a queue without `latest_per_key` sees for the first time.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use pilgrimage_core::types::Timestamp;
+
+use crate::queue::bounds::threshold;
+use crate::queue::delivery::acquire::{Acquiring, Choice};
+use crate::queue::parked::Waiting;
+use crate::queue::state::agenda::Look;
+use crate::queue::state::transition::Bench;
+use crate::queue::{Candidate, Found, Key, Step};
+
+/// Most messages that one read looks at beyond those wanted.
+const AHEAD: u32 = 1_000;
+/// The same while messages are being parked.
+const AHEAD_PARKING: u32 = 5_000;
+
+/// Places the messages of one read, in their order.
+struct Sorter<'a> {
+    acquiring: &'a Acquiring,
+    choice: &'a mut Choice,
+    /// How many it may hand out.
+    room: usize,
+    /// How many it may track, including those.
+    memory: usize,
+    /// How many it has tracked that wait.
+    kept: usize,
+    /// The keys whose further messages must wait.
+    keys: BTreeSet<Key>,
+    /// Delayed messages that cannot be parked are *passed* once it has kept this many. They stay unseen until the first
+    /// of them is due, which takes no memory and keeps no consumer from those behind them.
+    passes_from: Option<usize>,
+    passed: Option<(Timestamp, Range<u64>)>,
+}
+
+impl Sorter<'_> {
+    /// Hands out, tracks, parks or passes the message. Returns false if there is no room for it.
+    fn place(&mut self, bench: &mut Bench<'_>, message: &Candidate) -> bool {
+        let (offset, due) = (message.offset.0, message.due());
+        let key = message.key().filter(|_| bench.settings.key_ordered);
+        let is_later = self.acquiring.wall < due;
+        let is_behind = !bench.share.is_first_of_key(offset, key) || self.keys.contains(&key);
+        let waits = is_later || is_behind || bench.agenda.is_begun(key);
+        let (waiting, parker) = (Waiting { offset, key, due }, &mut self.choice.parker);
+        if let Some(hash) = message.key.filter(|_| bench.lacks_parked_keys()) {
+            match self
+                .acquiring
+                .reserved
+                .may_be_parked
+                .get(&(bench.slot, hash))
+            {
+                Some(false) => {}
+                // The next read looks its key up.
+                None if !is_later && !self.choice.taken.is_empty() => return false,
+                Some(true) | None => {
+                    let is_parked = parker.park(waiting);
+                    bench.share.live.needs_index |= !is_parked;
+                    return is_parked;
+                }
+            }
+        }
+        if parker.has_key(bench.share, key) {
+            let is_parked = parker.park(waiting);
+            if !is_parked {
+                bench.agenda.stalled.insert(bench.slot, key);
+            }
+            return is_parked;
+        }
+        if waits && parker.offer(waiting, false) {
+            return true;
+        }
+        if is_later && self.passes_from.is_some_and(|kept| kept <= self.kept) {
+            let (first, range) = self.passed.get_or_insert((due, offset..offset));
+            (*first, range.end) = (due.min(*first), offset + 1);
+            return true;
+        }
+        let taken = self.choice.taken.len();
+        if self.memory <= taken + self.kept || (!waits && taken == self.room) {
+            return false;
+        }
+        // A lease alone stores no key, and one that counts no delivery needs a tracked message.
+        if waits || key.is_some() || !self.acquiring.reserved.is_counted {
+            // With a time that is over too: a clock that is ahead may be set right before its turn comes.
+            self.choice.step_one(Step::Kept(due, key), offset);
+        }
+        if key.is_some() && (waits || !self.acquiring.reserved.has_runs) {
+            self.keys.insert(key);
+        }
+        match waits {
+            true => self.kept += 1,
+            false => self.choice.taken.push(offset),
+        }
+        true
+    }
+
+    /// How many messages the next read looks at beyond those wanted.
+    fn ahead(&self) -> u32 {
+        let (ahead, parked) = (threshold("read_ahead", 1, AHEAD), self.choice.parker.len());
+        let waiting = 2 * (self.kept + parked) as u32;
+        match self.passed {
+            _ if self.room <= self.choice.taken.len() => 0,
+            _ if 0 < parked => waiting.min(threshold("read_ahead_parking", 1, AHEAD_PARKING)),
+            Some(_) => ahead,
+            None => waiting.min(ahead),
+        }
+    }
+}
+
+impl Bench<'_> {
+    /// Chooses among new messages. It passes none where the order of keys counts, or what is unseen is in so many
+    /// `pieces` already.
+    pub(crate) fn choose_new(
+        &mut self,
+        look: &mut Look,
+        found: &Found,
+        acquiring: &Acquiring,
+        pieces: usize,
+        choice: &mut Choice,
+    ) {
+        self.learn_end(look, found);
+        self.cross_gap(look, found, choice);
+        // A log that begins later, or has grown, may take the read further than it was sent.
+        let beyond = self.share.live.free.beginning_at(look.offsets.end);
+        let mut end = beyond.map_or(look.offsets.end, |it| it.end).min(found.to.0);
+        let memory = self.agenda.limit().saturating_sub(self.agenda.messages);
+        let may_pass = !self.settings.key_ordered && self.share.unseen.iter().count() < pieces;
+        // What parking has left of a budget is for deliveries.
+        let passes_from = match self.agenda.budgeted() {
+            Some(_) => choice.parker.to_track,
+            None => memory.saturating_sub(self.agenda.limit() / 5),
+        };
+        let mut sorter = Sorter {
+            acquiring,
+            choice,
+            room: acquiring.room().min(self.window()),
+            memory,
+            kept: 0,
+            keys: BTreeSet::new(),
+            passes_from: may_pass.then_some(passes_from),
+            passed: None,
+        };
+        let mut next = look.offsets.start;
+        for message in &found.messages {
+            let offset = message.offset.0;
+            if end <= offset {
+                break;
+            }
+            if offset < next || self.share.is_finished(offset..offset + 1) {
+                continue;
+            }
+            if !sorter.place(self, message) {
+                end = offset;
+                break;
+            }
+            self.share.expire_unseen(next..offset, sorter.choice);
+            next = offset + 1;
+        }
+        self.share.expire_unseen(next..end, sorter.choice);
+        next = next.max(end);
+        look.offsets = next..look.offsets.end.max(next);
+        self.share.live.ahead = sorter.ahead();
+        if let Some((due, range)) = sorter.passed {
+            let passed = (due, self.slot, range.start, range.end);
+            self.agenda.passed.insert(passed);
+        }
+    }
+
+    fn learn_end(&mut self, look: &Look, found: &Found) {
+        let live = &mut self.share.live;
+        live.end = match found.end.0 < look.offsets.end {
+            // It was longer when this stretch was chosen: an unclean election has cut it off.
+            true => Some(found.end.0),
+            false => live.end.max(Some(found.end.0)),
+        };
+    }
+
+    /// Continues a stretch that is all gap behind those that others have reserved. Otherwise concurrent consumers would
+    /// cross a long gap a few offsets at a time. Where keys are ordered, nothing may be left out.
+    fn cross_gap(&self, look: &mut Look, found: &Found, choice: &mut Choice) {
+        let first = found.messages.first().map_or(found.to, |it| it.offset);
+        let rest = self.share.live.free.last().map_or(u64::MAX, |it| it.start);
+        let is_gap = look.offsets.end <= first.0.min(rest) && rest < found.to.0;
+        if is_gap && !self.settings.key_ordered {
+            let gap = std::mem::replace(&mut look.offsets, rest..rest);
+            self.share.expire_unseen(gap, choice);
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! What the counts of a queue do not say about its health.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use pilgrimage_core::types::Timestamp;
+
+use crate::queue::state::partition::Stage;
+use crate::queue::{Key, Queue};
+
+/// Deliveries from which a message counts as failing again and again.
+const RETRIED: u32 = 3;
+/// The most that are reported.
+const LISTED: usize = 16;
+/// The most keys of a partition whose parked messages are examined.
+const PARKED_KEYS: usize = 10_000;
+
+impl Stage {
+    pub(crate) fn leased_since(self) -> Option<u64> {
+        match self {
+            Self::Leased { since, .. } => Some(since),
+            _ => None,
+        }
+    }
+}
+
+impl Queue {
+    /// For how many milliseconds a consumer has had the oldest lock that has not expired.
+    pub fn oldest_lock(&self, now: u64) -> Option<u64> {
+        let running = self.agenda.leases.iter().filter(|(until, ..)| now < *until);
+        let starts = running.filter_map(|(_, slot, offset)| {
+            self.share(*slot)?.open.get(offset)?.stage.leased_since()
+        });
+        Some(now.saturating_sub(starts.min()?))
+    }
+
+    /// The messages that have failed most often, each under a name that lasts across deliveries.
+    pub fn retried(&self) -> Vec<String> {
+        let mut most = BTreeSet::new();
+        for (slot, share) in self
+            .slots()
+            .filter_map(|slot| Some((slot, self.share(slot)?)))
+        {
+            let entries = share.open.iter().chain(share.states.entries());
+            for (offset, entry) in entries.filter(|(_, it)| RETRIED <= it.attempt) {
+                most.insert((Reverse(entry.attempt), slot, *offset));
+                if LISTED < most.len() {
+                    most.pop_last();
+                }
+            }
+        }
+        most.into_iter()
+            .map(|(_, slot, offset)| format!("{}/{}/{offset}", slot.0, slot.1))
+            .collect()
+    }
+
+    /// The messages that wait only because an earlier one of their key is not due yet.
+    pub fn behind_delays(&self, wall: Timestamp) -> u64 {
+        let mut count = 0;
+        for share in self
+            .slots()
+            .filter(|_| self.settings.key_ordered)
+            .filter_map(|slot| self.share(slot))
+        {
+            let mut delayed = BTreeSet::new();
+            for entry in share.open.values().filter(|it| it.key.is_some()) {
+                match entry.stage {
+                    Stage::Kept { at } if wall < at => _ = delayed.insert(entry.key),
+                    _ => count += u64::from(delayed.contains(&entry.key)),
+                }
+            }
+            let (index, mut parked) = (&share.parked.index, BTreeMap::<Key, u64>::new());
+            for message in index.past_due(0, wall) {
+                *parked.entry(message.key).or_default() += 1;
+                if PARKED_KEYS < parked.len() {
+                    break;
+                }
+            }
+            for (key, messages) in parked {
+                let first = index.first_of(key).filter(|it| wall < it.due);
+                let is_retry = |offset| share.entry(offset).is_some_and(|it| 0 < it.attempt);
+                if delayed.contains(&key) || first.is_some_and(|it| !is_retry(it.offset)) {
+                    count += messages;
+                }
+            }
+        }
+        count
+    }
+}

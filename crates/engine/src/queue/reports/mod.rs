@@ -1,0 +1,7 @@
+//! What a queue tells operators, traces and retention.
+
+pub(super) mod counts;
+pub(super) mod deliveries;
+pub(super) mod health;
+pub(super) mod idle;
+pub(super) mod status;

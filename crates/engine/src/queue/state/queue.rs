@@ -1,0 +1,592 @@
+//! The queue, its fold, and what time does to it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pilgrimage_core::types::{Offset, Partition, Shape, Timestamp, TopicId, TopicName, limits};
+use serde::{Deserialize, Serialize};
+
+use crate::queue::bounds::{self, threshold};
+use crate::queue::delivery::acknowledge::Draft;
+use crate::queue::endings::detached::Detached;
+use crate::queue::endings::outcomes::Outcomes;
+use crate::queue::parked::Notes;
+use crate::queue::state::agenda::{Agenda, Look};
+use crate::queue::state::change::Moves;
+use crate::queue::state::partition::Share;
+use crate::queue::state::transition::Bench;
+use crate::queue::{
+    Cause, Change, Exits, Outcome, Position, Prepared, Refusal, Settings, Slot, Step,
+};
+
+/// Longest time between two looks at the wall clock while messages are scheduled by it.
+pub(crate) const WALL_CLOCK_MS: u64 = 10_000;
+
+/// A group that consumes topics as a work queue.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Queue {
+    /// Raised by each reset.
+    generation: u64,
+    pub(crate) settings: Settings,
+    /// What is consumed, by a number that no other topic of this queue gets.
+    pub(crate) topics: BTreeMap<u32, Followed>,
+    next_topic: u32,
+    /// What messages are held for, by the transactions' ids.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) prepared: BTreeMap<u128, Prepared>,
+    /// Whether a newer record replaces its key's message.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) latest_per_key: bool,
+    /// From cluster level 5.
+    #[serde(default, skip_serializing_if = "Exits::is_empty")]
+    pub(crate) exits: Exits,
+    /// The secret in the key hashes of `latest_per_key`. From cluster level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) salt: Option<[u8; 16]>,
+    /// With `latest_per_key`, whether only records that passed a filter become messages. From cluster level 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_filtered: bool,
+    /// Whether a message outlives its last lock until the next acquire. From cluster level 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) spares_overdue: bool,
+    /// From cluster level 6.
+    #[serde(default, skip_serializing_if = "Detached::is_empty")]
+    pub(crate) detached: Detached,
+    /// Whether its partitions remember outcomes. From cluster level 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) keeps_outcomes: bool,
+    /// Whether it stores [`Step::Ended`]. From cluster level 7.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) stores_reasons: bool,
+    #[serde(skip)]
+    pub(crate) agenda: Agenda,
+}
+
+/// A topic and its partitions.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Followed {
+    pub(crate) id: TopicId,
+    pub(crate) shares: Vec<Share>,
+}
+
+impl Queue {
+    /// A queue that begins at `starts`; in partitions that are not named there, at the first offset.
+    ///
+    /// `generation` keeps the tokens of an earlier queue of this name from fitting this one: it must
+    /// be greater than any of that one's, which grew by one with each reset.
+    ///
+    /// # Errors
+    /// [`Refusal::Settings`].
+    pub fn new(
+        generation: u64,
+        settings: Settings,
+        topics: &BTreeMap<TopicName, Shape>,
+        starts: &[Position],
+    ) -> Result<Self, Refusal> {
+        settings.check()?;
+        let mut queue = Self {
+            generation,
+            settings,
+            topics: BTreeMap::new(),
+            next_topic: 0,
+            prepared: BTreeMap::new(),
+            latest_per_key: false,
+            exits: Exits::default(),
+            salt: None,
+            is_filtered: false,
+            spares_overdue: false,
+            detached: Detached::default(),
+            keeps_outcomes: false,
+            stores_reasons: false,
+            agenda: Agenda::default(),
+        };
+        queue.follow(topics, starts, 0);
+        Ok(queue)
+    }
+
+    /// A copy of what is stored: the queue as another coordinator loads it, before it [resumes](Self::resume).
+    pub fn stored(&self) -> Self {
+        let topics = self.topics.iter().map(|(number, Followed { id, shares })| {
+            let shares = shares.iter().map(Share::stored).collect();
+            (*number, Followed { id: *id, shares })
+        });
+        Self {
+            settings: self.settings.clone(),
+            topics: topics.collect(),
+            prepared: self.prepared.clone(),
+            detached: self.detached.clone(),
+            agenda: Agenda::default(),
+            ..*self
+        }
+    }
+
+    /// The settings.
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// Gives the queue other settings. Topics that are new to it begin at `starts`, as in
+    /// [`new`](Self::new); topics that it no longer has are forgotten.
+    ///
+    /// # Errors
+    /// [`Refusal::Settings`], [`Refusal::KeyOrderIsFixed`].
+    pub fn configure(
+        &mut self,
+        settings: Settings,
+        topics: &BTreeMap<TopicName, Shape>,
+        starts: &[Position],
+        now: u64,
+    ) -> Result<Vec<Change>, Refusal> {
+        settings.check()?;
+        if settings.key_ordered != self.settings.key_ordered {
+            return Err(Refusal::KeyOrderIsFixed);
+        }
+        let mut changes = Vec::new();
+        if settings != self.settings {
+            changes.push(Change::Configured(settings));
+            self.apply(&changes[0], now);
+        }
+        changes.extend(self.follow(topics, starts, now));
+        Ok(changes)
+    }
+
+    /// Takes in which topics there are: new partitions are consumed from `starts` or else from
+    /// their first offset, and topics that are not there any more are forgotten. So `topics` must be
+    /// as new as the metadata that made this node the coordinator.
+    pub fn follow(
+        &mut self,
+        topics: &BTreeMap<TopicName, Shape>,
+        starts: &[Position],
+        now: u64,
+    ) -> Vec<Change> {
+        let wanted = self.settings.topics.iter();
+        let wanted: BTreeMap<TopicId, u32> = wanted
+            .filter_map(|name| topics.get(name))
+            .map(|shape| (shape.id, shape.partitions))
+            .collect();
+        let known: BTreeMap<TopicId, u32> = self.followed().collect();
+        let gone = known.keys().filter(|id| !wanted.contains_key(id));
+        let gone = gone.copied().chain(self.detached.deleted(topics));
+        let mut changes: Vec<Change> = gone.map(Change::Unfollowed).collect();
+        let starts: BTreeMap<(TopicId, Partition), Offset> = starts
+            .iter()
+            .map(|start| ((start.topic, start.partition), start.offset))
+            .collect();
+        for (id, partitions) in wanted {
+            let first = known.get(&id).copied().unwrap_or(0);
+            if first < partitions {
+                let start = |partition| starts.get(&(id, Partition(partition))).copied();
+                let begin = |partition| start(partition).unwrap_or(Offset::ZERO);
+                changes.push(Change::Followed(
+                    id,
+                    (first..partitions).map(begin).collect(),
+                ));
+            }
+        }
+        for change in &changes {
+            self.apply(change, now);
+        }
+        changes
+    }
+
+    /// The topics that are consumed, each with the number of its partitions.
+    pub fn followed(&self) -> impl Iterator<Item = (TopicId, u32)> {
+        let topics = self.topics.values();
+        topics.map(|topic| (topic.id, topic.shares.len() as u32))
+    }
+
+    /// Takes in that a partition can be read up to `end`. Until somebody says so, or a read has
+    /// found the end, it may have anything.
+    pub fn grown(&mut self, topic: TopicId, partition: Partition, end: Offset) {
+        if let Some(slot) = self.slot(topic, partition)
+            && let Some(mut bench) = self.bench(slot)
+        {
+            bench.share.live.end = bench.share.live.end.max(Some(end.0));
+            bench.settle();
+        }
+    }
+
+    /// Lets partitions begin anew at these positions. What was unfinished in them is forgotten, and
+    /// the tokens given out for them are void. Dead messages that are left behind are still copied.
+    ///
+    /// # Errors
+    /// [`Refusal::UnknownPartition`].
+    pub fn reset(&mut self, positions: Vec<Position>, now: u64) -> Result<Vec<Change>, Refusal> {
+        for position in &positions {
+            let Position {
+                topic, partition, ..
+            } = *position;
+            self.slot(topic, partition)
+                .ok_or(Refusal::UnknownPartition(topic, partition))?;
+        }
+        let change = Change::Reset(positions);
+        self.apply(&change, now);
+        Ok(vec![change])
+    }
+
+    /// Takes in that the logs of partitions have lost what they had from these positions on. What was finished
+    /// before them stays so; tokens given out for the partitions are void.
+    pub fn cut(&mut self, positions: Vec<Position>, now: u64) -> Vec<Change> {
+        let change = Change::Cut(positions);
+        self.apply(&change, now);
+        vec![change]
+    }
+
+    /// Raises the generation to at least `floor`, which voids all tokens. Returns whether the queue has changed,
+    /// and must then be written as a whole.
+    pub fn raise_generation(&mut self, floor: u64) -> bool {
+        if floor <= self.generation {
+            return false;
+        }
+        self.generation = floor;
+        let shares = self.topics.values_mut().flat_map(|topic| &mut topic.shares);
+        shares.for_each(|share| share.generation = floor);
+        true
+    }
+
+    /// Whether a consumer that asks now may find something.
+    pub fn has_messages(&mut self, now: u64, wall: Timestamp) -> bool {
+        self.pass(now, wall);
+        !self.agenda.ready.is_empty() || !self.agenda.fresh.is_empty() || self.has_due_parked(wall)
+    }
+
+    /// Takes in a change: the fold. One that does not fit the state is passed over.
+    pub fn apply(&mut self, change: &Change, now: u64) {
+        match change {
+            Change::Moved(moves) => return self.move_all(moves, now),
+            Change::Prepared(id, prepared) => return self.hold(*id, prepared, now),
+            Change::Settled(id, happened) => return self.let_go(*id, *happened, now),
+            Change::Parking(slot, change) => {
+                if let Some(mut bench) = self.bench(*slot) {
+                    bench.apply_parking(change);
+                }
+                return;
+            }
+            Change::Configured(settings) => {
+                self.settings = settings.clone();
+                if settings.dead_letter.is_none() {
+                    self.drop_dying();
+                }
+            }
+            Change::Followed(id, starts) => {
+                self.add(*id, starts);
+                return;
+            }
+            Change::Unfollowed(id) => self.unfollow(*id),
+            Change::Reset(positions) => {
+                self.generation += 1;
+                for position in positions {
+                    let generation = self.generation;
+                    if let Some(slot) = self.slot(position.topic, position.partition)
+                        && let Some(share) = share(&mut self.topics, slot)
+                    {
+                        // Those who get them again are not to lose them to a transaction of before.
+                        for prepared in self.prepared.values_mut() {
+                            prepared.forget(slot);
+                        }
+                        let passed = share.unfinished(0..position.offset.0);
+                        self.agenda.exits.count(Outcome::Skipped, passed);
+                        let mut anew = Share::new(generation, position.offset.0);
+                        anew.live.end = share.live.end;
+                        anew.outcomes = share.outcomes_after_reset(position.offset.0);
+                        (anew.dead, anew.expired) = (share.dead, share.expired);
+                        anew.dying = std::mem::take(&mut share.dying);
+                        // Those from there on live again.
+                        anew.dying.split_off(&position.offset.0);
+                        anew.restore(std::mem::take(&mut share.cancelled), self.latest_per_key);
+                        *share = anew;
+                    }
+                }
+            }
+            Change::Cut(positions) => {
+                self.generation += 1;
+                for position in positions {
+                    if let Some(slot) = self.slot(position.topic, position.partition)
+                        && let Some(share) = share(&mut self.topics, slot)
+                    {
+                        for prepared in self.prepared.values_mut() {
+                            prepared.forget_from(slot, position.offset.0);
+                        }
+                        share.cut(self.generation, position.offset.0);
+                    }
+                }
+            }
+        }
+        self.arrange();
+    }
+
+    /// Has messages take steps.
+    pub(crate) fn move_all(&mut self, moves: &Moves, now: u64) {
+        let ends = self.ends_per_partition();
+        let cancellations = self.per_partition(bounds::ends());
+        let partitions = self.partitions();
+        for (slot, steps) in moves {
+            let Some(mut bench) = self.bench(*slot) else {
+                continue;
+            };
+            for (step, offsets) in steps {
+                for range in offsets.iter() {
+                    bench.take(step, range.clone(), now);
+                }
+            }
+            bench.share.forget_ends(ends);
+            // With `latest_per_key`, only this tells a scan that an unseen record is cancelled.
+            let needed = match bench.latest_per_key {
+                true => bench.share.first_unseen(),
+                false => u64::MAX,
+            };
+            bench.share.cancelled.limit(cancellations, needed);
+            if let Some(outcomes) = &mut bench.share.outcomes {
+                outcomes.limit(partitions);
+            }
+            if bench.share.parked.is_empty() {
+                bench.share.notes = Notes::default();
+            }
+            bench.settle();
+        }
+        if let Some(claim) = &mut self.agenda.claim {
+            claim.track(self.agenda.messages);
+        }
+    }
+
+    /// What each partition may have of something of which all have so much.
+    pub(crate) fn per_partition(&self, all: usize) -> usize {
+        all / self.partitions().max(1)
+    }
+
+    fn partitions(&self) -> usize {
+        self.topics.values().map(|topic| topic.shares.len()).sum()
+    }
+
+    /// Of how many messages of one partition it is remembered how they ended.
+    fn ends_per_partition(&self) -> usize {
+        self.per_partition(bounds::ends()).min(threshold(
+            "partition_ends",
+            1,
+            limits::QUEUE_ENDS_PER_PARTITION,
+        ))
+    }
+
+    fn forget_ends(&mut self) {
+        let ends = self.ends_per_partition();
+        for share in self.topics.values_mut().flat_map(|topic| &mut topic.shares) {
+            share.forget_ends(ends);
+        }
+    }
+
+    /// What time has brought about: locks and backoffs end, and messages whose last delivery is over die.
+    pub fn tick(&mut self, now: u64, wall: Timestamp) -> Vec<Change> {
+        // Each death may be followed by that of the next message of its key.
+        let mut changes = Vec::from_iter(std::iter::from_fn(|| self.end_exhausted(now, wall)));
+        changes.extend(self.store_progress(now, wall));
+        changes
+    }
+
+    fn end_exhausted(&mut self, now: u64, wall: Timestamp) -> Option<Change> {
+        self.pass(now, wall);
+        if self.defers_deaths(now) {
+            return None;
+        }
+        self.sort_overdue(now);
+        let mut draft = Draft::default();
+        for (slot, offset) in std::mem::take(&mut self.agenda.exhausted) {
+            let step = match self
+                .share(slot)
+                .is_some_and(|share| share.replaced.contains(&offset))
+            {
+                // A release ends a replaced message, and tells the fold that no consumer has accepted it.
+                true => Step::Released,
+                false => Step::Died(Cause::MaxDeliveries),
+            };
+            draft.extend([(slot, step, offset)]);
+        }
+        self.take(&mut draft, now)
+    }
+
+    /// When to call [`tick`](Self::tick) again: something ends or falls due then. None = nothing
+    /// will by itself.
+    pub fn next_tick(&self) -> Option<u64> {
+        let agenda = &self.agenda;
+        if !agenda.exhausted.is_empty() {
+            return Some(agenda.now.max(agenda.defers_until));
+        }
+        let timer = agenda.timers.first().map(|(due, ..)| *due);
+        let scheduled = agenda.scheduled.first().map(|(due, ..)| *due);
+        let passed = agenda.passed.first().map(|(due, ..)| *due);
+        let scheduled = scheduled.into_iter().chain(passed).min().map(|due| {
+            let wait = due.0.saturating_sub(agenda.wall.0);
+            let wait = u64::try_from(wait).unwrap_or(0).min(WALL_CLOCK_MS);
+            agenda.now.saturating_add(wait)
+        });
+        let reserved = agenda.reservations.first_key_value();
+        let reserved = reserved.map(|(_, reserved)| reserved.until);
+        let overdue = agenda
+            .overdue
+            .first()
+            .map(|it| it.0.max(agenda.defers_until));
+        let alone = agenda.left_alone.first().map(|(until, _)| *until);
+        let progress = self.next_progress();
+        [timer, scheduled, reserved, overdue, alone, progress]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Whether messages are dying, or held for a transaction.
+    pub fn has_chores(&self) -> bool {
+        !self.agenda.dying.is_empty() || !self.prepared.is_empty()
+    }
+
+    /// Moves the clocks.
+    pub(crate) fn pass(&mut self, now: u64, wall: Timestamp) {
+        self.agenda.now = now;
+        self.agenda.wall = wall;
+        // They are numbered in the order in which they end.
+        while let Some(first) = self.agenda.reservations.first_entry()
+            && first.get().until <= now
+        {
+            let reserved = first.remove();
+            self.return_all(&reserved);
+        }
+        while let Some((_, slot, offset)) = pop_if(&mut self.agenda.leases, |it| it.0 <= now) {
+            self.agenda.lapsed.insert((slot, offset));
+            if let Some(mut bench) = self.bench(slot) {
+                bench.share.live.leased -= 1;
+                bench.settle();
+            }
+        }
+        while let Some((_, slot)) = pop_if(&mut self.agenda.left_alone, |it| it.0 <= now) {
+            self.settle(slot);
+        }
+        while let Some((_, slot, offset)) = pop_if(&mut self.agenda.timers, |it| it.0 <= now) {
+            self.wake(slot, offset);
+        }
+        while let Some((_, slot, offset)) = pop_if(&mut self.agenda.scheduled, |it| it.0 <= wall) {
+            self.wake(slot, offset);
+        }
+        while let Some((_, slot, start, end)) = pop_if(&mut self.agenda.passed, |it| it.0 <= wall) {
+            if let Some(mut bench) = self.bench(slot) {
+                bench.share.free_unseen(start..end);
+                bench.settle();
+            }
+        }
+    }
+
+    pub(crate) fn settle(&mut self, slot: Slot) {
+        if let Some(mut bench) = self.bench(slot) {
+            bench.settle();
+        }
+    }
+
+    fn wake(&mut self, slot: Slot, offset: u64) {
+        if let Some(mut bench) = self.bench(slot) {
+            bench.wake(offset);
+            bench.settle();
+        }
+    }
+
+    pub(crate) fn slot(&self, topic: TopicId, partition: Partition) -> Option<Slot> {
+        let mut topics = self.topics.iter();
+        let (number, topic) = topics.find(|(_, followed)| followed.id == topic)?;
+        ((partition.0 as usize) < topic.shares.len()).then_some(Slot(*number, partition.0))
+    }
+
+    pub(crate) fn slots(&self) -> impl Iterator<Item = Slot> {
+        self.topics.iter().flat_map(|(number, topic)| {
+            (0..topic.shares.len() as u32).map(|partition| Slot(*number, partition))
+        })
+    }
+
+    pub(crate) fn share(&self, slot: Slot) -> Option<&Share> {
+        self.topics.get(&slot.0)?.shares.get(slot.1 as usize)
+    }
+
+    pub(crate) fn bench(&mut self, slot: Slot) -> Option<Bench<'_>> {
+        Some(Bench {
+            slot,
+            share: share(&mut self.topics, slot)?,
+            agenda: &mut self.agenda,
+            settings: &self.settings,
+            latest_per_key: self.latest_per_key,
+        })
+    }
+
+    pub(crate) fn reserved_bench(&mut self, look: &Look) -> Bench<'_> {
+        match self.bench(look.slot) {
+            Some(bench) => bench,
+            None => unreachable!("reservations end when a topic is removed"),
+        }
+    }
+
+    fn add(&mut self, id: TopicId, starts: &[Offset]) {
+        let mut topics = self.topics.iter();
+        let known = topics.find(|(_, topic)| topic.id == id);
+        let number = known.map_or(self.next_topic, |(number, _)| *number);
+        self.next_topic = self.next_topic.max(number + 1);
+        let topic = self.topics.entry(number).or_insert_with(|| Followed {
+            id,
+            shares: Vec::new(),
+        });
+        let first = topic.shares.len();
+        let mut detached = self.detached.take(id);
+        for (partition, start) in (first as u32..).zip(starts) {
+            let cancelled = detached.remove(&partition).unwrap_or_default();
+            let start = start.0.max(cancelled.known_from);
+            let mut share = Share::new(self.generation, start);
+            let outcomes = Outcomes::starting_at(start, self.stores_reasons);
+            share.outcomes = self.keeps_outcomes.then_some(outcomes);
+            share.restore(cancelled, self.latest_per_key);
+            topic.shares.push(share);
+        }
+        for partition in first..first + starts.len() {
+            if let Some(mut bench) = self.bench(Slot(number, partition as u32)) {
+                bench.arrange();
+            }
+        }
+        self.forget_ends();
+    }
+
+    /// Coordinators [drain](Self::drain) a queue first, so only the logs of older versions have letters to drop.
+    fn drop_dying(&mut self) {
+        for share in self.topics.values_mut().flat_map(|topic| &mut topic.shares) {
+            for (offset, dying) in std::mem::take(&mut share.dying) {
+                self.agenda.exits.dropped += 1;
+                share.bury(offset, dying.attempt);
+            }
+        }
+        self.forget_ends();
+    }
+
+    /// Makes the volatile part anew. Reservations end.
+    pub(crate) fn arrange(&mut self) {
+        let next_reservation = self.agenda.next_reservation;
+        self.agenda = Agenda {
+            next_reservation,
+            undecided: std::mem::take(&mut self.agenda.undecided),
+            claim: self.agenda.claim.take(),
+            level: self.agenda.level,
+            lapsed: std::mem::take(&mut self.agenda.lapsed),
+            checkpoint: self.agenda.checkpoint,
+            resumed_at: self.agenda.resumed_at,
+            wanted: self.agenda.wanted,
+            exits: self.agenda.exits,
+            now: self.agenda.now,
+            wall: self.agenda.wall,
+            ..Agenda::default()
+        };
+        for slot in self.slots().collect::<Vec<Slot>>() {
+            if let Some(mut bench) = self.bench(slot) {
+                bench.arrange();
+            }
+        }
+        self.update_claim();
+    }
+}
+
+/// Takes out the first timer if it is due.
+pub(crate) fn pop_if<T: Ord>(timers: &mut BTreeSet<T>, is_due: impl Fn(&T) -> bool) -> Option<T> {
+    is_due(timers.first()?).then(|| timers.pop_first())?
+}
+
+fn share(topics: &mut BTreeMap<u32, Followed>, slot: Slot) -> Option<&mut Share> {
+    topics.get_mut(&slot.0)?.shares.get_mut(slot.1 as usize)
+}

@@ -1,0 +1,152 @@
+//! What a new coordinator makes of locks and pauses, and what the previous one stores for it (PROTOCOL Q1).
+//!
+//! Coordinators share no clock, so a new one gives each lock its stored length again, and none is shorter than was
+//! promised. To keep that close to the truth, a coordinator stores that a lock or a backoff is over, and now and then
+//! how much of a long lock is left.
+
+use pilgrimage_core::types::Timestamp;
+
+use crate::queue::delivery::acknowledge::Draft;
+use crate::queue::delivery::transactions::DECIDED_MS;
+use crate::queue::state::partition::Stage;
+use crate::queue::{Change, Exits, Queue, Slot, Step};
+
+/// The milliseconds between two checkpoints. After a takeover they start at the first and double, so that frequent
+/// restarts cannot renew a lock for ever.
+const FIRST_CHECKPOINT_MS: u64 = 1_000;
+const CHECKPOINT_MS: u64 = 60_000;
+
+/// When the rest of each running lock is stored next.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct Checkpoint {
+    last: u64,
+    interval: u64,
+}
+
+impl Default for Checkpoint {
+    fn default() -> Self {
+        Self {
+            last: 0,
+            interval: CHECKPOINT_MS,
+        }
+    }
+}
+
+impl Queue {
+    /// Takes the queue over from another coordinator, after the fold: locks and backoffs restart with their stored
+    /// length. Of pauses that consumers chose, the wall clock tells how much is left.
+    pub fn resume(&mut self, now: u64, wall: Timestamp) {
+        self.agenda.now = now;
+        self.agenda.wanted = now;
+        self.agenda.resumed_at = Some(now);
+        self.agenda.exits = Exits::default();
+        let due = now.saturating_add(DECIDED_MS);
+        self.agenda.undecided = self.prepared.keys().map(|id| (*id, due)).collect();
+        for share in self.topics.values_mut().flat_map(|topic| &mut topic.shares) {
+            share.live.end = None;
+            for entry in share.open.values_mut().chain(share.states.values_mut()) {
+                entry.stage.resume(now, wall);
+            }
+        }
+        self.arrange();
+        for slot in self.agenda.parked.clone() {
+            if let Some(mut bench) = self.bench(slot) {
+                bench.index_states();
+                bench.settle();
+            }
+        }
+        self.agenda.checkpoint = Checkpoint {
+            last: now,
+            interval: match self.agenda.leases.is_empty() {
+                true => CHECKPOINT_MS,
+                false => FIRST_CHECKPOINT_MS,
+            },
+        };
+    }
+
+    /// When [`store_progress`](Self::store_progress) has something to do.
+    pub(crate) fn next_progress(&self) -> Option<u64> {
+        let agenda = &self.agenda;
+        if !agenda.lapsed.is_empty() {
+            return Some(agenda.now);
+        }
+        let (last_end, ..) = agenda.leases.last()?;
+        let Checkpoint { last, interval } = agenda.checkpoint;
+        // Locks that end sooner are stored when their message is due again.
+        (agenda.now.saturating_add(interval) <= *last_end).then(|| last.saturating_add(interval))
+    }
+
+    /// Stores what time has done to locks and backoffs. This coordinator's own timers stay as they are.
+    pub(crate) fn store_progress(&mut self, now: u64, wall: Timestamp) -> Option<Change> {
+        let mut messages = std::mem::take(&mut self.agenda.lapsed);
+        let Checkpoint { last, interval } = self.agenda.checkpoint;
+        if last.saturating_add(interval) <= now {
+            let locked = self.agenda.leases.iter();
+            messages.extend(locked.map(|(_, slot, offset)| (*slot, *offset)));
+            self.agenda.checkpoint = Checkpoint {
+                last: now,
+                interval: CHECKPOINT_MS.min(2 * interval),
+            };
+        }
+        let mut draft = Draft::default();
+        for (slot, offset) in messages {
+            let step = self.shorten(slot, offset, interval, wall);
+            draft.extend(step.map(|step| (slot, step, offset)));
+        }
+        let moves = draft.moves();
+        // The fold of any step also applies a partition's limits, which fall when the queue gets more partitions.
+        let without_steps = moves.iter().map(|(slot, _)| (*slot, Vec::new()));
+        self.move_all(&without_steps.collect(), now);
+        (!moves.is_empty()).then_some(Change::Moved(moves))
+    }
+
+    /// Shortens the stored wait of a message if that is over, or if its lock has run for `least` milliseconds. Returns
+    /// the step whose fold does the same.
+    fn shorten(&mut self, slot: Slot, offset: u64, least: u64, wall: Timestamp) -> Option<Step> {
+        let bench = self.bench(slot)?;
+        let (now, due) = (bench.agenda.now, bench.due(bench.share.open.get(&offset)?));
+        let stage = &mut bench.share.open.get_mut(&offset)?.stage;
+        match stage {
+            Stage::Leased { lock_ms, until, .. } if *lock_ms != 0 => {
+                let left = until.saturating_sub(now);
+                if left != 0 && u64::from(*lock_ms) < left + least {
+                    return None;
+                }
+                // In whole seconds, so that many locks share a step.
+                *lock_ms = left.next_multiple_of(1_000) as u32;
+                Some(Step::Renewed(*lock_ms))
+            }
+            Stage::Released { .. } if due <= now => {
+                *stage = Stage::Paused {
+                    delay_ms: 0,
+                    at: wall,
+                    until: due,
+                };
+                Some(Step::Paused(0, wall))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Stage {
+    fn resume(&mut self, now: u64, wall: Timestamp) {
+        match self {
+            Self::Leased {
+                lock_ms,
+                until,
+                since,
+            } => (*since, *until) = (now, now.saturating_add((*lock_ms).into())),
+            Self::Released { since } => *since = now,
+            Self::Paused {
+                delay_ms,
+                at,
+                until,
+            } => {
+                let left = u64::try_from(at.0.saturating_sub(wall.0)).unwrap_or(0);
+                *until = now.saturating_add(left.min(*delay_ms));
+            }
+            Self::Held | Self::Kept { .. } => {}
+        }
+    }
+}

@@ -1,0 +1,416 @@
+//! The fold of steps in one partition, and the timers that follow from a message's stage.
+
+use std::ops::Range;
+
+use crate::queue::delivery::read::AT_ONCE;
+use crate::queue::state::agenda::{Agenda, Look, LookKind};
+use crate::queue::state::partition::{Dying, Entry, Live, Share, Stage};
+use crate::queue::{Cause, Key, Outcome, Settings, Slot, Step};
+
+/// A partition, with all that has to change when a message of it does.
+pub(crate) struct Bench<'a> {
+    pub(crate) slot: Slot,
+    pub(crate) share: &'a mut Share,
+    pub(crate) agenda: &'a mut Agenda,
+    pub(crate) settings: &'a Settings,
+    pub(crate) latest_per_key: bool,
+}
+
+impl Bench<'_> {
+    /// The fold of one step. What does not fit the state is passed over.
+    pub(crate) fn take(&mut self, step: &Step, offsets: Range<u64>, now: u64) {
+        // Whatever happens to a message that is parked with its state happens to the tracked message.
+        let restored = self.restore(offsets.clone());
+        match *step {
+            Step::Cancelled => self.share.cancelled.offsets.insert(offsets),
+            Step::Accepted => {
+                if self.latest_per_key {
+                    self.share.note_replaced(offsets.clone(), &restored);
+                }
+                self.finish(offsets, Outcome::Accepted);
+            }
+            Step::Ended(outcome) => {
+                self.share.note_unfinished(outcome, offsets.clone());
+                self.finish(offsets, outcome);
+            }
+            Step::Expired => {
+                self.share
+                    .note_unfinished(Outcome::Expired, offsets.clone());
+                self.share.expired += self.finish(offsets, Outcome::Expired);
+            }
+            Step::Parked => self.park(offsets),
+            Step::Kept(at, key) => {
+                self.take_in(offsets.clone());
+                for offset in offsets.filter(|it| restored.binary_search(it).is_err()) {
+                    self.keep(offset, key, Stage::Kept { at });
+                }
+            }
+            Step::Redriven(key) => {
+                self.take_in(offsets.clone());
+                for offset in offsets {
+                    self.keep(offset, key, Stage::Kept { at: AT_ONCE });
+                    if self.latest_per_key && key.is_some() {
+                        self.share.redriven.insert(offset);
+                    }
+                }
+            }
+            Step::Leased(lock_ms) => {
+                self.take_in(offsets.clone());
+                for offset in offsets {
+                    self.put(offset, None, |entry| {
+                        entry.attempt += 1;
+                        entry.stage = leased(lock_ms, now, now);
+                    });
+                }
+            }
+            Step::Renewed(lock_ms) => offsets.for_each(|offset| {
+                self.change(offset, |entry| {
+                    let since = entry.stage.leased_since().unwrap_or(now);
+                    entry.stage = leased(lock_ms, since, now);
+                });
+            }),
+            Step::Held => offsets.for_each(|it| _ = self.change(it, |it| it.stage = Stage::Held)),
+            Step::Released => self.release(offsets, Stage::Released { since: now }),
+            Step::Paused(delay_ms, at) => {
+                let stage = Stage::Paused {
+                    delay_ms,
+                    at,
+                    until: now.saturating_add(delay_ms),
+                };
+                self.release(offsets, stage);
+            }
+            Step::Died(ref cause) => offsets.for_each(|offset| self.die(offset, cause)),
+            Step::Buried => offsets.for_each(|offset| self.bury(offset)),
+        }
+    }
+
+    /// Takes offsets out of those that are unseen or parked.
+    fn take_in(&mut self, offsets: Range<u64>) {
+        self.share.see(offsets.clone());
+        self.share.parked.remove(offsets);
+    }
+
+    fn keep(&mut self, offset: u64, key: Key, stage: Stage) {
+        if self.latest_per_key && key.is_some() {
+            self.replace(key, offset);
+        }
+        self.put(offset, key, |entry| entry.stage = stage);
+    }
+
+    fn release(&mut self, offsets: Range<u64>, stage: Stage) {
+        for offset in offsets {
+            if self.share.replaced.contains(&offset) {
+                self.end_replaced(offset);
+            } else {
+                self.change(offset, |entry| entry.stage = stage);
+            }
+        }
+    }
+
+    pub(crate) fn end_replaced(&mut self, offset: u64) {
+        self.agenda.exits.count(Outcome::Replaced, 1);
+        self.share.note(Outcome::Replaced, offset);
+        // As for a dead message, its consumer may repeat the release.
+        self.end(offset, Outcome::Dead);
+    }
+
+    /// Finishes messages wherever they are, and returns their number. The range may be huge.
+    fn finish(&mut self, offsets: Range<u64>, outcome: Outcome) -> u64 {
+        let mut count = self.share.see(offsets.clone()) + self.finish_parked(offsets.clone());
+        while let Some((&offset, _)) = self.share.open.range(offsets.clone()).next() {
+            self.end(offset, outcome);
+            count += 1;
+        }
+        count
+    }
+
+    fn die(&mut self, offset: u64, cause: &Cause) {
+        let Some(Entry { attempt, .. }) = self.remove(offset) else {
+            return;
+        };
+        if self.settings.dead_letter.is_none() {
+            self.agenda.exits.dropped += 1;
+            return self.share.bury(offset, attempt);
+        }
+        let dying = Dying {
+            attempt,
+            cause: cause.clone(),
+            generation: self.share.generation,
+        };
+        self.share.dying.insert(offset, dying);
+        self.agenda.messages += 1;
+        self.agenda.reasons += cause.len();
+    }
+
+    fn bury(&mut self, offset: u64) {
+        if let Some(dying) = self.share.dying.remove(&offset) {
+            self.agenda.forget_one();
+            self.agenda.reasons = self.agenda.reasons.saturating_sub(dying.cause.len());
+            self.share.bury(offset, dying.attempt);
+        }
+    }
+
+    pub(crate) fn end(&mut self, offset: u64, outcome: Outcome) {
+        let entry = self.remove(offset);
+        // Who never had it has nothing to ask.
+        if let Some(entry) = entry.filter(|entry| 0 < entry.attempt) {
+            self.share.remember(offset, outcome, entry.attempt);
+        }
+    }
+
+    /// Changes a message that may be new to the queue.
+    fn put(&mut self, offset: u64, key: Key, change: impl Fn(&mut Entry)) {
+        if !self.change(offset, &change) {
+            let mut entry = Entry {
+                attempt: 0,
+                key,
+                stage: Stage::Kept { at: AT_ONCE },
+            };
+            change(&mut entry);
+            self.track(offset, entry);
+        }
+    }
+
+    /// Changes a message, unless there is none.
+    pub(crate) fn change(&mut self, offset: u64, change: impl Fn(&mut Entry)) -> bool {
+        let Some(mut entry) = self.share.open.get(&offset).copied() else {
+            return false;
+        };
+        self.detach(offset, &entry);
+        change(&mut entry);
+        self.share.open.insert(offset, entry);
+        self.attach(offset, &entry);
+        true
+    }
+
+    pub(crate) fn track(&mut self, offset: u64, entry: Entry) {
+        self.share.open.insert(offset, entry);
+        self.agenda.messages += 1;
+        if entry.key.is_some() && self.settings.key_ordered {
+            self.share.live.keys.insert((entry.key, offset));
+        }
+        self.attach(offset, &entry);
+    }
+
+    /// Stops tracking a message, and leaves the others of its key as they are.
+    pub(crate) fn untrack(&mut self, offset: u64) -> Option<Entry> {
+        let entry = self.share.open.remove(&offset)?;
+        self.detach(offset, &entry);
+        self.agenda.forget_one();
+        self.share.replaced.remove(&offset);
+        self.share.redriven.remove(&offset);
+        let live = &mut self.share.live;
+        live.replaced_ahead.remove(&offset);
+        live.keys.remove(&(entry.key, offset));
+        if let Some(latest) = &mut live.latest
+            && latest.get(&entry.key) == Some(&offset)
+        {
+            latest.remove(&entry.key);
+        }
+        Some(entry)
+    }
+
+    /// Stops tracking a message, and lets the next one of its key follow.
+    pub(crate) fn remove(&mut self, offset: u64) -> Option<Entry> {
+        let entry = self.untrack(offset)?;
+        if entry.key.is_some() {
+            let next = self.share.live.keys.range((entry.key, 0)..).next();
+            let next = next.filter(|(key, _)| *key == entry.key);
+            let next = next.and_then(|(_, next)| Some((*next, *self.share.open.get(next)?)));
+            // The rest of a run keeps the key's turn.
+            if next.is_none_or(|(next, waiting)| offset < next && !waiting.was_leased()) {
+                self.agenda.pass_key_on(entry.key, self.slot);
+            }
+            if let Some((next, waiting)) = next {
+                self.attach(next, &waiting);
+            }
+            self.unblock_parked(entry.key);
+        }
+        Some(entry)
+    }
+
+    /// Notes when the message is due. Does nothing if that is known.
+    pub(crate) fn attach(&mut self, offset: u64, entry: &Entry) {
+        if entry.was_leased() && entry.key.is_some() && self.settings.key_ordered {
+            self.agenda.begun.insert((entry.key, self.slot));
+        }
+        if let Stage::Kept { at } = entry.stage {
+            if self.share.is_first_of_key(offset, entry.key) {
+                self.agenda.scheduled.insert((at, self.slot, offset));
+            }
+            return;
+        }
+        let due = self.due(entry);
+        self.agenda.timers.insert((due, self.slot, offset));
+        if let Some(until) = entry.stage.locked_until()
+            && self.agenda.now < until
+            && self.agenda.leases.insert((until, self.slot, offset))
+        {
+            self.share.live.leased += 1;
+        }
+    }
+
+    fn detach(&mut self, offset: u64, entry: &Entry) {
+        if let Stage::Kept { at } = entry.stage {
+            self.agenda.scheduled.remove(&(at, self.slot, offset));
+            if self.share.is_first_of_key(offset, entry.key) {
+                self.agenda.behind.remove(&(entry.key, self.slot));
+            }
+        } else {
+            let due = self.due(entry);
+            self.agenda.timers.remove(&(due, self.slot, offset));
+        }
+        if let Some(until) = entry.stage.locked_until()
+            && self.agenda.leases.remove(&(until, self.slot, offset))
+        {
+            self.share.live.leased -= 1;
+        }
+        self.share.live.ready.remove(offset);
+        self.share.live.undelayed.remove(&offset);
+        self.share.live.in_doubt.remove(&offset);
+        self.agenda.exhausted.remove(&(self.slot, offset));
+        self.agenda.lapsed.remove(&(self.slot, offset));
+    }
+
+    /// When the message may be delivered again, or is dead, by the monotonic clock.
+    pub(crate) fn due(&self, entry: &Entry) -> u64 {
+        due(entry, self.settings, self.agenda)
+    }
+
+    /// The message's time has come.
+    pub(crate) fn wake(&mut self, offset: u64) {
+        let Some(entry) = self.share.open.get(&offset) else {
+            return self.share.parked.index.set_due(offset);
+        };
+        let is_first = self.share.is_first_of_key(offset, entry.key);
+        if matches!(entry.stage, Stage::Released { .. }) {
+            self.agenda.lapsed.insert((self.slot, offset));
+        }
+        // Dead letters keep the order of their key.
+        let is_exhausted = is_first && self.settings.max_deliveries <= entry.attempt;
+        if is_exhausted || self.share.replaced.contains(&offset) {
+            self.agenda.exhausted.insert((self.slot, offset));
+        } else if let Stage::Kept { at } = entry.stage
+            && self.agenda.holds_back(self.slot, entry)
+        {
+            let place = (entry.key, self.slot);
+            self.agenda.behind.insert(place, (at, offset));
+        } else if is_first {
+            self.share.live.ready.insert(offset);
+            if entry.stage == (Stage::Kept { at: AT_ONCE }) {
+                self.share.live.undelayed.insert(offset);
+            }
+        }
+    }
+
+    /// Offers the messages in doubt again, because a scan has read more of the log (PROTOCOL Q15).
+    pub(crate) fn reconsider_doubts(&mut self) {
+        for offset in std::mem::take(&mut self.share.live.in_doubt) {
+            if let Some(entry) = self.share.open.get(&offset).copied() {
+                self.attach(offset, &entry);
+            }
+        }
+    }
+
+    /// Nobody is sent to the partition before that time.
+    pub(crate) fn leave_alone(&mut self, until: u64) {
+        self.share.live.alone_until = until;
+        self.share.live.is_scanning = false;
+        self.agenda.left_alone.insert((until, self.slot));
+    }
+
+    /// Notes whether the partition has something to hand out.
+    pub(crate) fn settle(&mut self) {
+        let live = &self.share.live;
+        let room = 0 < self.window() && live.alone_until <= self.agenda.now;
+        // Of two looks the later one may be answered first.
+        let in_order = !(self.settings.key_ordered || self.latest_per_key) || live.looking == 0;
+        // One consumer at a time scans a backlog.
+        let is_scanned = live.is_scanning && 0 < live.looking;
+        let cannot_scan =
+            self.latest_per_key && (self.awaits_index() || self.share.awaits_comparison());
+        let ready = room && !is_scanned && !cannot_scan && !live.ready.is_empty();
+        let is_stopped = self.awaits_index() || self.agenda.stalled.contains_key(&self.slot);
+        let fresh = room && in_order && !is_stopped && self.share.has_new();
+        let dying = !self.share.dying.is_empty();
+        for (set, belongs) in [
+            (&mut self.agenda.ready, ready),
+            (&mut self.agenda.fresh, fresh),
+            (&mut self.agenda.dying, dying),
+            (&mut self.agenda.parked, !self.share.parked.is_empty()),
+        ] {
+            if belongs {
+                set.insert(self.slot);
+            } else {
+                set.remove(&self.slot);
+            }
+        }
+    }
+
+    /// Makes the volatile part anew; `end` stays.
+    pub(crate) fn arrange(&mut self) {
+        self.share.live = Live {
+            free: self.share.unseen.clone(),
+            end: self.share.live.end,
+            ..Live::default()
+        };
+        // By offset, so that the earlier messages of each key are there.
+        for (offset, entry) in std::mem::take(&mut self.share.open) {
+            self.track(offset, entry);
+        }
+        for (offset, entry) in self.share.states.entries().clone() {
+            self.attach_parked(offset, &entry);
+        }
+        self.agenda.messages += self.share.dying.len();
+        let dying = self.share.dying.values();
+        self.agenda.reasons += dying.map(|dying| dying.cause.len()).sum::<usize>();
+        self.settle();
+    }
+
+    /// Gives back what was reserved and not handed out.
+    pub(crate) fn give_back(&mut self, look: &Look) {
+        match look.kind {
+            LookKind::Tracked => {
+                let open = self.share.open.range(look.offsets.clone());
+                for (offset, entry) in Vec::from_iter(open.map(|(at, entry)| (*at, *entry))) {
+                    if !self.share.live.in_doubt.contains(&offset) {
+                        self.attach(offset, &entry);
+                    }
+                }
+            }
+            LookKind::New => {
+                self.share.live.looking -= 1;
+                self.share.free_unseen(look.offsets.clone());
+            }
+            LookKind::Scan | LookKind::ShortScan => self.share.live.looking -= 1,
+            LookKind::Index => self.share.live.indexing -= 1,
+        }
+        self.settle();
+    }
+}
+
+/// See [`Bench::due`].
+pub(crate) fn due(entry: &Entry, settings: &Settings, agenda: &Agenda) -> u64 {
+    let from = match entry.stage {
+        // Its lock expired under an earlier coordinator, and it may have been visible there.
+        Stage::Leased { until, .. } if Some(until) <= agenda.resumed_at => return until,
+        Stage::Leased { until, .. } => until,
+        Stage::Held => u64::MAX,
+        Stage::Released { since } => since,
+        Stage::Paused { until, .. } => return until,
+        Stage::Kept { .. } => 0,
+    };
+    if entry.attempt == 0 || settings.max_deliveries <= entry.attempt {
+        return from;
+    }
+    from.saturating_add(settings.backoff(entry.attempt))
+}
+
+fn leased(lock_ms: u32, since: u64, now: u64) -> Stage {
+    let until = now.saturating_add(lock_ms.into());
+    Stage::Leased {
+        lock_ms,
+        until,
+        since,
+    }
+}
