@@ -43,7 +43,7 @@ pub use filters::stretches::{Demand, Restart, Stretch, pass_excluded};
 pub use keys::salt::key_hint;
 pub use parked::{Claim, KeyHistory, ParkingBudget};
 pub use reports::counts::{Counts, Standing};
-pub use reports::status::Fate;
+pub use reports::status::Status;
 pub use settings::Settings;
 pub use state::change::{Cause, Change, Parking, Step};
 pub use state::queue::Queue;

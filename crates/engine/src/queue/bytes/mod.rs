@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::bounds::SCAN_MESSAGES;
 use super::delivery::read::due_time;
-use super::{Candidate, CandidateKind, Fate, Key, Outcome, Read, ReadKind, Step, released};
+use super::{Candidate, CandidateKind, Key, Outcome, Read, ReadKind, Status, Step, released};
 
 /// The time of a `Kept` that is another step, and the hashes that tell which.
 const OTHER_STEP: Timestamp = Timestamp(i64::MAX);
@@ -168,9 +168,9 @@ impl From<released::Candidate> for Candidate {
     }
 }
 
-/// A [`Fate`] between nodes. Those of level 6 know no `Ended(Outcome::Cancelled)`.
+/// A [`Status`] between nodes. Those of level 6 know no `Ended(Outcome::Cancelled)`.
 #[derive(Serialize, Deserialize)]
-pub(super) enum SentFate {
+pub(super) enum SentStatus {
     Undelivered(Option<Timestamp>),
     InFlight(u32),
     Retrying(u32, Timestamp),
@@ -181,32 +181,32 @@ pub(super) enum SentFate {
     Forgotten,
 }
 
-impl From<Fate> for SentFate {
-    fn from(fate: Fate) -> Self {
-        match fate {
-            Fate::Undelivered(due) => Self::Undelivered(due),
-            Fate::InFlight(deliveries) => Self::InFlight(deliveries),
-            Fate::Retrying(deliveries, due) => Self::Retrying(deliveries, due),
-            Fate::Dying(deliveries) => Self::Dying(deliveries),
-            Fate::Ended(Outcome::Cancelled) => Self::Cancelled,
-            Fate::Ended(outcome) => Self::Ended(outcome),
-            Fate::AcceptedOrExcluded => Self::Accepted,
-            Fate::Forgotten => Self::Forgotten,
+impl From<Status> for SentStatus {
+    fn from(status: Status) -> Self {
+        match status {
+            Status::Undelivered(due) => Self::Undelivered(due),
+            Status::InFlight(deliveries) => Self::InFlight(deliveries),
+            Status::Retrying(deliveries, due) => Self::Retrying(deliveries, due),
+            Status::Dying(deliveries) => Self::Dying(deliveries),
+            Status::Ended(Outcome::Cancelled) => Self::Cancelled,
+            Status::Ended(outcome) => Self::Ended(outcome),
+            Status::AcceptedOrExcluded => Self::Accepted,
+            Status::Forgotten => Self::Forgotten,
         }
     }
 }
 
-impl From<SentFate> for Fate {
-    fn from(fate: SentFate) -> Self {
-        match fate {
-            SentFate::Undelivered(due) => Self::Undelivered(due),
-            SentFate::InFlight(deliveries) => Self::InFlight(deliveries),
-            SentFate::Retrying(deliveries, due) => Self::Retrying(deliveries, due),
-            SentFate::Dying(deliveries) => Self::Dying(deliveries),
-            SentFate::Cancelled => Self::Ended(Outcome::Cancelled),
-            SentFate::Ended(outcome) => Self::Ended(outcome),
-            SentFate::Accepted => Self::AcceptedOrExcluded,
-            SentFate::Forgotten => Self::Forgotten,
+impl From<SentStatus> for Status {
+    fn from(status: SentStatus) -> Self {
+        match status {
+            SentStatus::Undelivered(due) => Self::Undelivered(due),
+            SentStatus::InFlight(deliveries) => Self::InFlight(deliveries),
+            SentStatus::Retrying(deliveries, due) => Self::Retrying(deliveries, due),
+            SentStatus::Dying(deliveries) => Self::Dying(deliveries),
+            SentStatus::Cancelled => Self::Ended(Outcome::Cancelled),
+            SentStatus::Ended(outcome) => Self::Ended(outcome),
+            SentStatus::Accepted => Self::AcceptedOrExcluded,
+            SentStatus::Forgotten => Self::Forgotten,
         }
     }
 }

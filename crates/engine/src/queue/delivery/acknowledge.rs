@@ -112,9 +112,9 @@ impl Queue {
         };
         // Not through the fold, which also applies limits to the stored state.
         for (slot, step, offset) in steps {
-            if let Some(mut bench) = self.bench(slot) {
-                bench.take(&step, offset..offset + 1, now);
-                bench.settle();
+            if let Some(mut editor) = self.edit(slot) {
+                editor.apply_step(&step, offset..offset + 1, now);
+                editor.settle();
             }
         }
         true

@@ -11,7 +11,7 @@ use crate::queue::parked::Parker;
 use crate::queue::state::agenda::{Look, LookKind, Reserved};
 use crate::queue::state::change::Moves;
 use crate::queue::state::partition::{Entry, Stage};
-use crate::queue::state::transition::Bench;
+use crate::queue::state::transition::PartitionEditor;
 use crate::queue::{
     CandidateKind, Change, Found, Outcome, Queue, Ranges, Refusal, Reservation, Slot, Step, Token,
     bounds,
@@ -143,7 +143,7 @@ impl Queue {
 
     pub(crate) fn return_all(&mut self, reserved: &Reserved) {
         for look in &reserved.looks {
-            self.reserved_bench(look).give_back(look);
+            self.edit_reserved(look).give_back(look);
         }
     }
 
@@ -199,10 +199,10 @@ impl Queue {
                 None if acquiring.reserved.unread.contains(&index) => {}
                 None => {
                     let until = now.saturating_add(FAILED_MS);
-                    self.reserved_bench(&look).leave_alone(until);
+                    self.edit_reserved(&look).leave_alone(until);
                 }
             }
-            self.reserved_bench(&look).give_back(&look);
+            self.edit_reserved(&look).give_back(&look);
         }
         changes.extend(acquiring.take_moves());
         if has_new {
@@ -219,28 +219,28 @@ impl Queue {
         }
         let (has_room, is_filtered) = (0 < self.room(), self.is_filtered);
         let pieces = self.per_partition(bounds::ends());
-        let (mut bench, from) = (self.reserved_bench(look), look.offsets.start);
+        let (mut editor, from) = (self.edit_reserved(look), look.offsets.start);
         match look.kind {
-            LookKind::Index => bench.extend_index(from, found, &mut choice),
-            LookKind::Tracked => bench.choose_tracked(look, found, acquiring, &mut choice),
-            _ if bench.awaits_index() => {}
-            LookKind::New => bench.choose_new(look, found, acquiring, pieces, &mut choice),
+            LookKind::Index => editor.extend_index(from, found, &mut choice),
+            LookKind::Tracked => editor.choose_tracked(look, found, acquiring, &mut choice),
+            _ if editor.awaits_index() => {}
+            LookKind::New => editor.choose_new(look, found, acquiring, pieces, &mut choice),
             LookKind::Scan => {
                 let may_keep = has_room && !is_filtered;
                 let found = match may_keep {
-                    true => bench.affordable(found, &choice),
+                    true => editor.affordable(found, &choice),
                     false => Cow::Borrowed(found),
                 };
-                bench.scan(from, &found, may_keep, &mut choice);
-                if !bench.share.live.is_scanning {
+                editor.scan(from, &found, may_keep, &mut choice);
+                if !editor.share.live.is_scanning {
                     acquiring.scanned_to.insert(look.slot, found.to.0);
                 }
             }
             LookKind::ShortScan => {
-                let is_next = from <= bench.share.first_unseen();
-                if let Some(reported) = bench.share.reported(found).filter(|_| has_room && is_next)
+                let is_next = from <= editor.share.first_unseen();
+                if let Some(reported) = editor.share.reported(found).filter(|_| has_room && is_next)
                 {
-                    bench.keep_latest(&bench.affordable(&reported, &choice), &mut choice);
+                    editor.keep_latest(&editor.affordable(&reported, &choice), &mut choice);
                 }
             }
         }
@@ -270,7 +270,7 @@ impl Queue {
             true => Step::Leased(acquiring.lock_ms),
             false => Step::Renewed(acquiring.lock_ms),
         };
-        let is_rebuilding = self.reserved_bench(look).lacks_parked_keys();
+        let is_rebuilding = self.edit_reserved(look).lacks_parked_keys();
         let taken = std::mem::take(&mut choice.taken);
         let parked = std::mem::take(&mut choice.parker).finish();
         for offset in &taken {
@@ -299,8 +299,8 @@ impl Queue {
         }
         // Otherwise the rebuild indexes them, after the earlier ones of their keys.
         if !is_rebuilding {
-            let mut bench = self.reserved_bench(look);
-            parked.into_iter().for_each(|it| bench.index_parked(it));
+            let mut editor = self.edit_reserved(look);
+            parked.into_iter().for_each(|it| editor.index_parked(it));
         }
         if look.kind != LookKind::Tracked {
             self.update_claim();
@@ -326,7 +326,7 @@ impl Queue {
     }
 }
 
-impl Bench<'_> {
+impl PartitionEditor<'_> {
     /// Chooses among tracked messages that were due when they were reserved.
     fn choose_tracked(
         &mut self,

@@ -9,7 +9,7 @@ use crate::queue::bounds::threshold;
 use crate::queue::delivery::acquire::{Acquiring, Choice};
 use crate::queue::parked::Waiting;
 use crate::queue::state::agenda::Look;
-use crate::queue::state::transition::Bench;
+use crate::queue::state::transition::PartitionEditor;
 use crate::queue::{Candidate, Found, Key, Step};
 
 /// Most messages that one read looks at beyond those wanted.
@@ -37,34 +37,34 @@ struct Sorter<'a> {
 
 impl Sorter<'_> {
     /// Hands out, tracks, parks or passes the message. Returns false if there is no room for it.
-    fn place(&mut self, bench: &mut Bench<'_>, message: &Candidate) -> bool {
+    fn place(&mut self, editor: &mut PartitionEditor<'_>, message: &Candidate) -> bool {
         let (offset, due) = (message.offset.0, message.due());
-        let key = message.key().filter(|_| bench.settings.key_ordered);
+        let key = message.key().filter(|_| editor.settings.key_ordered);
         let is_later = self.acquiring.wall < due;
-        let is_behind = !bench.share.is_first_of_key(offset, key) || self.keys.contains(&key);
-        let waits = is_later || is_behind || bench.agenda.is_begun(key);
+        let is_behind = !editor.share.is_first_of_key(offset, key) || self.keys.contains(&key);
+        let waits = is_later || is_behind || editor.agenda.is_begun(key);
         let (waiting, parker) = (Waiting { offset, key, due }, &mut self.choice.parker);
-        if let Some(hash) = message.key.filter(|_| bench.lacks_parked_keys()) {
+        if let Some(hash) = message.key.filter(|_| editor.lacks_parked_keys()) {
             match self
                 .acquiring
                 .reserved
                 .may_be_parked
-                .get(&(bench.slot, hash))
+                .get(&(editor.slot, hash))
             {
                 Some(false) => {}
                 // The next read looks its key up.
                 None if !is_later && !self.choice.taken.is_empty() => return false,
                 Some(true) | None => {
                     let is_parked = parker.park(waiting);
-                    bench.share.live.needs_index |= !is_parked;
+                    editor.share.live.needs_index |= !is_parked;
                     return is_parked;
                 }
             }
         }
-        if parker.has_key(bench.share, key) {
+        if parker.has_key(editor.share, key) {
             let is_parked = parker.park(waiting);
             if !is_parked {
-                bench.agenda.stalled.insert(bench.slot, key);
+                editor.agenda.stalled.insert(editor.slot, key);
             }
             return is_parked;
         }
@@ -108,7 +108,7 @@ impl Sorter<'_> {
     }
 }
 
-impl Bench<'_> {
+impl PartitionEditor<'_> {
     /// Chooses among new messages. It passes none where the order of keys counts, or what is unseen is in so many
     /// `pieces` already.
     pub(crate) fn choose_new(

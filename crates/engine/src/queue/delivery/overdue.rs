@@ -77,12 +77,12 @@ impl Queue {
     }
 
     fn set_ready(&mut self, slot: Slot, offset: u64, is_ready: bool) {
-        if let Some(mut bench) = self.bench(slot) {
+        if let Some(mut editor) = self.edit(slot) {
             match is_ready {
-                true => bench.share.live.ready.insert(offset),
-                false => bench.share.live.ready.remove(offset),
+                true => editor.share.live.ready.insert(offset),
+                false => editor.share.live.ready.remove(offset),
             }
-            bench.settle();
+            editor.settle();
         }
     }
 

@@ -119,9 +119,9 @@ impl Queue {
         let ended = shares.filter(|(_, share)| !share.has_new());
         let ended: Vec<Slot> = ended.map(|(slot, _)| slot).collect();
         for slot in ended {
-            if let Some(mut bench) = self.bench(slot) {
-                bench.share.live.end = None;
-                bench.settle();
+            if let Some(mut editor) = self.edit(slot) {
+                editor.share.live.end = None;
+                editor.settle();
             }
         }
     }
@@ -137,10 +137,10 @@ impl Queue {
             if *left == 0 {
                 break;
             }
-            let Some(bench) = self.bench(slot) else {
+            let Some(editor) = self.edit(slot) else {
                 continue;
             };
-            let live = &mut bench.share.live;
+            let live = &mut editor.share.live;
             let mut room = window.saturating_sub(live.leased).min(*left);
             while 0 < room
                 && let Some(offset) = match only_undelayed {
@@ -195,10 +195,10 @@ impl Queue {
             if *left == 0 || room == 0 {
                 break;
             }
-            let Some(mut bench) = self.bench(slot) else {
+            let Some(mut editor) = self.edit(slot) else {
                 continue;
             };
-            let live = &bench.share.live;
+            let live = &editor.share.live;
             let Some(free) = live.free.first().cloned() else {
                 continue;
             };
@@ -206,15 +206,15 @@ impl Queue {
             let most = wanted + u64::from(live.ahead);
             let limit = free.start.saturating_add(most);
             let limit = limit.min(live.end.unwrap_or(u64::MAX));
-            let offsets = free.start..bench.share.free_end(limit);
-            let live = &mut bench.share.live;
+            let offsets = free.start..editor.share.free_end(limit);
+            let live = &mut editor.share.live;
             // Where nobody knows what there is, nothing is counted on.
             if live.end.is_some() {
                 *left -= wanted.min(offsets.end - offsets.start) as usize;
             }
             live.free.remove(offsets.clone());
             live.looking += 1;
-            bench.settle();
+            editor.settle();
             looks.push(Look {
                 slot,
                 offsets,

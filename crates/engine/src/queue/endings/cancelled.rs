@@ -6,7 +6,7 @@ use pilgrimage_core::types::InvalidSettings;
 use serde::{Deserialize, Serialize};
 
 use crate::queue::delivery::acknowledge::Draft;
-use crate::queue::state::partition::Share;
+use crate::queue::state::partition::SharePartition;
 use crate::queue::{Cancellation, Change, Position, Queue, Ranges, Refusal, Step, bounds};
 
 /// Why a message was not cancelled. Nothing has changed.
@@ -51,7 +51,7 @@ impl Cancelled {
     }
 }
 
-impl Share {
+impl SharePartition {
     /// Gives a partition that starts over the cancellations that it had.
     pub(crate) fn restore(&mut self, cancelled: Cancelled, latest_per_key: bool) {
         // A cancelled record still replaces older ones, so a scan must read it.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::queue::bounds;
 use crate::queue::delivery::acknowledge::Draft;
-use crate::queue::state::partition::{Share, Stage};
+use crate::queue::state::partition::{SharePartition, Stage};
 use crate::queue::{Action, Change, Outcome, Position, Queue, Ranges, Step, Token};
 
 /// Numbers of messages, by the way in which they left.
@@ -49,7 +49,7 @@ impl Exits {
     }
 }
 
-impl Share {
+impl SharePartition {
     /// The number of messages among `offsets` that are still to be delivered or acknowledged.
     pub(crate) fn unfinished(&self, offsets: Range<u64>) -> u64 {
         let unseen = self.unseen.within(offsets.clone());
@@ -188,9 +188,9 @@ impl Queue {
     pub fn truncate(&mut self, positions: Vec<Position>, now: u64) {
         for at in &positions {
             if let Some(slot) = self.slot(at.topic, at.partition)
-                && let Some(bench) = self.bench(slot)
+                && let Some(editor) = self.edit(slot)
             {
-                let (share, from) = (bench.share, at.offset.0);
+                let (share, from) = (editor.share, at.offset.0);
                 let unfinished = share.unfinished(from..share.known_end().max(from));
                 share.expired += unfinished + share.dying.range(from..).count() as u64;
             }

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::queue::state::partition::{Share, Stage};
+use crate::queue::state::partition::{SharePartition, Stage};
 use crate::queue::{Queue, Ranges, Step, bounds};
 use pilgrimage_core::types::Capability;
 
@@ -100,7 +100,7 @@ impl Outcomes {
     }
 }
 
-impl Share {
+impl SharePartition {
     pub(crate) fn note(&mut self, outcome: Outcome, offset: u64) {
         if let Some(outcomes) = &mut self.outcomes {
             outcomes.insert(outcome, offset..offset + 1);

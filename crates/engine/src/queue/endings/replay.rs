@@ -21,8 +21,8 @@ impl Queue {
         });
         self.cut(positions, now);
         for (slot, cancelled) in cancellations {
-            if let Some(bench) = self.bench(slot) {
-                bench.share.restore(cancelled, bench.latest_per_key);
+            if let Some(editor) = self.edit(slot) {
+                editor.share.restore(cancelled, editor.latest_per_key);
             }
         }
         self.arrange();

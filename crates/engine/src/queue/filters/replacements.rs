@@ -10,8 +10,8 @@ use pilgrimage_core::types::Offset;
 
 use crate::queue::bounds::{scan_messages, threshold};
 use crate::queue::keys::salt::hint_of;
-use crate::queue::state::partition::Share;
-use crate::queue::state::transition::Bench;
+use crate::queue::state::partition::SharePartition;
+use crate::queue::state::transition::PartitionEditor;
 use crate::queue::{Found, Queue, Ranges, Stretch};
 
 /// Hints of finished messages stay until the next restart, which comes after this many matches, plus one for each
@@ -36,7 +36,7 @@ pub(crate) struct Replacements {
 }
 
 impl Replacements {
-    pub(crate) fn new(share: &Share) -> Self {
+    pub(crate) fn new(share: &SharePartition) -> Self {
         Self {
             excluded: Ranges::default(),
             clear_to: None,
@@ -58,7 +58,7 @@ impl Queue {
     }
 }
 
-impl Bench<'_> {
+impl PartitionEditor<'_> {
     /// Takes in a stretch that continues the previous one.
     pub(crate) fn note_replacements(&mut self, stretch: &Stretch) {
         let first_unseen = self.share.first_unseen();
@@ -79,7 +79,7 @@ impl Bench<'_> {
     }
 }
 
-impl Share {
+impl SharePartition {
     /// The number of tracked and parked messages.
     fn messages(&self) -> usize {
         self.open.len() + self.parked.offsets.len()

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::queue::bounds::threshold;
 use crate::queue::filters::replacements::Replacements;
-use crate::queue::state::partition::Share;
-use crate::queue::state::transition::Bench;
+use crate::queue::state::partition::SharePartition;
+use crate::queue::state::transition::PartitionEditor;
 use crate::queue::{Change, Outcome, Position, Queue, Ranges, Slot, Standing};
 
 /// A partition with more separate ranges of waiting matches gets no further ones.
@@ -117,21 +117,21 @@ impl Queue {
                 self.move_all(&moved, now);
                 moves.extend(moved);
             }
-            let Some(mut bench) = self.bench(slot) else {
+            let Some(mut editor) = self.edit(slot) else {
                 continue;
             };
             let partition = Partition(slot.1);
             match stretch {
                 Some(stretch) => {
-                    bench.share.read_up_to(stretch.offsets.end);
-                    bench.note_replacements(stretch);
+                    editor.share.read_up_to(stretch.offsets.end);
+                    editor.note_replacements(stretch);
                 }
                 // The keys of parked messages are not known yet.
-                None if bench.latest_per_key && bench.awaits_index() => {
-                    bench.share.live.filtered = None;
+                None if editor.latest_per_key && editor.awaits_index() => {
+                    editor.share.live.filtered = None;
                 }
                 None => {
-                    let (offset, keys) = bench.restart(now, max_keys);
+                    let (offset, keys) = editor.restart(now, max_keys);
                     let at = Position {
                         topic,
                         partition,
@@ -144,18 +144,18 @@ impl Queue {
                     });
                 }
             }
-            bench.settle();
-            if threshold("waiting_ranges", 1, WAITING_RANGES) < bench.share.waiting_ranges() {
+            editor.settle();
+            if threshold("waiting_ranges", 1, WAITING_RANGES) < editor.share.waiting_ranges() {
                 demand.crowded.push((topic, partition));
             }
-            demand.awaits_transaction |= !bench.share.live.in_doubt.is_empty();
+            demand.awaits_transaction |= !editor.share.live.in_doubt.is_empty();
         }
         let changes = (!moves.is_empty()).then_some(Change::Moved(moves));
         (demand, Vec::from_iter(changes))
     }
 }
 
-impl Bench<'_> {
+impl PartitionEditor<'_> {
     /// Starts filtering over, and returns the offset and the keys of a [`Restart`].
     fn restart(&mut self, round: u64, max_keys: usize) -> (Offset, Option<Vec<u32>>) {
         let share = &mut *self.share;
@@ -174,7 +174,7 @@ impl Bench<'_> {
     }
 }
 
-impl Share {
+impl SharePartition {
     /// Where the last unseen stretch begins. A cancellation does not end one, because it can lie ahead of the filter.
     fn first_uncompared(&self) -> u64 {
         let mut unseen = self.unseen.iter().rev();

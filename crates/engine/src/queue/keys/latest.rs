@@ -15,8 +15,8 @@ use crate::queue::delivery::read::AT_ONCE;
 use crate::queue::delivery::reserve::{PARTITIONS, turns};
 use crate::queue::parked::{Waiting, overdraft};
 use crate::queue::state::agenda::{Agenda, Look, LookKind};
-use crate::queue::state::partition::{Share, Stage};
-use crate::queue::state::transition::Bench;
+use crate::queue::state::partition::{SharePartition, Stage};
+use crate::queue::state::transition::PartitionEditor;
 use crate::queue::{
     Candidate, CandidateKind, Found, Key, Outcome, Position, Queue, Reservation, Slot, Step, Token,
 };
@@ -109,7 +109,7 @@ impl Queue {
     pub(crate) fn add_scans(&mut self, looks: &mut Vec<Look>) {
         let fresh = if self.room() == 0 {
             let mut unscanned = self.agenda.fresh.clone();
-            unscanned.retain(|slot| self.share(*slot).is_some_and(Share::has_unscanned));
+            unscanned.retain(|slot| self.share(*slot).is_some_and(SharePartition::has_unscanned));
             turns(&unscanned, self.agenda.turn, PARTITIONS)
         } else {
             turns(&self.agenda.fresh, self.agenda.turn, PARTITIONS)
@@ -125,10 +125,10 @@ impl Queue {
     fn scans(&mut self, to_the_end: BTreeSet<Slot>, fresh: Vec<Slot>) -> Vec<Look> {
         let (has_room, is_filtered, mut looks) = (0 < self.room(), self.is_filtered, Vec::new());
         for slot in BTreeSet::from_iter(to_the_end.iter().copied().chain(fresh)) {
-            let Some(mut bench) = self.bench(slot).filter(|bench| !bench.awaits_index()) else {
+            let Some(mut editor) = self.edit(slot).filter(|editor| !editor.awaits_index()) else {
                 continue;
             };
-            let share = &mut *bench.share;
+            let share = &mut *editor.share;
             let short = Vec::from_iter(has_room.then(|| share.short_scans()).into_iter().flatten());
             let rest = match short.last() {
                 Some(_) if !to_the_end.contains(&slot) => None,
@@ -148,13 +148,13 @@ impl Queue {
                     kind,
                 });
             }
-            bench.settle();
+            editor.settle();
         }
         looks
     }
 }
 
-impl Share {
+impl SharePartition {
     pub(crate) fn first_unseen(&self) -> u64 {
         self.unseen.first().map_or(u64::MAX, |range| range.start)
     }
@@ -223,7 +223,7 @@ fn outcome_of(kind: CandidateKind) -> Outcome {
     }
 }
 
-impl Bench<'_> {
+impl PartitionEditor<'_> {
     /// Takes in a scan that began at `from`. Unless it `may_keep` new messages, it scans ahead.
     pub(crate) fn scan(&mut self, from: u64, found: &Found, may_keep: bool, choice: &mut Choice) {
         if from < found.to.0 {

@@ -3,7 +3,7 @@
 use pilgrimage_core::types::Timestamp;
 
 use crate::queue::state::agenda::{Look, LookKind};
-use crate::queue::state::partition::Share;
+use crate::queue::state::partition::SharePartition;
 use crate::queue::{Key, Queue, Reservation};
 
 /// The most messages in a reservation with runs, as in SQS.
@@ -42,7 +42,7 @@ impl Queue {
     }
 }
 
-impl Share {
+impl SharePartition {
     /// The tracked messages that can be in a run with this one.
     pub(crate) fn followers(&self, key: Key, offset: u64) -> impl Iterator<Item = u64> {
         let later = self.live.keys.range((key, offset + 1)..=(key, u64::MAX));

@@ -41,7 +41,7 @@ impl Queue {
         let Some(salt) = self.salt else { return };
         for ((read, found), tails) in reservation.reads.iter().zip(found).zip(tails) {
             let slot = self.slot(read.topic, read.partition);
-            let (Some(bench), Some(found)) = (slot.and_then(|it| self.bench(it)), found) else {
+            let (Some(editor), Some(found)) = (slot.and_then(|it| self.edit(it)), found) else {
                 continue;
             };
             for (message, tail) in found.messages.iter_mut().zip(tails) {
@@ -51,9 +51,9 @@ impl Queue {
                 let salted = (salted & SALTED) | (plain & !SALTED);
                 // A key whose message is older than the salt keeps its plain hash until that is finished.
                 let (unsalted, salted_key) = (message.key(), NonZeroU64::new(salted));
-                let share = &mut *bench.share;
+                let share = &mut *editor.share;
                 let is_older = share.latest().contains_key(&unsalted)
-                    || bench.agenda.is_begun(unsalted)
+                    || editor.agenda.is_begun(unsalted)
                     || !share.states.is_empty() && share.parked.index.first_of(unsalted).is_some();
                 if !is_older
                     || read.kind == ReadKind::Index

@@ -7,9 +7,9 @@ use pilgrimage_core::types::{Capability, Offset};
 use serde::{Deserialize, Serialize};
 
 use crate::queue::state::agenda::{Look, LookKind};
-use crate::queue::state::partition::Share;
-use crate::queue::state::transition::Bench;
-use crate::queue::{Fate, Outcome, Queue, Reservation};
+use crate::queue::state::partition::SharePartition;
+use crate::queue::state::transition::PartitionEditor;
+use crate::queue::{Outcome, Queue, Reservation, Status};
 
 /// The newest records of a key that come before a read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,12 +43,12 @@ impl Queue {
     /// The indexes of the looks that need the histories of their keys.
     pub(crate) fn looks_needing_histories(&mut self, looks: &[Look]) -> Vec<usize> {
         let new = (0..looks.len()).filter(|index| looks[*index].kind == LookKind::New);
-        new.filter(|index| self.reserved_bench(&looks[*index]).lacks_parked_keys())
+        new.filter(|index| self.edit_reserved(&looks[*index]).lacks_parked_keys())
             .collect()
     }
 }
 
-impl Share {
+impl SharePartition {
     fn may_be_parked(&self, history: &KeyHistory) -> bool {
         for offset in history.offsets.iter().rev().map(|it| it.0) {
             if self.parked.offsets.contains(offset) {
@@ -56,7 +56,7 @@ impl Share {
             }
             // No message is tracked or delivered behind one that is parked by its offset alone.
             if self.open.contains_key(&offset)
-                || self.fate_without_entry(offset) == Fate::Ended(Outcome::Accepted)
+                || self.status_without_entry(offset) == Status::Ended(Outcome::Accepted)
             {
                 return false;
             }
@@ -66,7 +66,7 @@ impl Share {
     }
 }
 
-impl Bench<'_> {
+impl PartitionEditor<'_> {
     /// Whether a new message may have to wait behind a parked one that is not indexed.
     pub(crate) fn lacks_parked_keys(&self) -> bool {
         self.is_indexed_in_order() && self.share.parked.lacks_index()

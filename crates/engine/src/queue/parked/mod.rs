@@ -36,8 +36,8 @@ use self::index::Index;
 use self::offsets::OffsetSet;
 use super::Key;
 use super::state::agenda::Agenda;
-use super::state::partition::Share;
-use super::state::transition::Bench;
+use super::state::partition::SharePartition;
+use super::state::transition::PartitionEditor;
 
 /// The parked messages of one partition. The index has a subset of the offsets.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -74,7 +74,7 @@ impl Parked {
     }
 }
 
-impl Share {
+impl SharePartition {
     /// The first `most` ranges from `start` on that are parked, or unseen and not cancelled.
     pub(super) fn untracked(&self, start: u64, most: usize) -> Vec<Range<u64>> {
         let parked = self.parked.offsets.within(start..u64::MAX).take(most);
@@ -100,7 +100,7 @@ impl Share {
     }
 }
 
-impl Bench<'_> {
+impl PartitionEditor<'_> {
     /// The fold of [`Step::Parked`](super::Step::Parked).
     pub(super) fn park(&mut self, offsets: Range<u64>) {
         self.share.see(offsets.clone());

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::offsets::block_range;
 use crate::queue::bounds::threshold;
-use crate::queue::state::transition::Bench;
+use crate::queue::state::transition::PartitionEditor;
 use crate::queue::{Change, Found, Key, Parking, Queue, Slot};
 
 /// The most due times, and the most keys, in the notes of a queue.
@@ -44,7 +44,7 @@ impl Notes {
     }
 }
 
-impl Bench<'_> {
+impl PartitionEditor<'_> {
     /// The fold of [`Change::Parking`].
     pub(crate) fn apply_parking(&mut self, change: &Parking) {
         let (notes, offsets) = (&mut self.share.notes, &self.share.parked.offsets);
@@ -91,9 +91,9 @@ impl Queue {
         }
         let noted = self.shares_with_parked().map(|it| it.1.notes.newer.len());
         needs_index |= threshold("noted_keys", 1, NOTED) < noted.sum::<usize>() + keys.len();
-        let bench = self.bench(slot)?;
-        bench.share.live.needs_index |= needs_index;
-        let is_noted = !bench.awaits_index() && !keys.is_empty();
+        let editor = self.edit(slot)?;
+        editor.share.live.needs_index |= needs_index;
+        let is_noted = !editor.awaits_index() && !keys.is_empty();
         is_noted.then(|| self.change_parking(slot, Parking::Newer(keys)))
     }
 
@@ -105,10 +105,10 @@ impl Queue {
         let most = self.per_partition(threshold("noted_blocks", 2, NOTED));
         let mut changes = Vec::new();
         for slot in self.agenda.parked.clone() {
-            let Some(bench) = self.bench(slot).filter(|it| !it.is_indexed_in_order()) else {
+            let Some(editor) = self.edit(slot).filter(|it| !it.is_indexed_in_order()) else {
                 continue;
             };
-            let (parked, notes) = (&mut bench.share.parked, &bench.share.notes);
+            let (parked, notes) = (&mut editor.share.parked, &editor.share.notes);
             let mut times = parked.index.take_earliest(&parked.offsets);
             let mut room = notes.earliest.len()..most;
             times.retain(|block, at| match notes.earliest.get(block) {

@@ -6,7 +6,7 @@ use pilgrimage_core::types::Capability;
 
 use super::budget::STATE_WEIGHT;
 use super::{Claim, ParkingBudget, Waiting};
-use crate::queue::state::partition::Share;
+use crate::queue::state::partition::SharePartition;
 use crate::queue::{Key, Queue, Slot};
 
 /// The most bytes that the parked messages of a queue take in its stored state, which must fit into one batch.
@@ -51,7 +51,7 @@ impl Parker {
     }
 
     /// Whether a message of this key is parked, by this read or an earlier one.
-    pub(crate) fn has_key(&self, share: &Share, key: Key) -> bool {
+    pub(crate) fn has_key(&self, share: &SharePartition, key: Key) -> bool {
         key.is_some() && (self.keys.contains(&key) || share.parked.index.first_of(key).is_some())
     }
 
@@ -86,13 +86,13 @@ impl Queue {
         !self.agenda.parked.is_empty()
     }
 
-    pub(super) fn shares_with_parked(&self) -> impl Iterator<Item = (Slot, &Share)> {
+    pub(super) fn shares_with_parked(&self) -> impl Iterator<Item = (Slot, &SharePartition)> {
         let slots = self.agenda.parked.iter();
         slots.filter_map(|slot| Some((*slot, self.share(*slot)?)))
     }
 
     pub(crate) fn update_claim(&mut self) {
-        let weight = |it: &Share| {
+        let weight = |it: &SharePartition| {
             let states = (STATE_WEIGHT - 1) * it.states.entries().len();
             it.parked.offsets.len() + states + it.notes.newer.len()
         };
@@ -106,7 +106,8 @@ impl Queue {
     /// As [`Claim::room`], while the stored state has room too.
     pub(super) fn parking_room(&self, in_place_of_tracked: bool) -> usize {
         let shares = self.shares_with_parked();
-        let bytes = |it: &Share| it.parked.offsets.stored_bytes() + it.states.stored_bytes();
+        let bytes =
+            |it: &SharePartition| it.parked.offsets.stored_bytes() + it.states.stored_bytes();
         let stored: usize = shares.map(|(_, share)| bytes(share)).sum();
         let claim = self.agenda.claim.as_ref().filter(|_| stored < STORED_BYTES);
         claim.map_or(0, |it| it.room(in_place_of_tracked))

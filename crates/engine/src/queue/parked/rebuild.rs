@@ -7,7 +7,7 @@ use super::offsets::block_range;
 use crate::queue::delivery::acquire::Choice;
 use crate::queue::delivery::reserve::PARTITIONS;
 use crate::queue::state::agenda::{Look, LookKind};
-use crate::queue::state::transition::Bench;
+use crate::queue::state::transition::PartitionEditor;
 use crate::queue::{Found, Outcome, Queue, Step};
 
 impl Queue {
@@ -25,13 +25,13 @@ impl Queue {
         });
         let slots = Vec::from_iter(shares.map(|(slot, _)| slot));
         let mut next = Vec::from_iter(slots.into_iter().filter_map(|slot| {
-            let (due, start) = self.bench(slot)?.next_to_index()?;
+            let (due, start) = self.edit(slot)?.next_to_index()?;
             Some((due, slot, start))
         }));
         next.sort_unstable();
         let looks = next.into_iter().take(PARTITIONS);
         let looks = looks.filter_map(|(_, slot, start)| {
-            self.bench(slot)?.share.live.indexing += 1;
+            self.edit(slot)?.share.live.indexing += 1;
             Some(Look {
                 slot,
                 offsets: start..u64::MAX,
@@ -42,7 +42,7 @@ impl Queue {
     }
 }
 
-impl Bench<'_> {
+impl PartitionEditor<'_> {
     /// Whether several parked messages can have one key, so that each must be indexed after the earlier ones.
     pub(super) fn is_indexed_in_order(&self) -> bool {
         self.settings.key_ordered && !self.latest_per_key

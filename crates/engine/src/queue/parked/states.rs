@@ -16,7 +16,7 @@ use crate::queue::bytes::packed;
 use crate::queue::delivery::acknowledge::Draft;
 use crate::queue::delivery::read::AT_ONCE;
 use crate::queue::state::partition::{Entry, Stage};
-use crate::queue::state::transition::Bench;
+use crate::queue::state::transition::PartitionEditor;
 use crate::queue::{Change, Parking, Queue, Ranges, Step};
 
 /// The most messages that one call parks.
@@ -79,14 +79,14 @@ impl Queue {
         let mut left = batch.min(self.parking_room(true) / STATE_WEIGHT);
         let mut changes = Vec::new();
         for slot in Vec::from_iter(self.slots()) {
-            let Some(bench) = self.bench(slot) else {
+            let Some(editor) = self.edit(slot) else {
                 continue;
             };
             let (mut draft, mut with_state) = (Draft::default(), Ranges::default());
-            for (message, form) in bench.parkable(left).into_iter().rev() {
+            for (message, form) in editor.parkable(left).into_iter().rev() {
                 // First, so that the fold does not let a later message of its key fall due.
-                let is_blocked = !bench.share.is_first_of_key(message.offset, message.key);
-                bench.share.parked.index.insert(message, is_blocked);
+                let is_blocked = !editor.share.is_first_of_key(message.offset, message.key);
+                editor.share.parked.index.insert(message, is_blocked);
                 match form {
                     Form::Offset => draft.extend([(slot, Step::Parked, message.offset)]),
                     Form::State => with_state.insert(message.offset..message.offset + 1),
@@ -112,7 +112,7 @@ enum Form {
     State,
 }
 
-impl Bench<'_> {
+impl PartitionEditor<'_> {
     /// Up to `most` tracked messages that can be parked together, from the last one.
     fn parkable(&self, most: usize) -> Vec<(Waiting, Form)> {
         let (mut parkable, mut lowest_of_key) = (Vec::new(), BTreeMap::new());

@@ -76,23 +76,23 @@ impl Queue {
         let batch = (max_batch() / slots.len().max(1)).max(threshold("unpark_run", 1, RUN));
         let (mut draft, mut tracked) = (Draft::default(), self.agenda.messages);
         for slot in slots {
-            let Some(bench) = self.bench(slot) else {
+            let Some(editor) = self.edit(slot) else {
                 continue;
             };
-            let ready = &mut bench.share.live.ready;
+            let ready = &mut editor.share.live.ready;
             let limit = match ready.take_new_round() || ready.is_empty() {
                 true => idle_limit,
                 false => limit,
             };
             let most = limit.saturating_sub(tracked).min(batch).div_ceil(run);
-            let index = &mut bench.share.parked.index;
+            let index = &mut editor.share.parked.index;
             for first in index.pick_due(until, most) {
                 let followers = index.of_key(first.key).take(run).skip(1);
                 let followers = followers.take_while(|it| it.due <= until);
                 for message in [first].into_iter().chain(followers) {
                     draft.extend([(slot, Step::Kept(message.due, message.key), message.offset)]);
                     tracked += 1;
-                    bench.agenda.turn_parked = Slot(slot.0, slot.1 + 1);
+                    editor.agenda.turn_parked = Slot(slot.0, slot.1 + 1);
                 }
             }
         }

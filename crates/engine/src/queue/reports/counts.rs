@@ -6,7 +6,7 @@ use std::ops::AddAssign;
 use pilgrimage_core::types::{Offset, Partition, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
-use crate::queue::state::partition::{Share, Stage};
+use crate::queue::state::partition::{SharePartition, Stage};
 use crate::queue::{Position, Queue, Ranges, Slot};
 
 /// Where a queue stands in one partition.
@@ -133,7 +133,7 @@ impl Queue {
 
 pub(crate) const FORGOTTEN_MS: u64 = 7 * 24 * 3_600_000;
 
-impl Share {
+impl SharePartition {
     /// `done`, `seen` and the counts, in a log that begins at `start`. The unseen messages among `passed`
     /// were looked at and are due later.
     fn count(&self, start: u64, passed: &Ranges, now: u64, wall: Timestamp) -> (u64, u64, Counts) {

@@ -3,15 +3,15 @@
 use pilgrimage_core::types::{Offset, Partition, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
-use crate::queue::bytes::SentFate;
-use crate::queue::state::partition::{Entry, Share, Stage};
+use crate::queue::bytes::SentStatus;
+use crate::queue::state::partition::{Entry, SharePartition, Stage};
 use crate::queue::state::transition;
 use crate::queue::{Outcome, Queue};
 
 /// The state of a message. The numbers are its deliveries so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "SentFate", into = "SentFate")]
-pub enum Fate {
+#[serde(from = "SentStatus", into = "SentStatus")]
+pub enum Status {
     /// No consumer has had it. Without a due time, its headers tell that.
     Undelivered(Option<Timestamp>),
     /// A consumer or a transaction has it.
@@ -29,71 +29,73 @@ pub enum Fate {
 }
 
 impl Queue {
-    /// The fates of these records of a topic. None if the queue does not consume the topic.
-    pub fn fates(
+    /// The statuses of these records of a topic. None if the queue does not consume the topic.
+    pub fn statuses(
         &self,
         topic: TopicId,
         records: &[(Partition, Offset)],
         now: u64,
         wall: Timestamp,
-    ) -> Option<Vec<Fate>> {
+    ) -> Option<Vec<Status>> {
         let followed = self.topics.values().find(|it| it.id == topic)?;
-        let fate = |(partition, offset): &(Partition, Offset)| {
+        let status = |(partition, offset): &(Partition, Offset)| {
             // The queue is about to follow a new partition.
             let Some(share) = followed.shares.get(partition.0 as usize) else {
-                return Fate::Undelivered(None);
+                return Status::Undelivered(None);
             };
             match share.entry(offset.0) {
-                Some(entry) => self.fate_of(entry, now, wall),
-                None => share.fate_without_entry(offset.0),
+                Some(entry) => self.status_of(entry, now, wall),
+                None => share.status_without_entry(offset.0),
             }
         };
-        Some(records.iter().map(fate).collect())
+        Some(records.iter().map(status).collect())
     }
 
-    fn fate_of(&self, entry: &Entry, now: u64, wall: Timestamp) -> Fate {
+    fn status_of(&self, entry: &Entry, now: u64, wall: Timestamp) -> Status {
         let deliveries = entry.attempt;
         match entry.stage {
-            Stage::Held => Fate::InFlight(deliveries),
-            Stage::Leased { until, .. } if now < until => Fate::InFlight(deliveries),
+            Stage::Held => Status::InFlight(deliveries),
+            Stage::Leased { until, .. } if now < until => Status::InFlight(deliveries),
             Stage::Kept { at } | Stage::Paused { at, .. } if deliveries == 0 => {
-                Fate::Undelivered(Some(at))
+                Status::Undelivered(Some(at))
             }
-            _ if deliveries == 0 => Fate::Undelivered(None),
+            _ if deliveries == 0 => Status::Undelivered(None),
             // Its last consumer may still acknowledge it.
-            _ if self.settings.max_deliveries <= deliveries => Fate::InFlight(deliveries),
-            Stage::Kept { at } => Fate::Retrying(deliveries, at.max(wall)),
+            _ if self.settings.max_deliveries <= deliveries => Status::InFlight(deliveries),
+            Stage::Kept { at } => Status::Retrying(deliveries, at.max(wall)),
             Stage::Leased { .. } | Stage::Released { .. } | Stage::Paused { .. } => {
                 let left = transition::due(entry, &self.settings, &self.agenda).saturating_sub(now);
-                Fate::Retrying(deliveries, Timestamp(wall.0.saturating_add_unsigned(left)))
+                Status::Retrying(deliveries, Timestamp(wall.0.saturating_add_unsigned(left)))
             }
         }
     }
 }
 
-impl Share {
-    pub(crate) fn fate_without_entry(&self, offset: u64) -> Fate {
+impl SharePartition {
+    pub(crate) fn status_without_entry(&self, offset: u64) -> Status {
         if self.cancelled.offsets.contains(offset) {
-            return Fate::Ended(Outcome::Cancelled);
+            return Status::Ended(Outcome::Cancelled);
         }
         if self.unseen.contains(offset) || self.parked.offsets.contains(offset) {
-            return Fate::Undelivered(None);
+            return Status::Undelivered(None);
         }
         if let Some(dying) = self.dying.get(&offset) {
-            return Fate::Dying(dying.attempt);
+            return Status::Dying(dying.attempt);
         }
         let Some(outcomes) = &self.outcomes else {
-            return Fate::Forgotten;
+            return Status::Forgotten;
         };
         match outcomes.get(offset) {
             // A cancellation that is forgotten looks like either.
-            None | Some(Outcome::Replaced) if offset < self.cancelled.known_from => Fate::Forgotten,
-            Some(outcome) => Fate::Ended(outcome),
-            None if offset < outcomes.known_from => Fate::Forgotten,
-            None if outcomes.exact_from.is_some_and(|from| from <= offset) => {
-                Fate::Ended(Outcome::Accepted)
+            None | Some(Outcome::Replaced) if offset < self.cancelled.known_from => {
+                Status::Forgotten
             }
-            None => Fate::AcceptedOrExcluded,
+            Some(outcome) => Status::Ended(outcome),
+            None if offset < outcomes.known_from => Status::Forgotten,
+            None if outcomes.exact_from.is_some_and(|from| from <= offset) => {
+                Status::Ended(Outcome::Accepted)
+            }
+            None => Status::AcceptedOrExcluded,
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::queue::state::agenda::LookKind;
 use crate::queue::state::partition::Stage;
-use crate::queue::state::transition::Bench;
+use crate::queue::state::transition::PartitionEditor;
 use crate::queue::{Queue, Slot};
 
 impl Queue {
@@ -13,13 +13,13 @@ impl Queue {
         let (mut messages, mut reasons) = (0, 0);
         let shares = Vec::from_iter(self.slots());
         for slot in &shares {
-            let bench = self.bench(*slot).unwrap();
-            bench.assert_places();
-            bench.assert_keys();
-            bench.assert_timers();
-            bench.assert_reservations();
-            messages += bench.share.open.len() + bench.share.dying.len();
-            let dying = bench.share.dying.values();
+            let editor = self.edit(*slot).unwrap();
+            editor.assert_places();
+            editor.assert_keys();
+            editor.assert_timers();
+            editor.assert_reservations();
+            messages += editor.share.open.len() + editor.share.dying.len();
+            let dying = editor.share.dying.values();
             reasons += dying.map(|it| it.cause.len()).sum::<usize>();
         }
         assert_eq!(self.agenda.messages, messages);
@@ -32,7 +32,7 @@ impl Queue {
     }
 }
 
-impl Bench<'_> {
+impl PartitionEditor<'_> {
     /// A message is in one place.
     fn assert_places(&self) {
         let share = &*self.share;

@@ -20,7 +20,7 @@ use crate::queue::{Cause, Key, Ranges, Step};
 /// A message is in one place: `unseen`, `parked`, `open`, `dying`; or it is finished, which needs no memory.
 /// All below the lowest of the four is done.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Share {
+pub(crate) struct SharePartition {
     /// That of the queue when this partition began, or began anew.
     #[serde(rename = "g")]
     pub(crate) generation: u64,
@@ -212,7 +212,7 @@ pub(crate) struct Dying {
     pub(crate) generation: u64,
 }
 
-impl Share {
+impl SharePartition {
     pub(crate) fn new(generation: u64, from: u64) -> Self {
         Self {
             generation,

@@ -12,8 +12,8 @@ use crate::queue::endings::outcomes::Outcomes;
 use crate::queue::parked::Notes;
 use crate::queue::state::agenda::{Agenda, Look};
 use crate::queue::state::change::Moves;
-use crate::queue::state::partition::Share;
-use crate::queue::state::transition::Bench;
+use crate::queue::state::partition::SharePartition;
+use crate::queue::state::transition::PartitionEditor;
 use crate::queue::{
     Cause, Change, Exits, Outcome, Position, Prepared, Refusal, Settings, Slot, Step,
 };
@@ -65,7 +65,7 @@ pub struct Queue {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Followed {
     pub(crate) id: TopicId,
-    pub(crate) shares: Vec<Share>,
+    pub(crate) shares: Vec<SharePartition>,
 }
 
 impl Queue {
@@ -106,7 +106,7 @@ impl Queue {
     /// A copy of what is stored: the queue as another coordinator loads it, before it [resumes](Self::resume).
     pub fn stored(&self) -> Self {
         let topics = self.topics.iter().map(|(number, Followed { id, shares })| {
-            let shares = shares.iter().map(Share::stored).collect();
+            let shares = shares.iter().map(SharePartition::stored).collect();
             (*number, Followed { id: *id, shares })
         });
         Self {
@@ -198,10 +198,10 @@ impl Queue {
     /// found the end, it may have anything.
     pub fn grown(&mut self, topic: TopicId, partition: Partition, end: Offset) {
         if let Some(slot) = self.slot(topic, partition)
-            && let Some(mut bench) = self.bench(slot)
+            && let Some(mut editor) = self.edit(slot)
         {
-            bench.share.live.end = bench.share.live.end.max(Some(end.0));
-            bench.settle();
+            editor.share.live.end = editor.share.live.end.max(Some(end.0));
+            editor.settle();
         }
     }
 
@@ -256,8 +256,8 @@ impl Queue {
             Change::Prepared(id, prepared) => return self.hold(*id, prepared, now),
             Change::Settled(id, happened) => return self.let_go(*id, *happened, now),
             Change::Parking(slot, change) => {
-                if let Some(mut bench) = self.bench(*slot) {
-                    bench.apply_parking(change);
+                if let Some(mut editor) = self.edit(*slot) {
+                    editor.apply_parking(change);
                 }
                 return;
             }
@@ -285,7 +285,7 @@ impl Queue {
                         }
                         let passed = share.unfinished(0..position.offset.0);
                         self.agenda.exits.count(Outcome::Skipped, passed);
-                        let mut anew = Share::new(generation, position.offset.0);
+                        let mut anew = SharePartition::new(generation, position.offset.0);
                         anew.live.end = share.live.end;
                         anew.outcomes = share.outcomes_after_reset(position.offset.0);
                         (anew.dead, anew.expired) = (share.dead, share.expired);
@@ -320,28 +320,28 @@ impl Queue {
         let cancellations = self.per_partition(bounds::ends());
         let partitions = self.partitions();
         for (slot, steps) in moves {
-            let Some(mut bench) = self.bench(*slot) else {
+            let Some(mut editor) = self.edit(*slot) else {
                 continue;
             };
             for (step, offsets) in steps {
                 for range in offsets.iter() {
-                    bench.take(step, range.clone(), now);
+                    editor.apply_step(step, range.clone(), now);
                 }
             }
-            bench.share.forget_ends(ends);
+            editor.share.forget_ends(ends);
             // With `latest_per_key`, only this tells a scan that an unseen record is cancelled.
-            let needed = match bench.latest_per_key {
-                true => bench.share.first_unseen(),
+            let needed = match editor.latest_per_key {
+                true => editor.share.first_unseen(),
                 false => u64::MAX,
             };
-            bench.share.cancelled.limit(cancellations, needed);
-            if let Some(outcomes) = &mut bench.share.outcomes {
+            editor.share.cancelled.limit(cancellations, needed);
+            if let Some(outcomes) = &mut editor.share.outcomes {
                 outcomes.limit(partitions);
             }
-            if bench.share.parked.is_empty() {
-                bench.share.notes = Notes::default();
+            if editor.share.parked.is_empty() {
+                editor.share.notes = Notes::default();
             }
-            bench.settle();
+            editor.settle();
         }
         if let Some(claim) = &mut self.agenda.claim {
             claim.track(self.agenda.messages);
@@ -449,9 +449,9 @@ impl Queue {
         }
         while let Some((_, slot, offset)) = pop_if(&mut self.agenda.leases, |it| it.0 <= now) {
             self.agenda.lapsed.insert((slot, offset));
-            if let Some(mut bench) = self.bench(slot) {
-                bench.share.live.leased -= 1;
-                bench.settle();
+            if let Some(mut editor) = self.edit(slot) {
+                editor.share.live.leased -= 1;
+                editor.settle();
             }
         }
         while let Some((_, slot)) = pop_if(&mut self.agenda.left_alone, |it| it.0 <= now) {
@@ -464,23 +464,23 @@ impl Queue {
             self.wake(slot, offset);
         }
         while let Some((_, slot, start, end)) = pop_if(&mut self.agenda.passed, |it| it.0 <= wall) {
-            if let Some(mut bench) = self.bench(slot) {
-                bench.share.free_unseen(start..end);
-                bench.settle();
+            if let Some(mut editor) = self.edit(slot) {
+                editor.share.free_unseen(start..end);
+                editor.settle();
             }
         }
     }
 
     pub(crate) fn settle(&mut self, slot: Slot) {
-        if let Some(mut bench) = self.bench(slot) {
-            bench.settle();
+        if let Some(mut editor) = self.edit(slot) {
+            editor.settle();
         }
     }
 
     fn wake(&mut self, slot: Slot, offset: u64) {
-        if let Some(mut bench) = self.bench(slot) {
-            bench.wake(offset);
-            bench.settle();
+        if let Some(mut editor) = self.edit(slot) {
+            editor.wake(offset);
+            editor.settle();
         }
     }
 
@@ -496,12 +496,12 @@ impl Queue {
         })
     }
 
-    pub(crate) fn share(&self, slot: Slot) -> Option<&Share> {
+    pub(crate) fn share(&self, slot: Slot) -> Option<&SharePartition> {
         self.topics.get(&slot.0)?.shares.get(slot.1 as usize)
     }
 
-    pub(crate) fn bench(&mut self, slot: Slot) -> Option<Bench<'_>> {
-        Some(Bench {
+    pub(crate) fn edit(&mut self, slot: Slot) -> Option<PartitionEditor<'_>> {
+        Some(PartitionEditor {
             slot,
             share: share(&mut self.topics, slot)?,
             agenda: &mut self.agenda,
@@ -510,9 +510,9 @@ impl Queue {
         })
     }
 
-    pub(crate) fn reserved_bench(&mut self, look: &Look) -> Bench<'_> {
-        match self.bench(look.slot) {
-            Some(bench) => bench,
+    pub(crate) fn edit_reserved(&mut self, look: &Look) -> PartitionEditor<'_> {
+        match self.edit(look.slot) {
+            Some(editor) => editor,
             None => unreachable!("reservations end when a topic is removed"),
         }
     }
@@ -531,15 +531,15 @@ impl Queue {
         for (partition, start) in (first as u32..).zip(starts) {
             let cancelled = detached.remove(&partition).unwrap_or_default();
             let start = start.0.max(cancelled.known_from);
-            let mut share = Share::new(self.generation, start);
+            let mut share = SharePartition::new(self.generation, start);
             let outcomes = Outcomes::starting_at(start, self.stores_reasons);
             share.outcomes = self.keeps_outcomes.then_some(outcomes);
             share.restore(cancelled, self.latest_per_key);
             topic.shares.push(share);
         }
         for partition in first..first + starts.len() {
-            if let Some(mut bench) = self.bench(Slot(number, partition as u32)) {
-                bench.arrange();
+            if let Some(mut editor) = self.edit(Slot(number, partition as u32)) {
+                editor.arrange();
             }
         }
         self.forget_ends();
@@ -574,8 +574,8 @@ impl Queue {
             ..Agenda::default()
         };
         for slot in self.slots().collect::<Vec<Slot>>() {
-            if let Some(mut bench) = self.bench(slot) {
-                bench.arrange();
+            if let Some(mut editor) = self.edit(slot) {
+                editor.arrange();
             }
         }
         self.update_claim();
@@ -587,6 +587,6 @@ pub(crate) fn pop_if<T: Ord>(timers: &mut BTreeSet<T>, is_due: impl Fn(&T) -> bo
     is_due(timers.first()?).then(|| timers.pop_first())?
 }
 
-fn share(topics: &mut BTreeMap<u32, Followed>, slot: Slot) -> Option<&mut Share> {
+fn share(topics: &mut BTreeMap<u32, Followed>, slot: Slot) -> Option<&mut SharePartition> {
     topics.get_mut(&slot.0)?.shares.get_mut(slot.1 as usize)
 }

@@ -50,9 +50,9 @@ impl Queue {
         }
         self.arrange();
         for slot in self.agenda.parked.clone() {
-            if let Some(mut bench) = self.bench(slot) {
-                bench.index_states();
-                bench.settle();
+            if let Some(mut editor) = self.edit(slot) {
+                editor.index_states();
+                editor.settle();
             }
         }
         self.agenda.checkpoint = Checkpoint {
@@ -103,9 +103,12 @@ impl Queue {
     /// Shortens the stored wait of a message if that is over, or if its lock has run for `least` milliseconds. Returns
     /// the step whose fold does the same.
     fn shorten(&mut self, slot: Slot, offset: u64, least: u64, wall: Timestamp) -> Option<Step> {
-        let bench = self.bench(slot)?;
-        let (now, due) = (bench.agenda.now, bench.due(bench.share.open.get(&offset)?));
-        let stage = &mut bench.share.open.get_mut(&offset)?.stage;
+        let editor = self.edit(slot)?;
+        let (now, due) = (
+            editor.agenda.now,
+            editor.due(editor.share.open.get(&offset)?),
+        );
+        let stage = &mut editor.share.open.get_mut(&offset)?.stage;
         match stage {
             Stage::Leased { lock_ms, until, .. } if *lock_ms != 0 => {
                 let left = until.saturating_sub(now);

@@ -4,21 +4,21 @@ use std::ops::Range;
 
 use crate::queue::delivery::read::AT_ONCE;
 use crate::queue::state::agenda::{Agenda, Look, LookKind};
-use crate::queue::state::partition::{Dying, Entry, Live, Share, Stage};
+use crate::queue::state::partition::{Dying, Entry, Live, SharePartition, Stage};
 use crate::queue::{Cause, Key, Outcome, Settings, Slot, Step};
 
 /// A partition, with all that has to change when a message of it does.
-pub(crate) struct Bench<'a> {
+pub(crate) struct PartitionEditor<'a> {
     pub(crate) slot: Slot,
-    pub(crate) share: &'a mut Share,
+    pub(crate) share: &'a mut SharePartition,
     pub(crate) agenda: &'a mut Agenda,
     pub(crate) settings: &'a Settings,
     pub(crate) latest_per_key: bool,
 }
 
-impl Bench<'_> {
+impl PartitionEditor<'_> {
     /// The fold of one step. What does not fit the state is passed over.
-    pub(crate) fn take(&mut self, step: &Step, offsets: Range<u64>, now: u64) {
+    pub(crate) fn apply_step(&mut self, step: &Step, offsets: Range<u64>, now: u64) {
         // Whatever happens to a message that is parked with its state happens to the tracked message.
         let restored = self.restore(offsets.clone());
         match *step {
@@ -389,7 +389,7 @@ impl Bench<'_> {
     }
 }
 
-/// See [`Bench::due`].
+/// See [`PartitionEditor::due`].
 pub(crate) fn due(entry: &Entry, settings: &Settings, agenda: &Agenda) -> u64 {
     let from = match entry.stage {
         // Its lock expired under an earlier coordinator, and it may have been visible there.

@@ -6,7 +6,6 @@ mod budget;
 mod cancelling;
 mod due;
 mod exits;
-mod fates;
 mod filtered;
 mod filtered_keys;
 mod gaps;
@@ -22,6 +21,7 @@ mod replay;
 mod router;
 mod runs;
 mod sim;
+mod statuses;
 mod takeover;
 mod thresholds;
 

@@ -25,7 +25,7 @@ use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicId, TopicName};
 use pilgrimage_engine::group::{Group, REDRIVE, is_kafka_group};
-use pilgrimage_engine::queue::{Fate, Outcome};
+use pilgrimage_engine::queue::{Outcome, Status};
 use pilgrimage_node::coordinator::Held;
 use pilgrimage_node::node::Topic;
 
@@ -94,7 +94,7 @@ question!(
         });
         let queues = desk.queues().filter_map(|(name, queue)| {
             let progress = QueueProgress {
-                fates: queue.fates(asked.0, &asked.1, desk.now, desk.wall)?,
+                statuses: queue.statuses(asked.0, &asked.1, desk.now, desk.wall)?,
                 key_ordered: queue.settings().key_ordered,
                 latest_per_key: queue.is_latest_per_key(),
                 dead_letter: queue.settings().dead_letter.clone(),
@@ -261,7 +261,7 @@ impl Consumers {
             let letters = queue.dead_letter.as_ref()?;
             let may_read = name.subscription().is_some()
                 || may(Operation::Read, Resource::Topic(letters.clone()));
-            may_read.then_some((name, letters, &queue.fates[surplus..]))
+            may_read.then_some((name, letters, &queue.statuses[surplus..]))
         });
         let with_letters = with_letters.collect();
         self.add_letters(&mut traced, (&request.topic, &key), with_letters)
@@ -305,22 +305,22 @@ impl Consumers {
         Ok(records)
     }
 
-    /// Adds what the letters of dead records say. Each queue comes with its dead-letter topic and the records' fates.
+    /// Adds what the letters of dead records say. Each queue comes with its dead-letter topic and the records' statuses.
     async fn add_letters(
         &self,
         traced: &mut Traced,
         source: (&TopicName, &Bytes),
-        queues: Vec<(&GroupName, &TopicName, &[Fate])>,
+        queues: Vec<(&GroupName, &TopicName, &[Status])>,
     ) {
         let origins = traced.records.iter();
         let origins =
             Vec::from_iter(origins.map(|it| (it.partition, it.stored.offset, it.stored.timestamp)));
         let mut searches = Vec::new();
-        for (name, topic, fates) in queues {
+        for (name, topic, statuses) in queues {
             let dead = origins
                 .iter()
-                .zip(fates)
-                .filter(|(_, fate)| **fate == Fate::Ended(Outcome::Dead));
+                .zip(statuses)
+                .filter(|(_, status)| **status == Status::Ended(Outcome::Dead));
             let dead = Vec::from_iter(dead.map(|(origin, _)| *origin));
             if !dead.is_empty() {
                 searches.push(async move {

@@ -6,7 +6,7 @@ use super::KeyRecord;
 use pilgrimage_api::v1::{ConsumerKind, ConsumerTrace, MessageState};
 use pilgrimage_core::record::{RedrivenCopy, due};
 use pilgrimage_core::types::{GroupName, Offset, Timestamp, TopicId, TopicName};
-use pilgrimage_engine::queue::{Fate, Outcome};
+use pilgrimage_engine::queue::{Outcome, Status};
 
 /// What a coordinator knows of one consumer. The lists have an item for each record.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -20,7 +20,8 @@ pub(crate) enum Progress {
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct QueueProgress {
-    pub(super) fates: Vec<Fate>,
+    #[serde(rename = "fates")]
+    pub(super) statuses: Vec<Status>,
     pub(super) key_ordered: bool,
     pub(super) latest_per_key: bool,
     pub(super) dead_letter: Option<TopicName>,
@@ -106,53 +107,55 @@ impl QueueProgress {
         now: Timestamp,
     ) {
         use MessageState as State;
-        let (record, fate) = (&records[index], self.fates[index]);
+        let (record, status) = (&records[index], self.statuses[index]);
         let stored = &record.stored;
         let replaces =
             |newer: &KeyRecord| newer.partition == record.partition && !newer.is_redriven;
         let is_replaced = self.latest_per_key && records[index + 1..].iter().any(replaces);
         let is_tombstone = self.latest_per_key && stored.record.value.is_none();
-        match fate {
-            Fate::Undelivered(_)
-            | Fate::Ended(Outcome::Replaced | Outcome::Excluded)
-            | Fate::AcceptedOrExcluded
+        match status {
+            Status::Undelivered(_)
+            | Status::Ended(Outcome::Replaced | Outcome::Excluded)
+            | Status::AcceptedOrExcluded
                 if is_tombstone =>
             {
                 let why = "a tombstone cancels the message of its key, and is not delivered";
                 trace.set(State::Excluded, Some(why));
             }
             // The queue reads the newer record before it delivers anything (PROTOCOL Q11).
-            Fate::Undelivered(_) | Fate::Retrying(..) if is_replaced => {
+            Status::Undelivered(_) | Status::Retrying(..) if is_replaced => {
                 trace.state = State::Replaced
             }
-            Fate::Undelivered(known) => {
+            Status::Undelivered(known) => {
                 let headers = stored.record.headers.iter();
                 let times = headers.filter_map(|(name, value)| due(name, value, stored.timestamp));
                 trace.due = known.or(times.max()).filter(|at| now < *at).map(|at| at.0);
                 trace.state = trace.due.map_or(State::NotReached, |_| State::Delayed);
             }
-            Fate::InFlight(count) => {
+            Status::InFlight(count) => {
                 (trace.state, trace.deliveries) = (State::InFlight, Some(count))
             }
-            Fate::Retrying(count, at) => {
+            Status::Retrying(count, at) => {
                 (trace.state, trace.deliveries, trace.due) =
                     (State::Retrying, Some(count), Some(at.0));
             }
-            Fate::Dying(count) => {
+            Status::Dying(count) => {
                 trace.set(State::Dead, Some("its dead letter is not stored yet"));
                 trace.deliveries = Some(count);
             }
-            Fate::Ended(Outcome::Cancelled) => trace.state = State::Cancelled,
-            Fate::Ended(Outcome::Accepted) | Fate::AcceptedOrExcluded => trace.state = State::Done,
-            Fate::Ended(Outcome::Excluded) => trace.state = State::Excluded,
-            Fate::Ended(Outcome::Dead) => trace.state = State::Dead,
-            Fate::Ended(Outcome::Expired) => trace.state = State::Expired,
-            Fate::Ended(Outcome::Replaced) => trace.state = State::Replaced,
-            Fate::Ended(Outcome::Skipped) => {
+            Status::Ended(Outcome::Cancelled) => trace.state = State::Cancelled,
+            Status::Ended(Outcome::Accepted) | Status::AcceptedOrExcluded => {
+                trace.state = State::Done
+            }
+            Status::Ended(Outcome::Excluded) => trace.state = State::Excluded,
+            Status::Ended(Outcome::Dead) => trace.state = State::Dead,
+            Status::Ended(Outcome::Expired) => trace.state = State::Expired,
+            Status::Ended(Outcome::Replaced) => trace.state = State::Replaced,
+            Status::Ended(Outcome::Skipped) => {
                 let why = "the consumer started after it, or a reset passed over it";
                 trace.set(State::Skipped, Some(why));
             }
-            Fate::Forgotten => {
+            Status::Forgotten => {
                 let why = "it is finished, but too long ago to tell how";
                 trace.set(State::Unknown, Some(why));
             }

@@ -587,7 +587,7 @@ impl History {
     pub(super) fn check_outcomes(&self, queue: &Queue, now: u64, wall: Timestamp) -> Checked {
         for (place, message) in &self.messages {
             let position = (Partition(place.0), Offset(place.1));
-            let Fate::Ended(outcome) = queue.fates(TOPIC, &[position], now, wall).unwrap()[0]
+            let Status::Ended(outcome) = queue.statuses(TOPIC, &[position], now, wall).unwrap()[0]
             else {
                 continue;
             };

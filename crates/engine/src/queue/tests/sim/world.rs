@@ -320,9 +320,9 @@ impl World {
                 .looks
                 .clone()
             {
-                let mut bench = self.queue.bench(look.slot).unwrap();
-                bench.share.live.free.insert(look.offsets);
-                bench.settle();
+                let mut editor = self.queue.edit(look.slot).unwrap();
+                editor.share.live.free.insert(look.offsets);
+                editor.settle();
             }
         }
         let mut found = Vec::new();
@@ -524,8 +524,8 @@ impl World {
         }
         if self.is(Mutant::NoEnds) {
             for queue in [&mut self.queue, &mut self.written, &mut self.committed] {
-                if let Some(bench) = queue.bench(token.slot) {
-                    bench.share.ends.clear();
+                if let Some(editor) = queue.edit(token.slot) {
+                    editor.share.ends.clear();
                 }
             }
         }

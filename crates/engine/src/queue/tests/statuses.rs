@@ -1,8 +1,8 @@
 //! What a queue tells of single messages.
 
 use super::*;
-use Fate::{AcceptedOrExcluded, Dying, Ended, Forgotten, InFlight, Retrying, Undelivered};
 use Outcome::{Accepted, Cancelled, Dead, Excluded, Expired, Replaced, Skipped};
+use Status::{AcceptedOrExcluded, Dying, Ended, Forgotten, InFlight, Retrying, Undelivered};
 
 fn remembering(mut bed: Bed, latest_per_key: bool) -> Bed {
     bed.queue = bed
@@ -21,9 +21,9 @@ fn at(offset: u64) -> Position {
     }
 }
 
-fn fates(bed: &Bed) -> Vec<Fate> {
+fn statuses(bed: &Bed) -> Vec<Status> {
     let all = Vec::from_iter((0..bed.logs[0].end).map(|it| (P0, Offset(it))));
-    bed.queue.fates(TOPIC, &all, bed.now, bed.wall).unwrap()
+    bed.queue.statuses(TOPIC, &all, bed.now, bed.wall).unwrap()
 }
 
 fn reset(bed: &mut Bed, offset: u64) {
@@ -52,7 +52,7 @@ fn each_end_of_a_message_outlasts_a_failover_and_a_reset_that_leaves_it_behind()
     let retry = Retrying(1, Timestamp(NOON.0 + 1_000));
     let (expired, skipped, new) = (Ended(Expired), Ended(Skipped), Undelivered(None));
     assert_eq!(
-        fates(&bed),
+        statuses(&bed),
         [
             Ended(Accepted),
             Dying(1),
@@ -67,7 +67,7 @@ fn each_end_of_a_message_outlasts_a_failover_and_a_reset_that_leaves_it_behind()
     bury(&mut bed);
     bed.fail_over();
     assert_eq!(
-        fates(&bed),
+        statuses(&bed),
         [
             Ended(Accepted),
             Ended(Dead),
@@ -80,7 +80,7 @@ fn each_end_of_a_message_outlasts_a_failover_and_a_reset_that_leaves_it_behind()
     );
     reset(&mut bed, 1);
     assert_eq!(
-        fates(&bed),
+        statuses(&bed),
         [Ended(Accepted), new, new, new, new, Ended(Cancelled), new]
     );
 }
@@ -115,7 +115,7 @@ fn a_message_that_is_replaced_in_flight_counts_as_accepted_only_if_its_consumer_
         delayed,
         delayed,
     ];
-    assert_eq!(fates(&bed), expected);
+    assert_eq!(statuses(&bed), expected);
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn a_message_whose_end_is_not_remembered_never_counts_as_accepted() {
     bed.say(first, Action::Accept).unwrap();
     assert!(bed.queue.keep_outcomes(LEVEL) && !bed.queue.keep_outcomes(LEVEL));
     bed.shadow = bed.queue.stored();
-    assert_eq!(fates(&bed)[..2], [Forgotten, Undelivered(None)]);
+    assert_eq!(statuses(&bed)[..2], [Forgotten, Undelivered(None)]);
     assert_eq!(bed.queue.outcome_bytes(), 0);
     // Every other message dies, which makes two ranges too many.
     let step = |offset: u64| match offset % 2 {
@@ -144,7 +144,7 @@ fn a_message_whose_end_is_not_remembered_never_counts_as_accepted() {
             .apply(&Change::Moved(vec![(Slot(0, 0), steps.collect())]), 0);
     }
     assert_eq!(
-        fates(&bed)[1..6],
+        statuses(&bed)[1..6],
         [
             Forgotten,
             Forgotten,
@@ -167,9 +167,9 @@ fn a_checkpoint_after_more_partitions_forgets_the_same_outcomes_as_its_fold() {
     let changes = bed.queue.follow(&shapes(TOPIC, 2), &[], bed.now);
     bed.write(changes);
     bed.fail_over();
-    assert_eq!(fates(&bed)[0], Ended(Expired));
+    assert_eq!(statuses(&bed)[0], Ended(Expired));
     bed.run_for(1_500);
-    assert_eq!(fates(&bed), [Forgotten, InFlight(1), Ended(Expired)]);
+    assert_eq!(statuses(&bed), [Forgotten, InFlight(1), Ended(Expired)]);
 }
 
 #[test]
@@ -191,11 +191,14 @@ fn only_a_message_that_cannot_have_been_excluded_counts_as_accepted() {
     assert_eq!(exclude_and_accept(&mut bed), json!({"ended": "excluded"}));
     bed.fail_over();
     let (unsure, sure) = ([AcceptedOrExcluded; 2], [Ended(Excluded), Ended(Accepted)]);
-    assert_eq!(fates(&bed)[..4], [unsure, sure].concat());
+    assert_eq!(statuses(&bed)[..4], [unsure, sure].concat());
     for _ in 2..150 {
         exclude_and_accept(&mut bed);
     }
-    assert_eq!([&fates(&bed)[2..4], &fates(&bed)[298..]], [unsure, sure]);
+    assert_eq!(
+        [&statuses(&bed)[2..4], &statuses(&bed)[298..]],
+        [unsure, sure]
+    );
     let for_level_6 = json!([AcceptedOrExcluded, Ended(Cancelled)]);
     assert_eq!(for_level_6, json!(["Accepted", "Cancelled"]));
 }
