@@ -45,3 +45,36 @@ impl PartialEq for Gauge {
         Arc::ptr_eq(&self.used, &other.used)
     }
 }
+
+/// What one owner has charged to a gauge, until this is dropped.
+#[derive(Debug)]
+pub struct Charge {
+    gauge: Gauge,
+    bytes: usize,
+}
+
+impl Charge {
+    /// Charges `bytes`, whether or not there is room.
+    pub fn new(gauge: &Gauge, bytes: usize) -> Self {
+        gauge.exchange(0, bytes);
+        let gauge = gauge.clone();
+        Self { gauge, bytes }
+    }
+
+    /// Changes the amount.
+    pub fn set(&mut self, bytes: usize) {
+        self.gauge.exchange(self.bytes, bytes);
+        self.bytes = bytes;
+    }
+
+    /// The gauge that it charges.
+    pub fn gauge(&self) -> &Gauge {
+        &self.gauge
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}

@@ -15,7 +15,7 @@ pub mod objects;
 mod share;
 
 pub use account::{Account, Meter, Part, PartUsage, Unit};
-pub use gauge::Gauge;
+pub use gauge::{Charge, Gauge};
 pub use ledger::Holder;
 pub use share::{Budget, Exhausted, Share};
 

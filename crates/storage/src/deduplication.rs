@@ -26,6 +26,7 @@ type StateId = (LogId, u64);
 #[derive(Debug)]
 pub struct DeduplicationMemory {
     gauge: Gauge,
+    transactions: Gauge,
     pages: KeyPages,
     next_number: AtomicU64,
     counts: Mutex<Counts>,
@@ -56,6 +57,7 @@ impl DeduplicationMemory {
     pub fn new(bytes: usize, disk: Arc<dyn Disk>, dir: &Path) -> Arc<Self> {
         Arc::new(Self {
             gauge: Gauge::new(bytes),
+            transactions: Gauge::new(bytes),
             pages: KeyPages::new(disk, dir.join("idempotency-keys.tmp")),
             next_number: AtomicU64::new(0),
             counts: Mutex::default(),
@@ -69,6 +71,11 @@ impl DeduplicationMemory {
     /// Its part of the node's account.
     pub fn gauge(&self) -> &Gauge {
         &self.gauge
+    }
+
+    /// What ended transactions alone take of it, including those of coordinators that are still loading.
+    pub fn transactions(&self) -> &Gauge {
+        &self.transactions
     }
 
     /// Sets the time by which entries count as recent.

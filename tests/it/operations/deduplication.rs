@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use crate::support::caller::{Caller, Reply};
 use crate::support::{Node, command, wait_until};
 
-async fn start(dir: &Path) -> (Node, Caller) {
+async fn start(dir: &Path, bytes: usize) -> (Node, Caller) {
     let mut start = command(dir);
     start.args(["start", "--memory-limit", "256MiB"]);
-    start.env("TEST_TUNING", "deduplication_bytes=60000");
+    start.env("TEST_TUNING", format!("deduplication_bytes={bytes}"));
     let node = Node::start_as(start, &dir.join("data"), "127.0.0.1:0").await;
     let http = Caller::anonymous(&node);
     (node, http)
@@ -36,7 +36,7 @@ async fn is_reported(http: &Caller, kind: &str) -> bool {
 #[tokio::test]
 async fn the_oldest_keys_of_all_topics_go_first() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut node, http) = start(dir.path()).await;
+    let (mut node, http) = start(dir.path(), 60_000).await;
     let (idle, busy) = ("/v1/topics/idle/records", "/v1/topics/busy/records");
     let one = json!([{"value": 1}]);
     let all = Value::from_iter((0..4).map(|partition| json!({"partition": partition, "value": 1})));
@@ -59,14 +59,14 @@ async fn the_oldest_keys_of_all_topics_go_first() {
         "each log keeps a few"
     );
     node.kill();
-    let (_node, http) = start(dir.path()).await;
+    let (_node, http) = start(dir.path(), 60_000).await;
     assert!(is_replayed(&http, busy, &all, 500).await);
 }
 
 #[tokio::test]
 async fn the_oldest_keys_of_transactions_go_first() {
     let dir = tempfile::tempdir().unwrap();
-    let (_node, http) = start(dir.path()).await;
+    let (_node, http) = start(dir.path(), 16_000).await;
     http.topic("t", &[]).await;
     let (path, body) = (
         "/v1/transactions",

@@ -24,7 +24,8 @@ mod seamless;
 mod tests;
 mod trace;
 mod transaction_tag;
-mod varint;
+#[doc(hidden)]
+pub mod varint;
 
 pub use batch::Unpacked;
 pub use batch::{Assignment, Batch, BatchError, assign, split_batches};

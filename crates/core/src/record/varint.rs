@@ -1,7 +1,7 @@
 //! LEB128 variable-length integers, zigzag for signed ones.
 
 #[inline]
-pub(super) fn put(to: &mut Vec<u8>, mut value: u64) {
+pub fn put(to: &mut Vec<u8>, mut value: u64) {
     while 0x80 <= value {
         to.push((value & 0x7f) as u8 | 0x80);
         value >>= 7;
@@ -10,13 +10,13 @@ pub(super) fn put(to: &mut Vec<u8>, mut value: u64) {
 }
 
 #[inline]
-pub(super) fn put_signed(to: &mut Vec<u8>, value: i64) {
+pub fn put_signed(to: &mut Vec<u8>, value: i64) {
     put(to, ((value << 1) ^ (value >> 63)) as u64);
 }
 
 /// Takes one integer off the front of `from`. `None`: cut short, or longer than 64 bits.
 #[inline]
-pub(super) fn take(from: &mut &[u8]) -> Option<u64> {
+pub fn take(from: &mut &[u8]) -> Option<u64> {
     if let [byte @ ..0x80, rest @ ..] = *from {
         *from = rest;
         return Some((*byte).into());
@@ -38,7 +38,7 @@ pub(super) fn take(from: &mut &[u8]) -> Option<u64> {
 }
 
 #[inline]
-pub(super) fn take_signed(from: &mut &[u8]) -> Option<i64> {
+pub fn take_signed(from: &mut &[u8]) -> Option<i64> {
     let raw = take(from)?;
     Some((raw >> 1) as i64 ^ -((raw & 1) as i64))
 }

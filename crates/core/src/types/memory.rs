@@ -41,8 +41,8 @@ pub mod cost {
     pub const IDEMPOTENCY_KEY: usize = 20;
     /// A producer with its last batches, in one partition.
     pub const PRODUCER: usize = 900;
-    /// A transaction that has ended, without the positions of its records.
-    pub const TRANSACTION: usize = 700;
+    /// A transaction that has ended, without its encoded fields.
+    pub const TRANSACTION: usize = 104;
 
     /// An entry of the catalog with so many bytes, on every node. Snapshots and parsed forms are further copies.
     pub const fn entry(bytes: usize) -> usize {

@@ -68,7 +68,12 @@ impl Coordinators {
             node: node.clone(),
             objects,
             hosted,
-            table: coordinator::Table::start_with(storage, masters, node.tasks()),
+            table: coordinator::Table::start_with(
+                storage,
+                masters,
+                node.deduplication().cloned(),
+                node.tasks(),
+            ),
             account,
             parking,
         }

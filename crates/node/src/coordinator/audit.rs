@@ -7,6 +7,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::ended::Ended;
 use super::fold::Fold;
 use super::task::READ_BYTES;
 use crate::partition::PartitionHandle;
@@ -34,12 +35,15 @@ pub(super) type Folded = (Fold, Offset);
 
 pub(super) struct Audit {
     due: Instant,
+    /// A memory limit has no room for a second copy of the ended transactions.
+    skips_ended: bool,
     folding: Option<BoxFuture<'static, Option<Folded>>>,
 }
 
 impl Audit {
-    pub(super) fn begin() -> Self {
+    pub(super) fn begin(fold: &Fold) -> Self {
         Self {
+            skips_ended: fold.kept.ended.is_limited(),
             due: Instant::now() + FIRST,
             folding: None,
         }
@@ -53,7 +57,7 @@ impl Audit {
         }
         let folding = self
             .folding
-            .get_or_insert_with(|| fold(log.clone()).boxed());
+            .get_or_insert_with(|| fold(log.clone(), self.skips_ended).boxed());
         let folded = folding.await;
         let rest = (REST_FACTOR * self.due.elapsed()).min(LONGEST_REST);
         (self.folding, self.due) = (None, Instant::now() + rest.max(EVERY));
@@ -61,7 +65,7 @@ impl Audit {
     }
 }
 
-async fn fold(log: PartitionHandle) -> Option<Folded> {
+async fn fold(log: PartitionHandle, skips_ended: bool) -> Option<Folded> {
     // Each fold is a second copy of a coordinator's state, and after a start all are due together.
     static FOLDS: Semaphore = Semaphore::const_new(2);
     let _permit = FOLDS.acquire().await.ok()?;
@@ -72,6 +76,10 @@ async fn fold(log: PartitionHandle) -> Option<Folded> {
         let batches = log.read(at, READ_BYTES).await.ok()?;
         let taken = tokio::task::spawn_blocking(move || {
             let next = fold.take(batches, at, 0);
+            fold.changed.clear();
+            if skips_ended {
+                fold.kept.ended = Ended::default();
+            }
             next.map(|next| (fold, next))
         });
         (fold, at) = taken.await.ok()?.ok()?;
@@ -112,7 +120,7 @@ mod tests {
             (&[("a", 5, 0), ("b", 7, 1), ("c", 1, 2)], Some("c")),
         ] {
             let wrong = wrong.map(|name| Subject::Group(name.parse().unwrap()));
-            assert_eq!(fold(memory).differs(&log), wrong.as_ref(), "{memory:?}");
+            assert_eq!(fold(memory).differs(&log), wrong, "{memory:?}");
         }
     }
 }

@@ -93,6 +93,10 @@ impl Desk<'_> {
 
     /// Has changes written down that the state has already taken in.
     pub fn write(&mut self, subject: Subject, entry: Entry) {
+        if let Entry::Whole(held @ Held::Transaction(_)) = &entry {
+            // The caller has changed only a copy if the transaction had ended.
+            self.fold.put(subject.clone(), held.clone());
+        }
         if !entry.is_empty() {
             self.entries.push((subject, entry.into()));
         }
@@ -100,7 +104,8 @@ impl Desk<'_> {
 
     /// Puts something in place of what went by this name.
     pub fn put(&mut self, subject: Subject, held: Held) {
-        self.write(subject.clone(), Entry::Whole(held.stored()));
+        let entry = Entry::Whole(held.stored());
+        self.entries.push((subject.clone(), entry.into()));
         self.fold.put(subject, held);
     }
 

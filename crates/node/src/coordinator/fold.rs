@@ -1,6 +1,6 @@
 //! What the records of a coordinator's partition add up to.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::Subject;
 use super::logged::{Logged, parse};
 use super::lost::Stale;
+use super::subjects::Subjects;
 use super::transaction::Transaction;
 use super::transactional_ids::{IdIndex, state_of};
 use pilgrimage_core::record::{Batch, Record};
@@ -80,17 +81,15 @@ pub(super) struct Kept {
 /// The state of a coordinator.
 #[derive(Debug, Default)]
 pub(super) struct Fold {
-    pub(super) kept: BTreeMap<Subject, Kept>,
+    pub(super) kept: Subjects,
     /// What the table does not know yet: subjects that have changed or are no more.
     pub(super) changed: BTreeSet<Subject>,
-    /// The subjects by where their whole states stand.
+    /// The live subjects by where their whole states stand.
     wholes: BTreeMap<Offset, Subject>,
     /// Transactions of which something is still to be done.
     open: BTreeSet<u128>,
-    /// The others, those that ended first in front. May have some that are forgotten.
-    pub(super) ended: VecDeque<u128>,
-    /// Their memory.
-    pub(super) ended_bytes: usize,
+    /// A copy of the ended transaction that [`held`](Self::held) has returned last.
+    decoded: Option<Box<Held>>,
     pub(super) stale: Stale,
     pub(super) ids: IdIndex,
 }
@@ -100,93 +99,83 @@ const TRANSACTIONS: Subject = Subject::Transaction(0);
 
 impl Fold {
     /// What was known at some place of the log.
-    pub(super) fn of(subjects: Vec<(Subject, Kept)>) -> Self {
-        let mut fold = Self::default();
-        let mut ended = Vec::new();
-        for (subject, kept) in subjects {
-            if let (Subject::Transaction(key), Held::Transaction(known)) = (&subject, &kept.held)
-                && known.is_over()
-            {
-                ended.push((known.decided_at, *key));
-            }
-            fold.put(subject.clone(), kept.held);
-            if let Some(whole) = kept.whole {
-                fold.stands(&subject, whole);
-            }
+    pub(super) fn of(mut kept: Subjects) -> Self {
+        let live = std::mem::take(&mut kept.live);
+        let mut fold = Self {
+            kept,
+            ..Self::default()
+        };
+        for (subject, kept) in live {
+            fold.insert(subject, kept);
         }
-        ended.sort_unstable();
-        fold.ended = ended.into_iter().map(|(_, key)| key).collect();
         fold
     }
 
     /// Puts something in place of what went by this name. Where the log says so is told when it does;
     /// so long what it says of the old is needed.
     pub(super) fn put(&mut self, subject: Subject, held: Held) {
-        let before = self.kept.get(&subject);
-        let whole = before.and_then(|kept| kept.whole);
-        let is_over = |held: &Held| match held {
-            Held::Transaction(known) => known.is_over(),
-            Held::Group(_) | Held::Queue(_) | Held::Aborted(_) => false,
+        let whole = self.extract(&subject);
+        self.insert(subject, Kept { held, whole });
+    }
+
+    /// Adds a subject that is not here.
+    fn insert(&mut self, subject: Subject, kept: Kept) {
+        self.kept.insert(subject.clone(), kept);
+        let Some(kept) = self.kept.live.get(&subject) else {
+            return;
         };
         if let Subject::Transaction(key) = &subject {
-            self.ids
-                .replace(*key, before.map(|kept| &kept.held), Some(&held));
-            match is_over(&held) {
-                false if state_of(&held).is_some() => {}
-                false => drop(self.open.insert(*key)),
-                true if before.is_some_and(|kept| is_over(&kept.held)) => {}
-                true => {
-                    self.open.remove(key);
-                    self.ended.push_back(*key);
-                }
+            self.ids.replace(*key, None, Some(&kept.held));
+            if state_of(&kept.held).is_none() {
+                self.open.insert(*key);
             }
         }
-        self.ended_bytes += held.ended_bytes();
-        let before = self.kept.insert(subject, Kept { held, whole });
-        self.ended_bytes = self
-            .ended_bytes
-            .saturating_sub(before.map_or(0, |it| it.held.ended_bytes()));
+        if let Some(whole) = kept.whole {
+            self.wholes.insert(whole, subject);
+        }
     }
 
     /// All of the subject stands there.
     pub(super) fn stands(&mut self, subject: &Subject, at: Offset) {
-        if let Some(kept) = self.kept.get_mut(subject) {
+        if let Some(kept) = self.kept.live.get_mut(subject) {
             if let Some(before) = kept.whole.replace(at) {
                 self.wholes.remove(&before);
             }
             self.wholes.insert(at, subject.clone());
+        } else if let Subject::Transaction(key) = subject {
+            self.kept.ended.set_whole(*key, at);
         }
     }
 
     pub(super) fn remove(&mut self, subject: &Subject) {
-        let gone = self.kept.remove(subject);
-        self.ended_bytes = self
-            .ended_bytes
-            .saturating_sub(gone.as_ref().map_or(0, |it| it.held.ended_bytes()));
-        if let Some(whole) = gone.as_ref().and_then(|kept| kept.whole) {
-            self.wholes.remove(&whole);
-        }
+        self.extract(subject);
+    }
+
+    /// Removes a subject, and returns the offset of its whole state.
+    fn extract(&mut self, subject: &Subject) -> Option<Offset> {
+        let gone = self.kept.live.remove(subject);
         if let Subject::Transaction(key) = subject {
-            self.ids
-                .replace(*key, gone.as_ref().map(|kept| &kept.held), None);
+            let Some(gone) = &gone else {
+                return self.kept.ended.remove(*key);
+            };
+            self.ids.replace(*key, Some(&gone.held), None);
             self.open.remove(key);
-            // They are forgotten in that order.
-            if self.ended.front() == Some(key) {
-                self.ended.pop_front();
-            }
         }
+        let whole = gone?.whole?;
+        self.wholes.remove(&whole);
+        Some(whole)
     }
 
     /// The groups and queues.
     pub(super) fn groups(&self) -> impl Iterator<Item = (&Subject, &Held)> {
-        let groups = self.kept.range(..TRANSACTIONS);
+        let groups = self.kept.live.range(..TRANSACTIONS);
         groups.map(|(subject, kept)| (subject, &kept.held))
     }
 
     /// The transactions of which something is still to be done, by the hash of their keys.
     pub(super) fn open(&self) -> impl Iterator<Item = (u128, &Transaction)> {
         self.open.iter().filter_map(|key| {
-            let kept = self.kept.get(&Subject::Transaction(*key))?;
+            let kept = self.kept.live.get(&Subject::Transaction(*key))?;
             match &kept.held {
                 Held::Transaction(transaction) => Some((*key, transaction)),
                 Held::Group(_) | Held::Queue(_) | Held::Aborted(_) => None,
@@ -203,6 +192,7 @@ impl Fold {
             Entry::Whole(held) => {
                 self.put(subject.clone(), held);
                 self.stands(&subject, at);
+                self.kept.ended.fit();
             }
             Entry::Gone => self.remove(&subject),
             Entry::Group(changes) => {
@@ -251,15 +241,23 @@ impl Fold {
         Ok(next)
     }
 
-    /// A subject of which `other` says something else.
-    pub(super) fn differs<'a>(&'a self, other: &'a Self) -> Option<&'a Subject> {
-        let mut all = self.kept.keys().chain(other.kept.keys());
+    /// A subject of which `other` says something else. Under a memory limit, a transaction that has ended equals one
+    /// that is forgotten (PROTOCOL G2).
+    pub(super) fn differs(&self, other: &Self) -> Option<Subject> {
+        if self.kept.ended.is_limited() {
+            let (own, other) = (&self.kept.live, &other.kept.live);
+            let mut all = own.keys().chain(other.keys());
+            return all
+                .find(|subject| own.get(*subject) != other.get(*subject))
+                .cloned();
+        }
+        let mut all = self.kept.keys().cloned().chain(other.kept.keys().cloned());
         all.find(|subject| self.kept.get(subject) != other.kept.get(subject))
     }
 
     /// A new coordinator has taken over: sessions and leases begin anew.
     pub(super) fn resume(&mut self, now: u64, wall: Timestamp) {
-        for (_, kept) in self.kept.range_mut(..TRANSACTIONS) {
+        for (_, kept) in self.kept.live.range_mut(..TRANSACTIONS) {
             match &mut kept.held {
                 Held::Group(group) => group.resume(now),
                 Held::Queue(queue) => queue.resume(now, wall),
@@ -270,7 +268,7 @@ impl Fold {
 
     /// What it means for each subject that these topics exist and no others.
     pub(super) fn topics_changed(&mut self, topics: &Topics, now: u64) -> Vec<(Subject, Entry)> {
-        let groups = self.kept.range_mut(..TRANSACTIONS);
+        let groups = self.kept.live.range_mut(..TRANSACTIONS);
         let entries = groups.map(|(subject, kept)| {
             let entry = match &mut kept.held {
                 Held::Group(group) => Entry::Group(group.topics_changed(topics, now)),
@@ -282,8 +280,15 @@ impl Fold {
         entries.filter(|(_, entry)| !entry.is_empty()).collect()
     }
 
+    /// The state of a subject; a copy if it is a transaction that has ended.
     pub(super) fn held(&mut self, subject: &Subject) -> Option<&mut Held> {
-        self.kept.get_mut(subject).map(|kept| &mut kept.held)
+        if let Subject::Transaction(key) = subject
+            && let Some(kept) = self.kept.ended.get(*key)
+        {
+            self.decoded = Some(Box::new(kept.held));
+            return self.decoded.as_deref_mut();
+        }
+        self.kept.live.get_mut(subject).map(|kept| &mut kept.held)
     }
 
     pub(super) fn queue(
@@ -308,7 +313,7 @@ impl Fold {
         let (mut entries, mut unused) = (Vec::new(), Vec::new());
         let cutoff = deletes_by.map(|counted| Cutoff::held(wall, counted));
         let deletes_by = cutoff.map(|cutoff| cutoff.ago(0));
-        for (subject, kept) in self.kept.range_mut(..TRANSACTIONS) {
+        for (subject, kept) in self.kept.live.range_mut(..TRANSACTIONS) {
             let entry = match &mut kept.held {
                 Held::Group(group) if group.next_tick() <= now => {
                     if group.is_unused() {
@@ -336,30 +341,21 @@ impl Fold {
             entries.push((subject, Entry::Gone));
         }
         for _ in 0..FORGOTTEN {
-            let Some(subject) = self.ended.front().copied().map(Subject::Transaction) else {
+            let Some((key, decided_at)) = self.kept.ended.oldest() else {
                 break;
             };
-            let keeps_for = match self.ended.len() {
+            let keeps_for = match self.kept.ended.len() {
                 known if known <= KNOWN => KNOWN_MS,
                 known if known <= YOUNG => YOUNG_MS,
                 _ => i64::MIN,
             };
-            let is_old = match self.held(&subject) {
-                Some(Held::Transaction(known)) if known.is_over() => Some(
-                    keeps_for == i64::MIN
-                        || deletes_by.is_some_and(|now| known.decided_at.0 + keeps_for < now.0),
-                ),
-                // Forgotten before; or decided anew, and not at its end.
-                _ => None,
-            };
-            if is_old == Some(false) {
+            let is_old = keeps_for == i64::MIN
+                || deletes_by.is_some_and(|now| decided_at.0 + keeps_for < now.0);
+            if !is_old {
                 break;
             }
-            self.ended.pop_front();
-            if is_old.is_some() {
-                self.remove(&subject);
-                entries.push((subject, Entry::Gone));
-            }
+            self.kept.ended.remove(key);
+            entries.push((Subject::Transaction(key), Entry::Gone));
         }
         let aborted = self
             .aborted()
@@ -374,7 +370,7 @@ impl Fold {
 
     /// The transactions that will never be decided, and since when.
     pub(super) fn aborted(&self) -> impl Iterator<Item = (&Subject, Timestamp)> {
-        let aborted = self.kept.range(Subject::Aborted(0)..);
+        let aborted = self.kept.live.range(Subject::Aborted(0)..);
         aborted.filter_map(|(subject, kept)| match &kept.held {
             Held::Aborted(since) => Some((subject, *since)),
             _ => None,
@@ -383,24 +379,31 @@ impl Fold {
 
     /// The offset below which no record is needed any more; none if nothing is.
     pub(super) fn needed(&self) -> Option<Offset> {
-        self.wholes.first_key_value().map(|(at, _)| *at)
+        let live = self.wholes.keys().next().copied();
+        let ended = self.kept.ended.wholes().next().map(|(at, _)| at);
+        live.into_iter().chain(ended).min()
     }
 
     /// The subjects whose whole state stands below `before`, written down anew; the oldest first,
     /// at most `most`, where [`SMALL`] transactions that are over count as one.
     pub(super) fn rewrite(&self, before: Offset, most: usize) -> Vec<(Subject, Entry)> {
         let mut left = most * SMALL;
-        let old = self.wholes.range(..before).take_while(|(_, subject)| {
-            let kept = self.kept.get(subject).map(|kept| &kept.held);
-            let is_small =
-                matches!(kept, Some(Held::Transaction(known)) if known.appends.is_empty()) || kept.and_then(state_of).is_some_and(|it| !it.is_active());
-            let fits = 0 < left;
+        let live = self
+            .wholes
+            .range(..before)
+            .map(|(at, subject)| (*at, subject.clone()));
+        let ended = self.kept.ended.wholes().take_while(|(at, _)| *at < before);
+        let ended = ended.map(|(at, key)| (at, Subject::Transaction(key)));
+        let old = BTreeMap::from_iter(live.take(left).chain(ended.take(left)));
+        let old = old.into_values().filter_map(|subject| {
+            if left == 0 {
+                return None;
+            }
+            let held = self.kept.get(&subject)?.held.stored();
+            let is_small = matches!(&held, Held::Transaction(known) if known.appends.is_empty())
+                || state_of(&held).is_some_and(|it| !it.is_active());
             left = left.saturating_sub(if is_small { 1 } else { SMALL });
-            fits
-        });
-        let old = old.filter_map(|(_, subject)| {
-            let kept = self.kept.get(subject)?;
-            Some((subject.clone(), Entry::Whole(kept.held.stored())))
+            Some((subject, Entry::Whole(held)))
         });
         old.collect()
     }
@@ -579,5 +582,23 @@ mod tests {
             _ => None,
         });
         assert_eq!(left, [None, Some(Offset(5))]);
+    }
+
+    #[test]
+    fn only_under_a_limit_does_the_replay_check_leave_out_ended_transactions() {
+        let (subject, gauge) = (
+            Subject::Transaction(1),
+            pilgrimage_account::Gauge::new(1000),
+        );
+        for limit in [None, Some(&gauge)] {
+            let (mut memory, mut log) = (Fold::of(Subjects::within(limit)), Fold::default());
+            memory.put(subject.clone(), ended(7));
+            assert_eq!(memory.held(&subject), Some(&mut ended(7)));
+            assert_eq!(memory.differs(&log).is_none(), limit.is_some());
+            log.put(subject.clone(), open());
+            assert_eq!(memory.differs(&log), Some(subject.clone()));
+            log.put(subject.clone(), ended(7));
+            assert_eq!(memory.differs(&log), None);
+        }
     }
 }

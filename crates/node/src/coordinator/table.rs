@@ -10,17 +10,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use futures_util::TryStreamExt;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection, SqliteRow};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Row, query, raw_sql};
 use tokio::sync::{mpsc, oneshot};
 
 use super::Subject;
+use super::encoded::Encoded;
 use super::fold::{Held, Kept};
+use super::subjects::Subjects;
+use pilgrimage_account::Gauge;
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::types::{Offset, Partition, TopicId};
 use pilgrimage_engine::group::classic::has_offset_metadata;
 use pilgrimage_engine::group::{Topics, schedule_of};
 use pilgrimage_metadata::MasterKeys;
+use pilgrimage_storage::deduplication::DeduplicationMemory;
 
 /// Up to where a log is taken in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +42,7 @@ pub(super) struct Position {
 pub(super) struct Note {
     pub(super) position: Position,
     /// With their new state; none if they are no more.
-    pub(super) subjects: Vec<(Subject, Option<Kept>)>,
+    pub(super) subjects: Changes,
     /// These are all that there are.
     pub(super) anew: bool,
     /// The file it is for ([`Table::file`]).
@@ -48,8 +53,30 @@ pub(super) struct Note {
     pub(super) done: oneshot::Sender<Duration>,
 }
 
+/// The subjects of a note. Ended transactions stay compact while they wait for the file.
+pub(super) struct Changes(Vec<(Subject, Change)>);
+
+enum Change {
+    Live(Box<Kept>),
+    Ended(Encoded, Offset),
+    Gone,
+}
+
+impl FromIterator<(Subject, Option<Kept>)> for Changes {
+    fn from_iter<I: IntoIterator<Item = (Subject, Option<Kept>)>>(subjects: I) -> Self {
+        let change = |kept: Kept| match Encoded::of(&kept.held).zip(kept.whole) {
+            Some((encoded, whole)) => Change::Ended(encoded, whole),
+            None => Change::Live(Box::new(kept)),
+        };
+        let changes = subjects
+            .into_iter()
+            .map(|(subject, kept)| (subject, kept.map_or(Change::Gone, change)));
+        Self(changes.collect())
+    }
+}
+
 /// What the table says of a partition.
-pub(super) type Known = (Position, Vec<(Subject, Kept)>);
+pub(super) type Known = (Position, Subjects);
 
 enum Message {
     Note(Note),
@@ -63,6 +90,8 @@ enum Message {
 pub struct Table {
     messages: mpsc::Sender<Message>,
     files: Arc<AtomicU64>,
+    /// None without a memory limit.
+    pub(super) memory: Option<Arc<DeduplicationMemory>>,
 }
 
 /// Messages that wait for the file: a few for each partition.
@@ -77,7 +106,7 @@ impl Table {
     /// Starts the owner of the file in `storage`, which comes into being with the first note. Without
     /// it coordinators work all the same.
     pub fn start(storage: &Path, tasks: &Tasks) -> Self {
-        Self::start_with(storage, None, tasks)
+        Self::start_with(storage, None, None, tasks)
     }
 
     /// As [`start`](Self::start); with master keys, states that hold contents of records are encrypted.
@@ -85,17 +114,20 @@ impl Table {
     pub fn start_with(
         storage: &Path,
         masters: Option<Arc<ArcSwap<MasterKeys>>>,
+        memory: Option<Arc<DeduplicationMemory>>,
         tasks: &Tasks,
     ) -> Self {
         let (messages, mailbox) = mpsc::channel(WAITING);
         let (path, stop) = (storage.join(FILE), tasks.stopping());
         let files = Arc::new(AtomicU64::new(0));
         let removed = files.clone();
+        let transactions = memory.as_ref().map(|it| it.transactions().clone());
         tasks.spawn("consumer-table", async move {
             let mut file = File {
                 path,
                 removed,
                 masters,
+                transactions,
                 open: None,
                 topics: Arc::default(),
             };
@@ -105,7 +137,11 @@ impl Table {
             }
             file.close().await;
         });
-        Self { messages, files }
+        Self {
+            messages,
+            files,
+            memory,
+        }
     }
 
     /// Number of the file, which changes when it is made anew: another one knows nothing of what was
@@ -139,6 +175,8 @@ struct File {
     /// How many were lost or damaged before it.
     removed: Arc<AtomicU64>,
     masters: Option<Arc<ArcSwap<MasterKeys>>>,
+    /// Bounds the ended transactions that are loaded.
+    transactions: Option<Gauge>,
     open: Option<SqliteConnection>,
     /// Those whose names are written down.
     topics: Arc<Topics>,
@@ -251,7 +289,12 @@ impl File {
         let place = place.bind(partition.0).bind(topic.to_string());
         let place = place.bind(end.0.cast_signed()).bind(header_crc);
         place.execute(&mut *change).await?;
-        for (subject, kept) in note.subjects {
+        for (subject, state) in note.subjects.0 {
+            let kept = match state {
+                Change::Live(kept) => Some(*kept),
+                Change::Ended(encoded, whole) => encoded.decode(Some(whole)),
+                Change::Gone => None,
+            };
             let subject = subject.to_string();
             let Some(kept) = kept else {
                 let gone = query("DELETE FROM subjects WHERE partition = ? AND subject = ?");
@@ -286,6 +329,7 @@ impl File {
 
     async fn load(&mut self, partition: Partition) -> Result<Option<Known>, sqlx::Error> {
         let masters = self.masters.as_ref().map(|masters| masters.load_full());
+        let mut subjects = Subjects::within(self.transactions.as_ref());
         let Some(open) = self.file(false).await? else {
             return Ok(None);
         };
@@ -303,11 +347,13 @@ impl File {
             header_crc: place.try_get("header_crc")?,
         };
         let rows = query("SELECT subject, state, whole_at, crc FROM subjects WHERE partition = ?");
-        let rows = rows.bind(partition.0).fetch_all(open).await?;
-        let subjects = rows
-            .iter()
-            .map(|row| kept(row, masters.as_deref())?.ok_or_else(damaged));
-        Ok(Some((position, subjects.collect::<Result<_, _>>()?)))
+        let mut rows = rows.bind(partition.0).fetch(open);
+        while let Some(row) = rows.try_next().await? {
+            let (subject, kept) = kept(&row, masters.as_deref())?.ok_or_else(damaged)?;
+            subjects.insert(subject, kept);
+            subjects.ended.fit();
+        }
+        Ok(Some((position, subjects)))
     }
 
     async fn left(&mut self, partition: Partition) -> Result<(), sqlx::Error> {
@@ -382,7 +428,7 @@ fn checksum(subject: &str, state: &str, whole: Option<i64>) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordinator::Transaction;
+    use crate::coordinator::encoded::tests::ordinary;
 
     fn note(
         table: &Table,
@@ -390,17 +436,8 @@ mod tests {
         subject: u128,
         anew: bool,
     ) -> oneshot::Receiver<Duration> {
-        let held = Held::Transaction(Transaction {
-            id: subject,
-            fingerprint: 0,
-            decided_at: pilgrimage_core::types::Timestamp(0),
-            sources: Vec::new(),
-            before: None,
-            spread: Vec::new(),
-            appends: Vec::new(),
-            holds: None,
-            appended: Vec::new(),
-        });
+        let held = Held::Transaction(ordinary(subject as i64));
+        let whole = Some(Offset(subject as u64));
         let (done, written) = oneshot::channel();
         let taken = table.note(Note {
             position: Position {
@@ -409,10 +446,10 @@ mod tests {
                 end: Offset(1),
                 header_crc: 0,
             },
-            subjects: vec![(
+            subjects: Changes::from_iter([(
                 Subject::Transaction(subject),
-                Some(Kept { held, whole: None }),
-            )],
+                Some(Kept { held, whole }),
+            )]),
             anew,
             file: table.file(),
             topics: Arc::default(),
@@ -424,7 +461,7 @@ mod tests {
 
     async fn subjects(table: &Table, partition: u32) -> Option<Vec<Subject>> {
         let (_, subjects) = table.load(Partition(partition)).await?;
-        Some(subjects.into_iter().map(|(subject, _)| subject).collect())
+        Some(subjects.keys().cloned().collect())
     }
 
     #[tokio::test]
@@ -457,6 +494,22 @@ mod tests {
         note(&table, 0, 13, true).await.unwrap();
         let all = vec![Subject::Transaction(13)];
         assert_eq!(subjects(&table, 0).await, Some(all));
+        tasks.stop();
+    }
+
+    #[tokio::test]
+    async fn a_table_with_more_transactions_than_fit_opens_with_the_newest() {
+        let (dir, tasks) = (tempfile::tempdir().unwrap(), Tasks::new());
+        let disk = Arc::new(pilgrimage_storage::StdDisk);
+        let memory = DeduplicationMemory::new(20 * 152, disk, dir.path());
+        let table = Table::start_with(dir.path(), None, Some(memory), &tasks);
+        for key in 0..100 {
+            note(&table, 0, key, false).await.unwrap();
+        }
+        let loaded = subjects(&table, 0).await.unwrap();
+        assert!((20..30).contains(&loaded.len()), "{loaded:?}");
+        let newest = (100 - loaded.len() as u128..100).map(Subject::Transaction);
+        assert_eq!(loaded, Vec::from_iter(newest));
         tasks.stop();
     }
 }

@@ -18,15 +18,18 @@ use super::handle::{Coordinator, Lost, Release, Work};
 use super::logged::Logged;
 use super::notes::Notes;
 use super::stopwatch::Stopwatch;
+use super::subjects::Subjects;
 use super::table::Table;
 use crate::partition::released::AppendError;
 use crate::partition::{AppendRequest, Appended, PartitionHandle, Role};
+use pilgrimage_core::producer::memory::Kind;
 use pilgrimage_core::record::{BatchBuilder, Codec, Producer};
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::tuning::{self, RarePath, threshold};
 use pilgrimage_core::types::{Acks, Clock, LeaderEpoch, Offset, Shape, Timestamp, limits};
 use pilgrimage_engine::group::Topics;
 use pilgrimage_metadata::{TopicEntry, View};
+use pilgrimage_storage::deduplication::DeduplicationMemory;
 
 /// The time by which something may be forgotten for its age; none while no clock can be believed
 /// (PROTOCOL C3). If it is after the present, nothing is forgotten by more than the present.
@@ -59,6 +62,7 @@ pub fn spawn(
         requests,
         stirring,
         has_chores,
+        memory: table.memory.clone(),
         notes: Notes::new(table),
         shortened_to: 0,
     };
@@ -89,6 +93,7 @@ struct Owner {
     stirring: watch::Sender<u64>,
     has_chores: watch::Sender<bool>,
     notes: Notes,
+    memory: Option<Arc<DeduplicationMemory>>,
     /// Bytes of the log when it was last trimmed: what is needed may be much by itself.
     shortened_to: u64,
     restored_at: u64,
@@ -134,6 +139,8 @@ impl Flight {
 const FLIGHT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Bytes that are read at a time from the log.
 pub(super) const READ_BYTES: usize = 4 * 1024 * 1024;
+/// If a replay changes more subjects, they are not listed, and the table is written again as a whole.
+const REPLAYED_SUBJECTS: usize = 20_000;
 /// How long it is waited between two looks at what is committed.
 pub(super) const COMMIT: Duration = Duration::from_millis(5);
 /// How long a log that cannot be read is left alone.
@@ -237,12 +244,19 @@ type Wholes = Vec<(Subject, u64)>;
 async fn read(
     partition: &PartitionHandle,
     notes: &mut Notes,
+    memory: Option<&DeduplicationMemory>,
     now: impl Fn() -> (u64, Timestamp),
 ) -> Result<(Fold, Offset), String> {
     let reader = partition.reader();
     let end = reader.log_end();
     let known = notes.known(partition).await;
-    let (mut fold, mut at) = known.unwrap_or_else(|| (Fold::default(), reader.log_start()));
+    let empty = || {
+        Fold::of(Subjects::within(
+            memory.map(DeduplicationMemory::transactions),
+        ))
+    };
+    let (mut fold, mut at) = known.unwrap_or_else(|| (empty(), reader.log_start()));
+    let mut is_table_outdated = false;
     while at < end {
         if reader.high_watermark() <= at {
             tokio::time::sleep(COMMIT).await;
@@ -251,6 +265,20 @@ async fn read(
         let batches = partition.read(at, READ_BYTES).await;
         let batches = batches.map_err(|error| crate::partition::chain(&error))?;
         at = fold.take(batches, at, now().0)?;
+        if REPLAYED_SUBJECTS < fold.changed.len() {
+            fold.changed.clear();
+            is_table_outdated = true;
+        }
+    }
+    fold.kept.ended.sort();
+    if let Some((memory, through)) = memory.zip(fold.kept.ended.dropped_through) {
+        memory.note_forgotten(Kind::Transactions, through);
+        is_table_outdated = true;
+    }
+    if is_table_outdated {
+        // A doubted table is not loaded, and the next note replaces all its rows.
+        notes.doubt();
+        notes.known(partition).await;
     }
     let (now, wall) = now();
     fold.resume(now, wall);
@@ -313,7 +341,8 @@ impl Owner {
         self.stopwatch.append_ends(Instant::now());
         let (stopwatch, clock) = (self.stopwatch, self.clock.clone());
         let now = move || (stopwatch.read(Instant::now()), clock.now());
-        let mut reading = std::pin::pin!(read(&self.partition, &mut self.notes, now));
+        let memory = self.memory.as_deref();
+        let mut reading = std::pin::pin!(read(&self.partition, &mut self.notes, memory, now));
         let late = Instant::now() + AGAIN;
         let mut is_late = false;
         loop {
@@ -340,7 +369,7 @@ impl Owner {
         let mut flight: Option<Flight> = None;
         let mut waiters = Waiters::new(&fold);
         let mut is_to_shorten = false;
-        let (mut audit, mut audited) = (Audit::begin(), None);
+        let (mut audit, mut audited) = (Audit::begin(&fold), None);
         let mut alarm = Alarm::new();
         gathered.take_each(fold.renew_stale());
         // Read after the lead was taken: a topic that an older view lacks would count as deleted.

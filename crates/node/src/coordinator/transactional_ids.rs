@@ -61,7 +61,7 @@ impl Desk<'_> {
     }
 
     pub fn transactional_id(&self, id: u128) -> Option<&TransactionalId> {
-        state_of(&self.fold.kept.get(&Subject::Transaction(id))?.held)
+        state_of(&self.fold.kept.live.get(&Subject::Transaction(id))?.held)
     }
 
     pub fn active_id_count(&self) -> usize {

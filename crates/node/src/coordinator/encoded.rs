@@ -1,0 +1,131 @@
+//! The compact form of a transaction that has ended. It exists only in memory.
+
+use super::Transaction;
+use super::fold::{Held, Kept};
+use crate::partition::Appended;
+use pilgrimage_core::record::varint::{put, put_signed, take, take_signed};
+use pilgrimage_core::types::{Offset, Timestamp};
+
+#[derive(Debug)]
+pub(super) struct Encoded {
+    pub(super) decided_at: Timestamp,
+    fields: Box<[u8]>,
+}
+
+impl Encoded {
+    /// None for anything but a transaction that has ended.
+    pub(super) fn of(held: &Held) -> Option<Self> {
+        let ended = match held {
+            Held::Transaction(it) if it.is_over() => it,
+            _ => return None,
+        };
+        let (decided_at, mut to) = (ended.decided_at, Vec::with_capacity(64));
+        to.extend(ended.id.to_le_bytes());
+        to.extend(ended.fingerprint.to_le_bytes());
+        put(&mut to, ended.spread.len() as u64);
+        for partitions in &ended.spread {
+            put(&mut to, u64::from(*partitions));
+        }
+        put(&mut to, ended.appended.len() as u64);
+        for batch in &ended.appended {
+            put(&mut to, batch.base_offset.0);
+            put(&mut to, u64::from(batch.count));
+            put_signed(&mut to, batch.append_time.0.wrapping_sub(decided_at.0));
+            put(&mut to, u64::from(batch.replayed.is_some()));
+            if let Some(time) = batch.replayed {
+                put_signed(&mut to, time.0);
+            }
+        }
+        // Only a transaction without records ends with these.
+        if !ended.sources.is_empty() || ended.before.is_some() {
+            serde_json::to_writer(&mut to, &(&ended.sources, &ended.before)).ok()?;
+        }
+        let fields = to.as_slice().into();
+        Some(Self { decided_at, fields })
+    }
+
+    /// What the allocator takes for it.
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.fields.len().next_multiple_of(16)
+    }
+
+    pub(super) fn decode(&self, whole: Option<Offset>) -> Option<Kept> {
+        let (id, rest) = self.fields.split_first_chunk::<16>()?;
+        let (fingerprint, mut rest) = rest.split_first_chunk::<16>()?;
+        let (mut spread, mut appended) = (Vec::new(), Vec::new());
+        for _ in 0..take(&mut rest)? {
+            spread.push(take(&mut rest)? as u32);
+        }
+        for _ in 0..take(&mut rest)? {
+            appended.push(Appended {
+                base_offset: Offset(take(&mut rest)?),
+                count: take(&mut rest)? as u32,
+                append_time: Timestamp(take_signed(&mut rest)?.wrapping_add(self.decided_at.0)),
+                replayed: match take(&mut rest)? {
+                    0 => None,
+                    _ => Some(Timestamp(take_signed(&mut rest)?)),
+                },
+            });
+        }
+        let (sources, before) = match rest {
+            [] => (Vec::new(), None),
+            json => serde_json::from_slice(json).ok()?,
+        };
+        let held = Held::Transaction(Transaction {
+            id: u128::from_le_bytes(*id),
+            fingerprint: u128::from_le_bytes(*fingerprint),
+            decided_at: self.decided_at,
+            sources,
+            before,
+            spread,
+            appends: Vec::new(),
+            holds: None,
+            appended,
+        });
+        Some(Kept { held, whole })
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use pilgrimage_core::types::{Partition, TopicId};
+
+    /// A transaction that has appended to one partition.
+    pub(in crate::coordinator) fn ordinary(decided_at: i64) -> Transaction {
+        Transaction {
+            id: u128::MAX,
+            fingerprint: 2,
+            decided_at: Timestamp(decided_at),
+            sources: Vec::new(),
+            before: None,
+            spread: vec![12],
+            appends: Vec::new(),
+            holds: None,
+            appended: vec![Appended {
+                base_offset: Offset(5_000_000_000),
+                count: 300,
+                append_time: Timestamp(decided_at + 90),
+                replayed: None,
+            }],
+        }
+    }
+
+    #[test]
+    fn every_field_of_an_ended_transaction_is_decoded() {
+        let (mut rare, topic) = (ordinary(7), TopicId(uuid::Uuid::from_u128(9)));
+        rare.sources.push((topic, Partition(3)));
+        let offsets = [(topic, [(Partition(3), Offset(4))].into())].into();
+        rare.before = Some(("g".parse().unwrap(), offsets));
+        rare.appended.push(Appended {
+            base_offset: Offset(u64::MAX),
+            count: u32::MAX,
+            append_time: Timestamp(i64::MIN),
+            replayed: Some(Timestamp(-1)),
+        });
+        for held in [ordinary(7), rare].map(Held::Transaction) {
+            let decoded = Encoded::of(&held).unwrap().decode(None);
+            assert_eq!(decoded, Some(Kept { held, whole: None }));
+        }
+    }
+}
