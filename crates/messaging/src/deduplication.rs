@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use futures_util::{StreamExt, stream};
 use tokio::time::{sleep, timeout};
 
@@ -10,7 +11,7 @@ use crate::coordinators::Coordinators;
 use pilgrimage_account::{Exhausted, Meter, Part};
 use pilgrimage_core::producer::memory::{Eviction, Extent, Kind};
 use pilgrimage_core::types::{Partition, Timestamp};
-use pilgrimage_node::node::Node;
+use pilgrimage_node::node::{Node, windows};
 use pilgrimage_storage::deduplication::{DeduplicationMemory, LogId};
 
 const PART: Part = Part::memory("deduplication", Exhausted::Requests);
@@ -62,7 +63,8 @@ impl Evictor {
             memory,
         };
         node.tasks().spawn("deduplication", async move {
-            stop.run_until_cancelled(evictor.run()).await;
+            let storing = windows::keep_stored(&evictor.node, &evictor.memory);
+            join(stop.run_until_cancelled(evictor.run()), storing).await;
         });
     }
 

@@ -99,6 +99,11 @@ impl DeduplicationMemory {
         *known = through.max(*known);
     }
 
+    /// The time of the newest entry that each kind has forgotten for lack of memory.
+    pub fn forgotten(&self) -> BTreeMap<Kind, Timestamp> {
+        self.counts().forgotten.clone()
+    }
+
     /// For how many milliseconds back everything is known, of each kind that has had to forget more than its old entries.
     pub fn shortened_windows(&self, now: Timestamp) -> Vec<(Kind, u64)> {
         let forgotten = &mut self.counts().forgotten;

@@ -24,6 +24,7 @@ pub mod rpc;
 mod shutdown_marker;
 mod topic_change;
 mod topics;
+pub mod windows;
 
 pub use catalog::KnowsCatalog;
 pub use catalog::{CatalogCheck, CatalogError};

@@ -197,6 +197,9 @@ impl Opened {
             let bytes = tuning::chosen("deduplication_bytes", bytes);
             DeduplicationMemory::new(bytes, Arc::new(StdDisk), &self.options.storage)
         });
+        if let Some(memory) = &deduplication {
+            super::windows::restore(&self.options.storage, memory);
+        }
         let files = FileCache::for_process()
             .within(memory)
             .deduplicating_in(deduplication.clone());
