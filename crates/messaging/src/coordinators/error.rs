@@ -68,7 +68,7 @@ pub enum Denial {
     Lost(#[from] Lost),
     /// The coordinator's node is too near its memory limit for new work.
     #[unreleased(released::memory_pressure)]
-    #[error("{}", released::memory_pressure(partition.clone()))]
+    #[error("the coordinator of {partition} is near its memory_limit; try again shortly")]
     MemoryPressure {
         /// The coordinator's partition.
         partition: TopicPartition,

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_pressure_is_sent_as_an_overloaded_partition() {
+    fn memory_pressure_is_named_and_reaches_older_nodes_as_an_overloaded_partition() {
         let sent = json!({"Overloaded": {"partition": partition(), "waiting": 64 << 20}});
         let (error, denial) = (
             AppendError::MemoryPressure {
@@ -127,10 +127,27 @@ mod tests {
                 partition: partition(),
             },
         );
-        assert_eq!(json!(error), sent);
+        let at_older: super::AppendError = from_value(json!(error)).unwrap();
+        assert_eq!(json!(at_older), sent);
+        let at_current: AppendError = from_value(json!(error)).unwrap();
+        assert!(matches!(at_current, AppendError::MemoryPressure { .. }));
+        for other in [sent.clone(), json!({"Closed": {"partition": partition()}})] {
+            let received: AppendError = from_value(other.clone()).unwrap();
+            assert_eq!(json!(received), other);
+        }
         assert_eq!(json!(denial), json!({"Lost": {"Refused": sent}}));
-        check(ProduceError::from(error), Code::Overloaded);
-        check(GroupError::Denied(denial), Code::Overloaded);
+        for error in [
+            GroupError::from(ProduceError::from(error)),
+            GroupError::Denied(denial),
+        ] {
+            let text = error.to_string();
+            assert!(
+                text.contains("near its memory_limit") && !text.contains("waiting"),
+                "{text}"
+            );
+            assert_eq!(error.code(), Code::Overloaded);
+            assert_eq!(super::GroupError::from(error).code(), Code::Overloaded);
+        }
     }
 
     #[test]

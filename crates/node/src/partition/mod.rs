@@ -59,7 +59,7 @@ use pilgrimage_storage::StorageError;
 /// Why an append was turned away, or its outcome is unknown.
 #[released_as(append_error)]
 #[derive(Debug, Clone, thiserror::Error, Serialize, Deserialize)]
-#[serde(from = "released::AppendError", into = "released::AppendError")]
+#[serde(from = "released::Sent", into = "released::Sent")]
 pub enum AppendError {
     /// This node does not lead the partition; nothing was appended.
     #[error("this node does not lead {partition}")]
@@ -155,14 +155,16 @@ pub enum AppendError {
     },
     /// The leader is too near its memory limit for new records.
     #[unreleased(released::memory_pressure)]
-    #[error("{}", released::memory_pressure(partition.clone()))]
+    #[error("the leader of {partition} is near its memory_limit; try again shortly")]
     MemoryPressure {
         /// The partition.
         partition: TopicPartition,
     },
     /// The leader's memory budget for forwarded records is exhausted.
     #[unreleased(released::forwarding_budget)]
-    #[error("{}", released::forwarding_budget(partition.clone()))]
+    #[error(
+        "the leader of {partition} has no memory left for forwarded records; try again shortly"
+    )]
     ForwardingBudget {
         /// The partition.
         partition: TopicPartition,

@@ -3,6 +3,8 @@
 pub use super::append_error::AppendError;
 pub use super::maintain_error::MaintainError;
 
+use serde::{Deserialize, Serialize};
+
 use super::{KEPT, NO_SPACE, REPLICA_AWAY, UNCONFIRMED};
 use pilgrimage_core::types::{TopicPartition, limits};
 
@@ -10,6 +12,49 @@ impl AppendError {
     /// Whether the records may have been appended all the same.
     pub fn is_uncertain(&self) -> bool {
         super::AppendError::from(self.clone()).is_uncertain()
+    }
+}
+
+/// An append's error between nodes. It is the released form, but memory pressure adds a field that older nodes ignore.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Sent {
+    Overloaded {
+        partition: TopicPartition,
+        waiting: usize,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        memory_pressure: bool,
+    },
+    #[serde(untagged)]
+    Other(AppendError),
+}
+
+impl From<super::AppendError> for Sent {
+    fn from(error: super::AppendError) -> Self {
+        let memory_pressure = matches!(error, super::AppendError::MemoryPressure { .. });
+        match AppendError::from(error) {
+            AppendError::Overloaded { partition, waiting } => Self::Overloaded {
+                partition,
+                waiting,
+                memory_pressure,
+            },
+            other => Self::Other(other),
+        }
+    }
+}
+
+impl From<Sent> for super::AppendError {
+    fn from(sent: Sent) -> Self {
+        match sent {
+            Sent::Overloaded {
+                partition,
+                memory_pressure: true,
+                ..
+            } => Self::MemoryPressure { partition },
+            Sent::Overloaded {
+                partition, waiting, ..
+            } => Self::Overloaded { partition, waiting },
+            Sent::Other(error) => error.into(),
+        }
     }
 }
 
