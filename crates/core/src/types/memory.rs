@@ -29,6 +29,8 @@ pub mod cost {
     pub const QUEUE_PARTITION: usize = 3 * KIB;
     /// A consumer group without its members and offsets, on its coordinator.
     pub const GROUP: usize = 8 * KIB;
+    /// The same while it has no members, and so no tables for them.
+    pub const EMPTY_GROUP: usize = 4 * KIB;
     /// A member of a group, without the texts that it has sent.
     pub const MEMBER: usize = 4 * KIB;
     /// An offset of a group, or a partition that is assigned in it.

@@ -1,5 +1,7 @@
 //! The memory of a group, and how much a request adds to it, so that the node can refuse the request first.
 
+use std::collections::BTreeMap;
+
 use pilgrimage_core::types::memory::cost;
 use pilgrimage_core::types::{Partition, Shape, TopicId, TopicName};
 
@@ -20,13 +22,26 @@ pub fn of_group(group: &Group) -> usize {
     let pending = group.pending.iter().map(|it| it.offsets.len());
     let partitions: usize = assigned.chain(offsets).chain(pending).sum();
     let metadata = group.offsets.values().flat_map(|it| it.metadata.values());
-    cost::GROUP
+    let is_empty = group.members.is_empty() && !classic::needs_ticks(group);
+    let fixed = if is_empty {
+        cost::EMPTY_GROUP
+    } else {
+        cost::GROUP
+    };
+    fixed
         + partitions * cost::GROUP_PARTITION
         + metadata.map(String::len).sum::<usize>()
         + group.pending_metadata_bytes()
         + group.members.len() * cost::MEMBER
         + consumer::stored_bytes(group, None)
         + (group.classic.as_deref()).map_or(0, classic::footprint::of_members)
+}
+
+/// Frees the node that a map keeps after its last entry was removed, which has room for eleven.
+pub(super) fn free_if_empty<K, V>(map: &mut BTreeMap<K, V>) {
+    if map.is_empty() {
+        *map = BTreeMap::new();
+    }
 }
 
 /// The topics whose new partitions the group assigns by itself; none if a pattern may make it read any topic.

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::classic::{self, Classic};
 use super::consumer::{Claims, Consumer};
+use super::footprint::free_if_empty;
 use super::pending::Pending;
 use super::{Removed, ScheduleProgress, Start, Subscription};
 
@@ -357,6 +358,10 @@ impl Group {
                     self.follow(*topic, plan);
                 }
                 self.hand_over(|owner, _| left.contains(&owner));
+                free_if_empty(&mut self.members);
+                free_if_empty(&mut self.sessions);
+                free_if_empty(&mut self.claims);
+                free_if_empty(&mut self.shared);
             }
             Change::Released {
                 generation,

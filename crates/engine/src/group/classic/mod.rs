@@ -30,6 +30,7 @@ pub(super) use view::client_text;
 pub use view::{describe, has_offset_metadata, summary};
 
 use super::consumer::mixed::MixedGroup;
+use super::footprint::free_if_empty;
 use super::{Change, Group, MemberId, PendingChange, Topics, consumer};
 
 /// Identifies a join or sync until its reply.
@@ -172,6 +173,11 @@ impl<'a> ClassicGroup<'a> {
 
     /// What the calls so far require.
     pub fn finish(self) -> Effects {
+        if let Some(classic) = &mut self.group.classic {
+            free_if_empty(&mut classic.members);
+            free_if_empty(&mut classic.pending);
+            free_if_empty(&mut classic.stored.members);
+        }
         if let Some(classic) = self.group.classic.as_ref().filter(|_| self.effects.store) {
             for (topic, finished) in &mut self.group.offsets {
                 // Retention starts again when the topic's readers are gone.

@@ -414,3 +414,19 @@ fn a_clock_that_is_behind_for_a_while_does_not_age_offsets() {
     }
     assert_eq!(at.group.describe().offsets, committed);
 }
+
+#[test]
+fn an_abandoned_group_is_charged_no_tables_of_members() {
+    use pilgrimage_core::types::memory::cost;
+    let mut at = Coordinator::new(topics(&[("orders", ORDERS, 1)]));
+    at.poll(&join(A, "orders")).unwrap();
+    at.group
+        .commit(A, 1, &offsets(&[(ORDERS, 0, 5)]), 0)
+        .unwrap();
+    assert!(cost::GROUP + cost::MEMBER < footprint::of_group(&at.group));
+    let _ = at.group.leave(A, 0);
+    assert_eq!(
+        footprint::of_group(&at.group),
+        cost::EMPTY_GROUP + cost::GROUP_PARTITION
+    );
+}
