@@ -48,6 +48,8 @@ pub enum Lack {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
     Metadata,
+    /// The sealed segments of all replicas.
+    Segments,
     /// The coordinator of this partition of `__groups`.
     Coordinator(Partition),
 }

@@ -62,6 +62,7 @@ impl Messaging {
         coordinators: &Arc<Coordinators>,
     ) -> (Arc<Self>, Background) {
         let budgets = Budgets::new(coordinators.account.clone());
+        replicas.add_parts(&budgets.account);
         let own = [Schemas::COST, crate::SqsEntry::TAGS_COST];
         own.into_iter()
             .chain(Access::costs())

@@ -9,12 +9,16 @@ use quick_cache::sync::{Cache, DefaultLifecycle};
 
 use super::encryption::KeySource;
 use super::log::PartitionLog;
+use pilgrimage_account::Meter;
 use pilgrimage_core::producer::{EXPIRE_KEYS_MS, Producers};
 use pilgrimage_core::record::{Key, Mark};
+use pilgrimage_core::types::memory::MemoryPlan;
 use pilgrimage_core::types::{Timestamp, TopicId};
 
 /// How many keys are known across partitions.
 const KEYS: usize = 100_000;
+/// An entry, with its part of the index and of the hashes that the cache keeps of evicted entries.
+const KEY_BYTES: usize = 128;
 
 /// What was sent under the last idempotency keys, whichever partitions of a topic took it. Each log
 /// remembers its own keys for longer; only here it shows that a key was used for records of another
@@ -31,9 +35,26 @@ type Sent = ([u8; 16], Timestamp);
 
 impl Default for KnownKeys {
     fn default() -> Self {
+        Self::within(MemoryPlan::default())
+    }
+}
+
+impl Meter for KnownKeys {
+    fn size(&self) -> usize {
+        self.sent.capacity() as usize * KEY_BYTES
+    }
+
+    fn used(&self) -> usize {
+        self.sent.len() * KEY_BYTES
+    }
+}
+
+impl KnownKeys {
+    fn within(plan: MemoryPlan) -> Self {
+        let keys = plan.recent_keys(KEY_BYTES).map_or(KEYS, |it| it.min(KEYS));
         let sent = Cache::with(
-            KEYS,
-            KEYS as u64,
+            keys,
+            keys as u64,
             UnitWeighter,
             RandomState::default(),
             DefaultLifecycle::default(),
@@ -43,14 +64,12 @@ impl Default for KnownKeys {
             key_source: None,
         }
     }
-}
 
-impl KnownKeys {
     #[doc(hidden)]
-    pub fn with_key_source(source: Arc<dyn KeySource>) -> Self {
+    pub fn with_key_source(source: Arc<dyn KeySource>, plan: MemoryPlan) -> Self {
         Self {
             key_source: Some(AssertUnwindSafe(source)),
-            ..Self::default()
+            ..Self::within(plan)
         }
     }
 
@@ -103,5 +122,25 @@ impl PartitionLog {
             let keys = marks.iter().filter_map(|(_, mark)| mark.key.as_ref());
             keys.for_each(|key| known.note(self.place().topic_id, key));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn known_keys_stay_within_their_part_of_the_limit() {
+        let known = KnownKeys::within(MemoryPlan::new(Some(192 << 20)).unwrap());
+        for number in 0..40_000_u128 {
+            let key = Key {
+                hash: number.to_le_bytes(),
+                fingerprint: [1; 16],
+                arrived: Timestamp(1),
+            };
+            known.note(TopicId(uuid::Uuid::nil()), &key);
+        }
+        assert_eq!(known.size(), 3 << 20);
+        assert!((known.size() / 2..=known.size()).contains(&known.used()));
     }
 }

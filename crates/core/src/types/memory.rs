@@ -23,6 +23,8 @@ pub mod cost {
     pub const PARTITION: usize = KIB;
     /// A replica of a partition, on its node.
     pub const REPLICA: usize = 15 * KIB;
+    /// A sealed segment in the list of its log, with its path.
+    pub const SEGMENT: usize = 400;
     /// A queue without its partitions and messages, on its coordinator.
     pub const QUEUE: usize = 22 * KIB;
     /// Each partition that a queue consumes.
@@ -45,6 +47,8 @@ pub mod cost {
     pub const PRODUCER: usize = 900;
     /// A transaction that has ended, without its encoded fields.
     pub const TRANSACTION: usize = 104;
+    /// A transactional id of Kafka that is idle, without its name.
+    pub const IDLE_ID: usize = 960;
 
     /// An entry of the catalog with so many bytes, on every node. Snapshots and parsed forms are further copies.
     pub const fn entry(bytes: usize) -> usize {
@@ -191,10 +195,25 @@ impl MemoryPlan {
         self.budget_up_to(2048 * MIB / most, most)
     }
 
-    /// How many idle transactional ids a coordinator keeps, up to `most`. All sixteen then take about a tenth of the limit.
+    /// How many idle transactional ids a coordinator keeps, up to `most`.
     pub fn idle_ids(self, most: usize) -> usize {
         self.limit
             .map_or(most, |limit| most.min(limit / (128 * 1024)))
+    }
+
+    /// For the idle transactional ids of all coordinators. Not bounded without a limit.
+    pub fn idle_id_bytes(self) -> Option<usize> {
+        Some(self.limit? / 8)
+    }
+
+    /// How many entries of `bytes` each a table of recent idempotency keys has. Not bounded without a limit.
+    pub fn recent_keys(self, bytes: usize) -> Option<usize> {
+        self.part(32 * bytes)
+    }
+
+    /// For the fetch sessions of Kafka consumers.
+    pub fn fetch_sessions(self) -> usize {
+        self.part_up_to(64, 256 * MIB)
     }
 
     /// How many tasks of one kind may each hold about `bytes`, from one to `most`.

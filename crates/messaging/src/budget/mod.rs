@@ -51,6 +51,8 @@ pub struct Budgets {
     pub reads: ReadBudget,
     /// For responses that clients have not read yet.
     pub responses: Budget,
+    /// For the fetch sessions of Kafka consumers.
+    pub fetch_sessions: Budget,
     /// Keeps batches that were compressed for Kafka consumers.
     pub converted: ConvertedBatches,
 }
@@ -83,6 +85,11 @@ impl Budgets {
                 "responses",
                 Exhausted::Responses,
                 plan.responses() - spared.unwrap_or(0),
+            ),
+            fetch_sessions: open(
+                "fetch_sessions",
+                Exhausted::Responses,
+                plan.fetch_sessions(),
             ),
             converted: ConvertedBatches::new(&account, spared.unwrap_or(CONVERTED_BYTES)),
             account,

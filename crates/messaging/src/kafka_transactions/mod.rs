@@ -19,7 +19,7 @@ use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::transaction::{
     ID_BYTES, IDLE_IDS, Init, OPEN, Participants, ProducerEpoch, Refusal, TransactionalId, hash_id,
 };
-use pilgrimage_core::types::{Capability, NodeId, Partition};
+use pilgrimage_core::types::{Capability, NodeId, Partition, limits};
 use pilgrimage_node::coordinator::{Desk, Lost};
 use pilgrimage_node::node::{Node, Site, Topic};
 use pilgrimage_node::replica::Replicas;
@@ -170,6 +170,9 @@ impl KafkaTransactions {
     ) -> Result<ProducerEpoch, KafkaTransactionError> {
         let (id, mut fresh, mut has_waited) = (self.checked(name)?, None, false);
         let most_idle = self.node.memory().idle_ids(IDLE_IDS);
+        let idle_bytes = self.node.memory().idle_id_bytes();
+        let idle_bytes =
+            idle_bytes.map_or(usize::MAX, |all| all / limits::GROUPS_PARTITIONS as usize);
         loop {
             let (name, init) = (
                 name.to_owned(),
@@ -182,6 +185,7 @@ impl KafkaTransactions {
             let started = self.change(id, move |desk| {
                 if fresh.is_some() {
                     desk.remove_idle_ids(most_idle - 1, None);
+                    desk.shrink_idle_ids(idle_bytes);
                 }
                 let absent = TransactionalId::new(&name, desk.rollback());
                 desk.change_id(id, Some(&absent), |state| state.init(init))

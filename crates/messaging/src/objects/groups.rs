@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::{Books, NoRoom, Objects, Purpose};
+use pilgrimage_account::Charge;
 use pilgrimage_account::objects::{Source, Tally};
 use pilgrimage_core::producer::memory::Extent;
 use pilgrimage_core::types::memory::cost;
@@ -108,6 +109,8 @@ pub(super) struct Counted {
     per_any_partition: usize,
     /// These are charged to the part for deduplication.
     ended_transactions: Extent,
+    /// These have a part of their own, because no user can delete them to make room.
+    _idle_ids: Option<Charge>,
 }
 
 impl Counted {
@@ -191,6 +194,7 @@ impl Objects {
         let mut creators = creators.unwrap_or_default();
         let (mut tally, mut counted) = (Tally::default(), Counted::default());
         counted.ended_transactions = desk.ended_transactions();
+        counted._idle_ids = Some(Charge::new(&self.idle_ids, desk.idle_id_bytes()));
         for (name, held) in desk.groups() {
             let bytes = match held {
                 Held::Group(group) => {

@@ -30,8 +30,9 @@ use tokio::time::Instant;
 
 use self::entries::EntryCosts;
 use crate::budget::{Exhausted, Holder, Part, PartUsage};
-use pilgrimage_account::objects::{Lack, Ledger};
-use pilgrimage_account::{Account, Meter};
+use pilgrimage_account::objects::{Lack, Ledger, Source, Tally};
+use pilgrimage_account::{Account, Gauge, Meter};
+use pilgrimage_core::types::memory::cost;
 use pilgrimage_core::types::{Incarnation, NodeId, Partition};
 use pilgrimage_node::coordinator::Coordinator;
 use pilgrimage_node::node::{Node, TopicError, name_of};
@@ -41,6 +42,7 @@ use pilgrimage_node::partition::PartitionHandle;
 pub(crate) type Hosted = BTreeMap<Partition, (PartitionHandle, Coordinator)>;
 
 const PART: Part = Part::memory("objects", Exhausted::Requests);
+const IDLE_IDS: Part = Part::memory("transactional_ids", Exhausted::Requests);
 /// The shortest time between two counts in the background.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 /// After a count, the node waits at least so many times as long as it took.
@@ -144,6 +146,7 @@ pub(crate) struct Objects {
     hosted: Arc<ArcSwap<Hosted>>,
     /// None without a memory limit.
     books: Option<Arc<SharedBooks>>,
+    idle_ids: Gauge,
     costs: ArcSwap<EntryCosts>,
     /// Whether groups or queues may have changed since their last count.
     is_stale: AtomicBool,
@@ -166,13 +169,16 @@ impl Objects {
             coordinators: BTreeMap::new(),
         });
         let books = books.map(|it| Arc::new(SharedBooks(it.into())));
+        let idle_ids = Gauge::new(node.memory().idle_id_bytes().unwrap_or(0));
         if let Some(books) = &books {
             account.add(PART, books.clone());
+            account.add(IDLE_IDS, Arc::new(idle_ids.clone()));
         }
         let objects = Arc::new(Self {
             node: node.clone(),
             hosted: hosted.clone(),
             books,
+            idle_ids,
             costs: ArcSwap::default(),
             is_stale: AtomicBool::new(true),
             counting: Semaphore::new(1),
@@ -220,6 +226,17 @@ impl Objects {
         self.count_metadata();
     }
 
+    fn count_segments(&self) {
+        let (topics, mut tally) = (self.node.topics(), Tally::default());
+        for replica in topics.values().flat_map(|topic| topic.hosted()) {
+            let sealed = replica.reader().stats().segments.saturating_sub(1);
+            tally.add(None, sealed as usize * cost::SEGMENT);
+        }
+        if let Some(mut books) = self.books() {
+            books.ledger.replace(Source::Segments, tally);
+        }
+    }
+
     /// Keeps the counts current for as long as the node runs.
     pub(crate) async fn keep_counted(self: Arc<Self>) {
         let (stop, mut seen) = (self.node.tasks().stopping(), self.node.view());
@@ -233,6 +250,7 @@ impl Objects {
                     true => self.count().await,
                     false => self.count_metadata(),
                 }
+                self.count_segments();
                 let rest = REST_FACTOR * started.elapsed();
                 tokio::time::sleep(rest.clamp(COUNT_INTERVAL, 10 * COUNT_INTERVAL)).await;
             }

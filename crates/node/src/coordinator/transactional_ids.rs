@@ -8,6 +8,7 @@ use super::Subject;
 use super::desk::Desk;
 use super::fold::Held;
 use pilgrimage_core::transaction::{IDLE_MS, Phase, Rollback, TransactionalId};
+use pilgrimage_core::types::memory::cost;
 use pilgrimage_core::types::{Capability, Cutoff, Timestamp};
 use pilgrimage_engine::group::{of_transactional_id, transactional_id_of};
 
@@ -27,6 +28,7 @@ pub(super) struct IdIndex {
     active: BTreeSet<u128>,
     /// By their last use.
     idle: BTreeSet<(Timestamp, u128)>,
+    idle_bytes: usize,
     /// The serial of each open transaction, and when this coordinator first saw it. A new coordinator starts over,
     /// because an early abort would lose a commit that is about to be resumed.
     timers: BTreeMap<u128, (u64, u64)>,
@@ -36,13 +38,16 @@ impl IdIndex {
     pub(super) fn replace(&mut self, id: u128, old: Option<&Held>, new: Option<&Held>) {
         if let Some(old) = old.and_then(state_of) {
             self.active.remove(&id);
-            self.idle.remove(&(old.used, id));
+            if self.idle.remove(&(old.used, id)) {
+                self.idle_bytes -= cost::IDLE_ID + old.name.len();
+            }
         }
         if let Some(new) = new.and_then(state_of) {
-            match new.is_active() {
-                true => self.active.insert(id),
-                false => self.idle.insert((new.used, id)),
-            };
+            if new.is_active() {
+                self.active.insert(id);
+            } else if self.idle.insert((new.used, id)) {
+                self.idle_bytes += cost::IDLE_ID + new.name.len();
+            }
         }
     }
 
@@ -132,6 +137,22 @@ impl Desk<'_> {
         }
     }
 
+    pub fn idle_id_bytes(&self) -> usize {
+        self.fold.ids.idle_bytes
+    }
+
+    /// Removes the oldest idle ids while they take more than `bytes`, as those with long names can.
+    pub fn shrink_idle_ids(&mut self, bytes: usize) {
+        for _ in 0..REMOVED_AT_ONCE {
+            match self.fold.ids.idle.first() {
+                Some(&(_, id)) if bytes < self.idle_id_bytes() => {
+                    self.remove(Subject::Transaction(id))
+                }
+                _ => return,
+            }
+        }
+    }
+
     /// Aborts the transactions that have timed out or were restored, and removes expired ids.
     pub(super) fn tick_transactions(&mut self, deletes_by: Option<Timestamp>) {
         let timers = std::mem::take(&mut self.fold.ids.timers);
@@ -156,5 +177,24 @@ impl Desk<'_> {
         }
         let expired = deletes_by.map(|counted| Cutoff::held(self.wall, counted).ago(IDLE_MS));
         self.remove_idle_ids(usize::MAX, expired);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::coordinator::fold::Fold;
+
+    #[test]
+    fn an_id_is_counted_with_its_name_while_it_is_idle() {
+        let mut fold = Fold::default();
+        let counted = [Phase::Empty, Phase::Empty, Phase::Open].map(|phase| {
+            let mut state = TransactionalId::new("four", Rollback::default());
+            state.phase = phase;
+            let held = Held::Group(Box::new(of_transactional_id(state)));
+            fold.put(Subject::Transaction(1), held);
+            fold.ids.idle_bytes
+        });
+        assert_eq!(counted, [cost::IDLE_ID + 4, cost::IDLE_ID + 4, 0]);
     }
 }

@@ -45,6 +45,7 @@ pub use handle::{
 };
 pub use key_condition::lacks_key;
 pub use lead::Proposal;
+pub(crate) use sought::Forbidden;
 pub use sought::{ALLOWS, ASKS, FORBIDS};
 pub(crate) use task::spawn_with;
 pub use task::{Hosted, spawn};

@@ -7,7 +7,9 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::repair::{DamageState, Discovery};
 use crate::node::{OpenError, Topic};
-use crate::partition::{self, ColdStore, Executor, GroupCommit, Hosted, PartitionHandle, Proposal};
+use crate::partition::{
+    self, ColdStore, Executor, Forbidden, GroupCommit, Hosted, PartitionHandle, Proposal,
+};
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::telemetry::Stats;
 use pilgrimage_core::types::{
@@ -36,6 +38,7 @@ pub(super) struct Host {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) files: Arc<FileCache>,
     pub(super) keys: Arc<KnownKeys>,
+    pub(super) forbidden: Option<Arc<Forbidden>>,
     pub(super) key_source: Option<Arc<dyn KeySource>>,
     pub(super) cold_store: Option<Arc<ColdStore>>,
     pub(super) group_commit: Option<GroupCommit>,
@@ -132,7 +135,14 @@ impl Host {
             proposals: self.hosting.proposals.clone(),
         };
         let (name, group_commit) = (topic.name_of(partition), self.group_commit.clone());
-        let handle = partition::spawn_with(name, log, hosted, group_commit, &self.executor);
+        let handle = partition::spawn_with(
+            name,
+            log,
+            hosted,
+            group_commit,
+            self.forbidden.clone(),
+            &self.executor,
+        );
         if let Some(store) = &self.cold_store {
             handle.set_cold_store(store.clone());
         }
@@ -247,6 +257,7 @@ mod tests {
             disk: Arc::new(disk.clone()),
             files: Arc::new(FileCache::new(1)),
             keys: Arc::default(),
+            forbidden: None,
             key_source: None,
             cold_store: None,
             group_commit: None,

@@ -47,7 +47,8 @@ use self::repair::{Damaged, Discovery};
 use self::replication_stream::{Following, Live};
 use self::retention::Known;
 use crate::node::{Node, OpenError, blocking, topics_dir};
-use crate::partition::{self, Executor, GroupCommit, Proposal};
+use crate::partition::{self, Executor, Forbidden, GroupCommit, Proposal};
+use pilgrimage_account::{Account, Exhausted, Gauge, Part};
 use pilgrimage_core::types::{Partition, Timestamp, TopicId};
 use pilgrimage_metadata::View;
 use pilgrimage_storage::{Journal, KnownKeys, Replayed, StdDisk};
@@ -61,6 +62,9 @@ const RECONCILE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Replicas {
     node: Arc<Node>,
     keys: Arc<KnownKeys>,
+    forbidden: Option<Arc<Forbidden>>,
+    /// The large producer snapshots that are being sent to followers.
+    snapshots: Gauge,
     group_commit: GroupCommit,
     /// Reports of unreadable records, for the repair task.
     discoveries: mpsc::Sender<Discovery>,
@@ -111,7 +115,12 @@ impl Replicas {
         let damaged = watch::Sender::default();
         let replicas = Arc::new(Self {
             node: node.clone(),
-            keys: Arc::new(KnownKeys::with_key_source(node.keyring().clone())),
+            keys: Arc::new(KnownKeys::with_key_source(
+                node.keyring().clone(),
+                node.memory(),
+            )),
+            forbidden: Forbidden::within(node.memory()),
+            snapshots: Gauge::new(node.memory().replication()),
             group_commit: GroupCommit::start(journal, node.stats().clone(), node.files().clone()),
             discoveries: discoveries.clone(),
             damaged: damaged.subscribe(),
@@ -127,6 +136,7 @@ impl Replicas {
             disk: Arc::new(StdDisk),
             files: node.files().clone(),
             keys: replicas.keys.clone(),
+            forbidden: replicas.forbidden.clone(),
             key_source: Some(node.keyring().clone()),
             cold_store: node.cold_store().cloned(),
             group_commit: Some(replicas.group_commit.clone()),
@@ -159,6 +169,16 @@ impl Replicas {
             damaged,
         };
         (replicas, startup)
+    }
+
+    /// Adds what the replicas share to the node's account.
+    pub fn add_parts(&self, account: &Account) {
+        let part = |name| Part::memory(name, Exhausted::Requests);
+        account.add(part("recent_keys"), self.keys.clone());
+        account.add(part("producer_snapshots"), Arc::new(self.snapshots.clone()));
+        if let Some(forbidden) = &self.forbidden {
+            account.add(part("overtaken_keys"), forbidden.clone());
+        }
     }
 
     /// The idempotency keys in the logs here.

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use hyper::body::Incoming;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::Replicas;
@@ -21,6 +21,7 @@ use super::pipelines::{Pipelines, records_of};
 use crate::node::rpc::{Messages, PartitionKey, body, frame};
 use crate::node::{Node, Space};
 use crate::partition::{Heard, PartitionHandle, Ready, Request, Upstream};
+use pilgrimage_account::{Charge, Gauge};
 use pilgrimage_cluster::{Body, Lane, WireError};
 use pilgrimage_core::replication::pipeline::{Link, Response};
 use pilgrimage_core::replication::{Fetch, FetchAnswer};
@@ -338,19 +339,23 @@ async fn tell(
         }
         form.raise(&replicas.node);
         let mut out = BytesMut::new();
+        let mut snapshot_bytes = 0;
         while let Some(answer) = next.take() {
-            if replicas
+            match replicas
                 .put_answer(&mut out, answer, &pipelines, form)
                 .await
-                .is_err()
             {
-                return;
+                Ok(bytes) => snapshot_bytes += bytes,
+                Err(_) => return,
             }
             if in_sync && out.len() < FRAME_BYTES {
                 next = turns.next_in_sync(&mut ready, |ready| ready.in_sync);
             }
         }
-        if !out.is_empty() && outgoing.send(out.freeze()).await.is_err() {
+        if ANSWER_BYTES < snapshot_bytes {
+            let sent = send_snapshot(&outgoing, out.freeze(), &replicas.snapshots);
+            stop.run_until_cancelled(sent).await;
+        } else if !out.is_empty() && outgoing.send(out.freeze()).await.is_err() {
             return;
         }
         if !in_sync {
@@ -359,15 +364,37 @@ async fn tell(
     }
 }
 
+/// Sends a frame with a large producer snapshot, and waits until it is freed, so that a stream holds only one.
+async fn send_snapshot(outgoing: &mpsc::Sender<Bytes>, bytes: Bytes, gauge: &Gauge) {
+    struct Watched {
+        bytes: Bytes,
+        _held: oneshot::Sender<()>,
+    }
+    impl AsRef<[u8]> for Watched {
+        fn as_ref(&self) -> &[u8] {
+            &self.bytes
+        }
+    }
+    let _charge = Charge::new(gauge, bytes.len());
+    let (held, freed) = oneshot::channel();
+    let watched = Bytes::from_owner(Watched { bytes, _held: held });
+    if outgoing.send(watched).await.is_ok() {
+        tokio::select! {
+            _ = freed => {}
+            () = outgoing.closed() => {}
+        }
+    }
+}
+
 impl Replicas {
-    /// Reads the batches of an answer, and adds both to `out`.
+    /// Reads the batches of an answer, and adds both to `out`. Returns the size of its producer snapshot.
     async fn put_answer(
         &self,
         out: &mut BytesMut,
         ready: Ready,
         pipelines: &Pipelines,
         form: Form,
-    ) -> Result<(), WireError> {
+    ) -> Result<usize, WireError> {
         let Ready {
             from,
             fetch,
@@ -390,7 +417,7 @@ impl Replicas {
             is_last: batches.gap.is_some(),
         });
         let Some(link) = link else {
-            return Ok(());
+            return Ok(0);
         };
         if link.is_ahead {
             metrics::counter!(pilgrimage_core::telemetry::PIPELINED_RESPONSES).increment(1);
@@ -409,11 +436,13 @@ impl Replicas {
         if in_sync && !batches.batches.is_empty() {
             self.live.note();
         }
+        let snapshot_bytes = batches.producers.len();
         let bytes = match batches.producers.is_empty() {
             true => batches.batches,
             false => [batches.producers, batches.batches].concat().into(),
         };
-        response.put(out, &bytes, form.is_compact)
+        response.put(out, &bytes, form.is_compact)?;
+        Ok(snapshot_bytes)
     }
 
     /// What goes to a follower with its answer; another answer if that cannot be read.
@@ -628,5 +657,17 @@ mod tests {
         for name in ["behind", "far"] {
             assert_eq!(turns.next(&mut ready, |it| it.1).await, Some((name, false)));
         }
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_is_charged_and_holds_back_the_next_until_it_is_sent() {
+        use futures_util::FutureExt;
+        use pilgrimage_account::Meter;
+        let ((outgoing, mut frames), gauge) = (mpsc::channel(WAITING), Gauge::new(10));
+        let mut sending = Box::pin(send_snapshot(&outgoing, "state".into(), &gauge));
+        assert_eq!((sending.as_mut().now_or_never(), gauge.used()), (None, 5));
+        assert_eq!(frames.recv().await.unwrap(), "state");
+        sending.await;
+        assert_eq!(gauge.used(), 0);
     }
 }

@@ -13,6 +13,7 @@ pub async fn reconcile_once(local: &Node, view: View) {
         disk: Arc::new(StdDisk),
         files: Arc::new(FileCache::new(1)),
         keys: Arc::default(),
+        forbidden: None,
         key_source: None,
         cold_store: None,
         group_commit: None,

@@ -144,10 +144,11 @@ pub(super) async fn fetch(
     kept: &mut Fetches,
 ) -> Result<Reply, Closed> {
     let max_partitions = session::max_partitions(call.features.budgets.is_limited());
+    let budget = &call.features.budgets.fetch_sessions;
     let by_id = TOPIC_ID_VERSION <= call.header.version;
-    if let Err(error_code) = kept
-        .session
-        .expand(&mut request, by_id, random_id, max_partitions)
+    if let Err(error_code) =
+        kept.session
+            .expand(&mut request, by_id, random_id, max_partitions, budget)
     {
         return call.respond(FetchResponse {
             error_code,

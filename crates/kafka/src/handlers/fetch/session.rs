@@ -6,6 +6,7 @@
 use uuid::Uuid;
 
 use super::Named;
+use pilgrimage_broker::budget::{Budget, Share};
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::{
     FetchRequest, FetchRequestPartition, FetchRequestTopic, FetchResponse, FetchResponseTopic,
@@ -14,7 +15,7 @@ use pilgrimage_kafka_wire::messages::{
 /// No topic has a longer name.
 const MAX_NAME_BYTES: usize = 255;
 
-/// Most partitions of a session, whose memory is in no budget. A client with more sends full requests.
+/// Most partitions of a session. A client with more sends full requests.
 pub(super) fn max_partitions(is_memory_limited: bool) -> usize {
     if is_memory_limited { 128 } else { 1024 }
 }
@@ -27,6 +28,7 @@ pub(super) struct FetchSession {
     /// Whether its requests name topics by their ids.
     by_id: bool,
     entries: Vec<Entry>,
+    share: Share,
 }
 
 struct Entry {
@@ -44,12 +46,13 @@ impl FetchSession {
         by_id: bool,
         new_id: impl FnOnce() -> i32,
         max_partitions: usize,
+        budget: &Budget,
     ) -> Result<(), ErrorCode> {
         if request.session_id == 0 || request.session_epoch <= 0 {
             *self = Self::default();
 
             request.forgotten_topics_data.clear();
-            if request.session_epoch != 0 || !self.update(request, max_partitions) {
+            if request.session_epoch != 0 || !self.update(request, max_partitions, budget) {
                 return Ok(());
             }
             (self.id, self.by_id) = (new_id(), by_id);
@@ -57,7 +60,7 @@ impl FetchSession {
             return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
         } else if request.session_id == self.id && request.session_epoch != self.next_epoch {
             return Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH);
-        } else if request.session_id != self.id || !self.update(request, max_partitions) {
+        } else if request.session_id != self.id || !self.update(request, max_partitions, budget) {
             return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
         }
         self.next_epoch = self.next_epoch.checked_add(1).unwrap_or(1);
@@ -73,7 +76,7 @@ impl FetchSession {
     }
 
     /// Applies the changes of a request. Returns false, and ends the session, if that would be too large.
-    fn update(&mut self, request: &FetchRequest, max_partitions: usize) -> bool {
+    fn update(&mut self, request: &FetchRequest, max_partitions: usize, budget: &Budget) -> bool {
         let named = request.topics.iter().flat_map(|it| {
             it.partitions
                 .iter()
@@ -109,12 +112,20 @@ impl FetchSession {
                     self.entries.remove(at);
                 }
             }
-            if self.entries.len() <= max_partitions {
+            if self.entries.len() <= max_partitions && self.charge(budget) {
                 return true;
             }
         }
         *self = Self::default();
         false
+    }
+
+    /// Returns whether the budget has room for the entries.
+    fn charge(&mut self, budget: &Budget) -> bool {
+        let names: usize = self.entries.iter().map(|it| it.topic.name.len()).sum();
+        let bytes = self.entries.capacity() * size_of::<Entry>() + names;
+        self.share.shrink(bytes);
+        bytes == self.share.bytes() || budget.of_caller().cover(&mut self.share, bytes).is_ok()
     }
 
     fn find(&self, name: &str, id: Uuid, index: i32) -> Option<usize> {
@@ -151,5 +162,42 @@ impl FetchSession {
             responses,
             ..FetchResponse::default()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pilgrimage_broker::budget::Exhausted;
+
+    #[test]
+    fn a_fetch_is_served_without_a_session_while_the_budget_is_spent() {
+        let budget = Budget::new(12 * size_of::<Entry>(), Exhausted::Responses);
+        let start = || {
+            let wanted = |partition| FetchRequestPartition {
+                partition,
+                ..Default::default()
+            };
+            let topic = FetchRequestTopic {
+                partitions: (0..8).map(wanted).collect(),
+                ..Default::default()
+            };
+            let mut request = FetchRequest {
+                session_epoch: 0,
+                topics: vec![topic],
+                ..Default::default()
+            };
+            let mut session = FetchSession::default();
+            assert_eq!(
+                session.expand(&mut request, false, || 7, 128, &budget),
+                Ok(())
+            );
+            assert_eq!(request.topics[0].partitions.len(), 8);
+            session
+        };
+        let first = start();
+        assert_eq!((first.id, start().id), (7, 0));
+        drop(first);
+        assert_eq!(start().id, 7);
     }
 }

@@ -27,7 +27,7 @@ use crate::partition::handle::{
 use crate::partition::job::{Commit, Done, Grown, Job, Outcome, Surroundings, Waiting};
 use crate::partition::lead::{Lead, Proposal};
 use crate::partition::once::Early;
-use crate::partition::sought::Sought;
+use crate::partition::sought::{Forbidden, Sought};
 use crate::partition::{AppendError, Executor, MaintainError, chain};
 use pilgrimage_core::producer::Resumptions;
 use pilgrimage_core::replication::{
@@ -68,7 +68,7 @@ impl std::fmt::Debug for Hosted {
 /// Starts the task that owns `log`. It takes nothing before it is told what to do
 /// ([`PartitionHandle::assume`]), and ends when it is closed, destroyed, or all handles are gone.
 pub fn spawn(name: TopicPartition, log: PartitionLog, hosted: Hosted) -> PartitionHandle {
-    spawn_with(name, log, hosted, None, &Executor::default())
+    spawn_with(name, log, hosted, None, None, &Executor::default())
 }
 
 /// As [`spawn`]; it shares flushes with other partitions through `group_commit`, and wake-ups through `executor`.
@@ -77,6 +77,7 @@ pub(crate) fn spawn_with(
     log: PartitionLog,
     hosted: Hosted,
     group_commit: Option<GroupCommit>,
+    forbidden: Option<Arc<Forbidden>>,
     executor: &Executor,
 ) -> PartitionHandle {
     let (mailbox, messages) = mpsc::unbounded_channel();
@@ -124,7 +125,7 @@ pub(crate) fn spawn_with(
         held_out: None,
         appends: VecDeque::new(),
         pace: Pace::default(),
-        sought: Sought::default(),
+        sought: Sought::new((shared.reader.topic_id(), shared.name.partition), forbidden),
         early: Vec::new(),
         resumptions: Resumptions::default(),
         upkeep: VecDeque::new(),

@@ -53,7 +53,7 @@ fn replica(disk: &SimDisk, group: &GroupCommit, partition: u32) -> PartitionHand
         partition: Partition(partition),
     };
     let (log, group) = (open(disk, partition), Some(group.clone()));
-    spawn_with(name, log, hosted, group, &Executor::default())
+    spawn_with(name, log, hosted, group, None, &Executor::default())
 }
 
 /// A leader with three records. The first starts the segment, and the others are in the journal.
