@@ -20,6 +20,7 @@ mod delivery;
 mod endings;
 mod filters;
 mod keys;
+mod moment;
 mod parked;
 pub mod released;
 mod reports;
@@ -51,6 +52,9 @@ pub use token::{InvalidToken, Slot, Token};
 
 use pilgrimage_core::types::{InvalidSettings, Offset, Partition, TopicId};
 use serde::{Deserialize, Serialize};
+
+use moment::Moment;
+use token::MessageId;
 
 /// A place in a partition at which a queue begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -13,6 +13,23 @@ use serde::{Deserialize, Serialize};
 )]
 pub struct Slot(pub(super) u32, pub(super) u32);
 
+/// One message of a queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct MessageId {
+    pub(crate) slot: Slot,
+    pub(crate) offset: Offset,
+}
+
+impl Slot {
+    /// The message at an offset of this partition.
+    pub(crate) fn message(self, offset: u64) -> MessageId {
+        MessageId {
+            slot: self,
+            offset: Offset(offset),
+        }
+    }
+}
+
 /// Names one delivery of one message, for ever: no other delivery of the queue has the same.
 ///
 /// It is a fencing token (PROTOCOL Q8): of two deliveries of a message the later one has the greater
@@ -30,6 +47,10 @@ impl Token {
     /// The message's offset.
     pub fn offset(&self) -> Offset {
         Offset(self.offset)
+    }
+
+    pub(crate) fn message(&self) -> MessageId {
+        self.slot.message(self.offset)
     }
 
     /// What the tokens of all deliveries of the message have in common.

@@ -10,6 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use pilgrimage_core::types::Timestamp;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
+use crate::queue::Moment;
 use crate::queue::parked::States;
 use crate::queue::state::partition::{Entry, Stage};
 
@@ -66,16 +67,18 @@ fn read_states(mut bytes: &[u8]) -> Option<States> {
             KEPT => Stage::Kept {
                 at: Timestamp(next()?.cast_signed()),
             },
-            RELEASED => Stage::Released { since: 0 },
+            RELEASED => Stage::Released {
+                since: Moment::ZERO,
+            },
             PAUSED => Stage::Paused {
                 delay_ms: next()?,
                 at: Timestamp(next()?.cast_signed()),
-                until: 0,
+                until: Moment::ZERO,
             },
             LEASED => Stage::Leased {
                 lock_ms: next()?.try_into().ok()?,
-                until: 0,
-                since: 0,
+                until: Moment::ZERO,
+                since: Moment::ZERO,
             },
             HELD => Stage::Held,
             _ => return None,

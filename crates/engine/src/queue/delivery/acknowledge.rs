@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::queue::state::change::Moves;
 use crate::queue::state::partition::Stage;
-use crate::queue::{Cause, Change, Outcome, Queue, Ranges, Slot, Step, Token};
+use crate::queue::{Cause, Change, MessageId, Moment, Outcome, Queue, Ranges, Slot, Step, Token};
 
 /// What a consumer does with a message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,12 +66,13 @@ impl Queue {
         now: u64,
         wall: Timestamp,
     ) -> (Vec<Result<(), LockLost>>, Vec<Change>) {
+        let now = Moment(now);
         let mut answers = vec![Ok(()); requests.len()];
         let mut changes = Vec::new();
         let mut draft = Draft::default();
         let mut reasons = self.reason_bytes();
         let mut last = None;
-        let place = |index: &usize| (requests[*index].0.slot, requests[*index].0.offset);
+        let place = |index: &usize| requests[*index].0.message();
         let mut order: Vec<usize> = (0..requests.len()).collect();
         order.sort_by_key(place);
         for index in order {
@@ -83,7 +84,7 @@ impl Queue {
             match self.judge(token, action, wall) {
                 Ok(step) => draft.extend(step.map(|mut step| {
                     cut(&mut step, &mut reasons);
-                    (token.slot, step, token.offset)
+                    (token.message(), step)
                 })),
                 Err(lost) => answers[index] = Err(lost),
             }
@@ -100,20 +101,21 @@ impl Queue {
         now: u64,
         wall: Timestamp,
     ) -> bool {
+        let now = Moment(now);
         let repeated = |(token, action): &(Token, Action)| {
             let step = self.judge(token, action, wall).ok()??;
             let stage = self.share(token.slot)?.open.get(&token.offset)?.stage;
             let is_stored =
                 matches!(stage, Stage::Leased { lock_ms, .. } if step == Step::Renewed(lock_ms));
-            is_stored.then_some((token.slot, step, token.offset))
+            is_stored.then_some((token.message(), step))
         };
         let Some(steps) = requests.iter().map(repeated).collect::<Option<Vec<_>>>() else {
             return false;
         };
         // Not through the fold, which also applies limits to the stored state.
-        for (slot, step, offset) in steps {
+        for (MessageId { slot, offset }, step) in steps {
             if let Some(mut editor) = self.edit(slot) {
-                editor.apply_step(&step, offset..offset + 1, now);
+                editor.apply_step(&step, offset.0..offset.0 + 1, now);
                 editor.settle();
             }
         }
@@ -123,10 +125,10 @@ impl Queue {
     /// How many of these requests would change nothing now: because the lock is lost, because the
     /// same was said before, or because they differ from another one for the same message.
     pub fn refused(&self, requests: &[(Token, Action)], wall: Timestamp) -> usize {
-        let mut first: BTreeMap<(Slot, u64), &(Token, Action)> = BTreeMap::new();
+        let mut first: BTreeMap<MessageId, &(Token, Action)> = BTreeMap::new();
         let refused = requests.iter().filter(|request| {
             let (token, action) = *request;
-            let known = first.entry((token.slot, token.offset)).or_insert(request);
+            let known = first.entry(token.message()).or_insert(request);
             *known != *request || !matches!(self.judge(token, action, wall), Ok(Some(_)))
         });
         refused.count()
@@ -225,25 +227,26 @@ impl Queue {
 
     /// Takes in that the copies of these dead messages are in the dead-letter topic.
     pub fn buried(&mut self, letters: &[Token], now: u64) -> Vec<Change> {
+        let now = Moment(now);
         let mut draft = Draft::default();
         for token in letters {
             let dying = self
                 .share(token.slot)
                 .and_then(|share| share.dying.get(&token.offset));
             if dying.is_some_and(|dying| dying.generation == token.generation) {
-                draft.extend(Some((token.slot, Step::Buried, token.offset)));
+                draft.extend(Some((token.message(), Step::Buried)));
             }
         }
         self.take(&mut draft, now).into_iter().collect()
     }
 
-    pub(crate) fn take(&mut self, draft: &mut Draft, now: u64) -> Option<Change> {
+    pub(crate) fn take(&mut self, draft: &mut Draft, now: Moment) -> Option<Change> {
         let moves = std::mem::take(draft).moves();
         if moves.is_empty() {
             return None;
         }
         let change = Change::Moved(moves);
-        self.apply(&change, now);
+        self.apply(&change, now.0);
         Some(change)
     }
 }
@@ -271,11 +274,14 @@ impl Draft {
     }
 }
 
-impl Extend<(Slot, Step, u64)> for Draft {
-    fn extend<T: IntoIterator<Item = (Slot, Step, u64)>>(&mut self, steps: T) {
-        for (slot, step, offset) in steps {
+impl Extend<(MessageId, Step)> for Draft {
+    fn extend<T: IntoIterator<Item = (MessageId, Step)>>(&mut self, steps: T) {
+        for (MessageId { slot, offset }, step) in steps {
             let steps = self.0.entry(slot).or_default();
-            steps.entry(step).or_default().insert(offset..offset + 1);
+            steps
+                .entry(step)
+                .or_default()
+                .insert(offset.0..offset.0 + 1);
         }
     }
 }

@@ -13,8 +13,8 @@ use crate::queue::state::change::Moves;
 use crate::queue::state::partition::{Entry, Stage};
 use crate::queue::state::transition::PartitionEditor;
 use crate::queue::{
-    CandidateKind, Change, Found, Outcome, Queue, Ranges, Refusal, Reservation, Slot, Step, Token,
-    bounds,
+    CandidateKind, Change, Found, MessageId, Moment, Outcome, Queue, Ranges, Refusal, Reservation,
+    Slot, Step, Token, bounds,
 };
 
 /// How long a partition is left alone whose log could not be read, in milliseconds.
@@ -42,7 +42,7 @@ pub struct Lease {
 pub(crate) struct Acquiring {
     pub(crate) reserved: Reserved,
     lock_ms: u32,
-    now: u64,
+    now: Moment,
     pub(crate) wall: Timestamp,
     leases: Vec<Lease>,
     moves: Moves,
@@ -62,9 +62,9 @@ impl Acquiring {
     }
 
     /// Whether the next message of its key may follow this one, which was just leased.
-    fn is_in_run(&self, slot: Slot, offset: u64) -> bool {
-        let mut leased = self.leases.iter().map(|it| (it.token.slot, it.offset.0));
-        self.reserved.has_runs && leased.any(|it| it == (slot, offset))
+    fn is_in_run(&self, id: MessageId) -> bool {
+        let mut leased = self.leases.iter().map(|it| it.token.message());
+        self.reserved.has_runs && leased.any(|it| it == id)
     }
 }
 
@@ -166,6 +166,7 @@ impl Queue {
         now: u64,
         wall: Timestamp,
     ) -> Result<(Vec<Lease>, Vec<Change>), Refusal> {
+        let now = Moment(now);
         let mut reserved = self.end(reservation).ok_or(Refusal::ReservationOver)?;
         let looks = std::mem::take(&mut reserved.looks);
         let lock_ms = lock_ms.unwrap_or(self.settings.lock_ms);
@@ -198,7 +199,7 @@ impl Queue {
                 }
                 None if acquiring.reserved.unread.contains(&index) => {}
                 None => {
-                    let until = now.saturating_add(FAILED_MS);
+                    let until = now + FAILED_MS;
                     self.edit_reserved(&look).leave_alone(until);
                 }
             }
@@ -291,9 +292,9 @@ impl Queue {
             self.move_all(&moved, acquiring.now);
             acquiring.moves.extend(moved);
         }
-        let until = acquiring.now.saturating_add(acquiring.lock_ms.into());
+        let until = acquiring.now + u64::from(acquiring.lock_ms);
         for offset in taken {
-            let lease = self.lease(look.slot, offset, until);
+            let lease = self.lease(look.slot.message(offset), until);
             debug_assert!(lease.is_some(), "a message that was just leased is tracked");
             acquiring.leases.extend(lease);
         }
@@ -307,13 +308,14 @@ impl Queue {
         }
     }
 
-    pub(crate) fn lease(&self, slot: Slot, offset: u64, until: u64) -> Option<Lease> {
+    pub(crate) fn lease(&self, id: MessageId, until: Moment) -> Option<Lease> {
+        let (slot, offset) = (id.slot, id.offset.0);
         let share = self.share(slot)?;
         let attempt = share.open.get(&offset)?.attempt;
         Some(Lease {
             topic: self.topics.get(&slot.0)?.id,
             partition: Partition(slot.1),
-            offset: Offset(offset),
+            offset: id.offset,
             attempt,
             token: Token {
                 generation: share.generation,
@@ -321,7 +323,7 @@ impl Queue {
                 offset,
                 attempt,
             },
-            until,
+            until: until.0,
         })
     }
 }
@@ -348,7 +350,7 @@ impl PartitionEditor<'_> {
             }
             let before = self.share.predecessor(entry.key, offset);
             if self.share.replaced.contains(&offset)
-                || before.is_some_and(|it| !acquiring.is_in_run(self.slot, it))
+                || before.is_some_and(|it| !acquiring.is_in_run(self.slot.message(it)))
             {
                 continue;
             }

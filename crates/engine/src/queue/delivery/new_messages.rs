@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use pilgrimage_core::types::Timestamp;
+use pilgrimage_core::types::{Offset, Timestamp};
 
 use crate::queue::bounds::threshold;
 use crate::queue::delivery::acquire::{Acquiring, Choice};
 use crate::queue::parked::Waiting;
-use crate::queue::state::agenda::Look;
+use crate::queue::state::agenda::{Look, Passed};
 use crate::queue::state::transition::PartitionEditor;
 use crate::queue::{Candidate, Found, Key, Step};
 
@@ -162,8 +162,12 @@ impl PartitionEditor<'_> {
         look.offsets = next..look.offsets.end.max(next);
         self.share.live.ahead = sorter.ahead();
         if let Some((due, range)) = sorter.passed {
-            let passed = (due, self.slot, range.start, range.end);
-            self.agenda.passed.insert(passed);
+            self.agenda.passed.insert(Passed {
+                due,
+                slot: self.slot,
+                start: Offset(range.start),
+                end: Offset(range.end),
+            });
         }
     }
 

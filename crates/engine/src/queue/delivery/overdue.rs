@@ -6,7 +6,7 @@ use pilgrimage_core::types::Timestamp;
 use crate::queue::delivery::acknowledge::Draft;
 use crate::queue::state::partition::Stage;
 use crate::queue::state::queue::pop_if;
-use crate::queue::{Cause, Change, Queue, Reservation, Slot, Step};
+use crate::queue::{Cause, Change, MessageId, Moment, Queue, Reservation, Step};
 
 /// How long a message waits for that acquire, in milliseconds. Retention could otherwise delete it without a letter.
 const GRACE_MS: u64 = 3_600_000;
@@ -18,32 +18,32 @@ impl Queue {
     }
 
     /// When a message dies at the latest, if its last lock has expired.
-    fn overdue_until(&self, slot: Slot, offset: u64, now: u64) -> Option<u64> {
+    fn overdue_until(&self, id: MessageId, now: Moment) -> Option<Moment> {
         let share = self
-            .share(slot)
-            .filter(|it| !it.replaced.contains(&offset))?;
-        let entry = share.open.get(&offset)?;
+            .share(id.slot)
+            .filter(|it| !it.replaced.contains(&id.offset.0))?;
+        let entry = share.open.get(&id.offset.0)?;
         let Stage::Leased { until, .. } = entry.stage else {
             return None;
         };
         let is_overdue = until <= now && self.settings.max_deliveries <= entry.attempt;
-        is_overdue.then_some(until.saturating_add(GRACE_MS))
+        is_overdue.then_some(until + GRACE_MS)
     }
 
     /// Takes the messages that may wait out of the exhausted ones, and puts those back that have waited too long.
-    pub(crate) fn sort_overdue(&mut self, now: u64) {
+    pub(crate) fn sort_overdue(&mut self, now: Moment) {
         if !self.spares_overdue {
             return;
         }
-        while let Some((_, slot, offset)) = pop_if(&mut self.agenda.overdue, |it| it.0 <= now) {
-            if self.overdue_until(slot, offset, now).is_some() {
-                self.agenda.exhausted.insert((slot, offset));
+        while let Some((_, id)) = pop_if(&mut self.agenda.overdue, |it| it.0 <= now) {
+            if self.overdue_until(id, now).is_some() {
+                self.agenda.exhausted.insert(id);
             }
         }
-        for (slot, offset) in std::mem::take(&mut self.agenda.exhausted) {
-            match self.overdue_until(slot, offset, now) {
-                Some(until) if now < until => self.agenda.overdue.insert((until, slot, offset)),
-                _ => self.agenda.exhausted.insert((slot, offset)),
+        for id in std::mem::take(&mut self.agenda.exhausted) {
+            match self.overdue_until(id, now) {
+                Some(until) if now < until => self.agenda.overdue.insert((until, id)),
+                _ => self.agenda.exhausted.insert(id),
             };
         }
     }
@@ -56,31 +56,32 @@ impl Queue {
         now: u64,
         wall: Timestamp,
     ) -> Option<Reservation> {
+        let now = Moment(now);
         self.pass(now, wall);
         self.sort_overdue(now);
         let mut offered = Vec::new();
         while offered.len() < max
-            && let Some((until, slot, offset)) = self.agenda.overdue.pop_first()
+            && let Some((until, id)) = self.agenda.overdue.pop_first()
         {
-            if self.overdue_until(slot, offset, now) == Some(until) {
-                offered.push((until, slot, offset));
-                self.set_ready(slot, offset, true);
+            if self.overdue_until(id, now) == Some(until) {
+                offered.push((until, id));
+                self.set_ready(id, true);
             }
         }
-        let reservation = self.reserve_runs(max, now, wall);
+        let reservation = self.reserve_runs(max, now.0, wall);
         // They stay overdue for everybody else.
-        for (until, slot, offset) in offered {
-            self.agenda.overdue.insert((until, slot, offset));
-            self.set_ready(slot, offset, false);
+        for (until, id) in offered {
+            self.agenda.overdue.insert((until, id));
+            self.set_ready(id, false);
         }
         reservation.inspect(|it| self.count_no_delivery(it))
     }
 
-    fn set_ready(&mut self, slot: Slot, offset: u64, is_ready: bool) {
-        if let Some(mut editor) = self.edit(slot) {
+    fn set_ready(&mut self, id: MessageId, is_ready: bool) {
+        if let Some(mut editor) = self.edit(id.slot) {
             match is_ready {
-                true => editor.share.live.ready.insert(offset),
-                false => editor.share.live.ready.remove(offset),
+                true => editor.share.live.ready.insert(id.offset.0),
+                false => editor.share.live.ready.remove(id.offset.0),
             }
             editor.settle();
         }
@@ -88,16 +89,17 @@ impl Queue {
 
     /// Lets the messages die that have waited for an acquire.
     pub fn end_overdue(&mut self, now: u64, wall: Timestamp) -> Vec<Change> {
-        if !self.spares_overdue || self.defers_deaths(now) {
+        let now = Moment(now);
+        if !self.spares_overdue || self.defers_deaths(now.0) {
             return Vec::new();
         }
         let (mut changes, mut draft) = (Vec::new(), Draft::default());
         // Each death may leave the next message of its key overdue.
         loop {
-            changes.extend(self.tick(now, wall));
-            for (_, slot, offset) in std::mem::take(&mut self.agenda.overdue) {
-                if self.overdue_until(slot, offset, now).is_some() {
-                    draft.extend([(slot, Step::Died(Cause::MaxDeliveries), offset)]);
+            changes.extend(self.tick(now.0, wall));
+            for (_, id) in std::mem::take(&mut self.agenda.overdue) {
+                if self.overdue_until(id, now).is_some() {
+                    draft.extend([(id, Step::Died(Cause::MaxDeliveries))]);
                 }
             }
             match self.take(&mut draft, now) {

@@ -6,7 +6,7 @@ use pilgrimage_core::types::{Offset, Partition, Timestamp, limits};
 
 use crate::queue::bounds::threshold;
 use crate::queue::state::agenda::{Look, LookKind, Reserved};
-use crate::queue::{Queue, Read, Reservation, Slot};
+use crate::queue::{Moment, Queue, Read, Reservation, Slot};
 
 /// How long a reservation lasts, in milliseconds: longer than a read takes.
 const RESERVED_MS: u64 = 15_000;
@@ -22,6 +22,7 @@ impl Queue {
     /// while the due ones are many.
     /// None if there is nothing to look at.
     pub fn reserve(&mut self, max: usize, now: u64, wall: Timestamp) -> Option<Reservation> {
+        let now = Moment(now);
         let max = max.min(limits::QUEUE_ACQUIRE_MAX);
         let looks = self.choose_looks(max, now, wall);
         self.reservation(looks, max, now)
@@ -34,7 +35,7 @@ impl Queue {
         }
     }
 
-    pub(crate) fn choose_looks(&mut self, max: usize, now: u64, wall: Timestamp) -> Vec<Look> {
+    pub(crate) fn choose_looks(&mut self, max: usize, now: Moment, wall: Timestamp) -> Vec<Look> {
         self.pass(now, wall);
         self.agenda.wanted = now;
         if limits::QUEUE_RESERVATIONS <= self.agenda.reservations.len() {
@@ -66,7 +67,7 @@ impl Queue {
         &mut self,
         looks: Vec<Look>,
         max: usize,
-        now: u64,
+        now: Moment,
     ) -> Option<Reservation> {
         if looks.is_empty() {
             return None;
@@ -91,7 +92,7 @@ impl Queue {
         let reserved = Reserved {
             reservation: reservation.clone(),
             max,
-            until: now.saturating_add(RESERVED_MS),
+            until: now + RESERVED_MS,
             looks,
             has_runs: false,
             is_counted: true,
@@ -105,7 +106,7 @@ impl Queue {
     /// Where a log has grown is told by who finds nothing at all. As long as nobody does, consumers are sent
     /// now and then to the partitions that had come to their end: one that is never empty must not keep
     /// them from the others.
-    fn doubt_ends(&mut self, now: u64) {
+    fn doubt_ends(&mut self, now: Moment) {
         let due = *self.agenda.doubts_at.get_or_insert(now + ENDED_MS);
         if now < due {
             return;

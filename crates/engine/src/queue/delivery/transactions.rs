@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::queue::delivery::acknowledge::{Draft, cut};
 use crate::queue::state::change::Moves;
 use crate::queue::state::partition::Stage;
-use crate::queue::{Action, Cause, Change, Queue, Slot, Step, Token};
+use crate::queue::{Action, Cause, Change, Moment, Queue, Slot, Step, Token};
 
 /// A transaction that may not be decided yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,7 +121,7 @@ impl Queue {
             if let Some(Stage::Leased { lock_ms: its, .. }) = entry.map(|entry| entry.stage) {
                 lock_ms = its.max(lock_ms);
             }
-            draft.extend(Some((token.slot, step, token.offset)));
+            draft.extend(Some((token.message(), step)));
         }
         let prepared = Prepared {
             transaction,
@@ -146,19 +146,20 @@ impl Queue {
 
     /// The transactions, by their ids, of which nobody has told for too long what became of them.
     pub fn overdue(&self, now: u64) -> Vec<(u128, Undecided)> {
+        let now = Moment(now);
         let due = self.agenda.undecided.iter().filter(|(_, due)| **due <= now);
         let overdue = due.filter_map(|(id, _)| Some((*id, self.prepared.get(id)?.transaction)));
         overdue.collect()
     }
 
-    pub(crate) fn hold(&mut self, id: u128, prepared: &Prepared, now: u64) {
+    pub(crate) fn hold(&mut self, id: u128, prepared: &Prepared, now: Moment) {
         self.move_all(&prepared.all(&Step::Held), now);
-        let due = now.saturating_add(DECIDED_MS);
+        let due = now + DECIDED_MS;
         self.agenda.undecided.insert(id, due);
         self.prepared.insert(id, prepared.clone());
     }
 
-    pub(crate) fn let_go(&mut self, id: u128, happened: bool, now: u64) {
+    pub(crate) fn let_go(&mut self, id: u128, happened: bool, now: Moment) {
         self.agenda.undecided.remove(&id);
         if let Some(prepared) = self.prepared.remove(&id) {
             match happened {

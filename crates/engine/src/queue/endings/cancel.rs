@@ -6,7 +6,7 @@ use pilgrimage_core::types::{Offset, Partition, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
 use crate::queue::state::partition::{Entry, Stage};
-use crate::queue::{Change, Outcome, Position, Queue, Ranges, Refusal, bounds};
+use crate::queue::{Change, Moment, Outcome, Position, Queue, Ranges, Refusal, bounds};
 
 /// What became of a request to cancel a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +67,7 @@ impl Queue {
         at: Position,
         now: u64,
     ) -> Result<(Cancellation, Vec<Change>), Refusal> {
+        let now = Moment(now);
         let unknown = || Refusal::UnknownPartition(at.topic, at.partition);
         let slot = self.slot(at.topic, at.partition).ok_or_else(unknown)?;
         let (share, offset) = (self.share(slot).ok_or_else(unknown)?, at.offset.0);
@@ -92,7 +93,7 @@ impl Queue {
             slot,
             vec![(self.ending(Outcome::Cancelled), offsets)],
         )]);
-        self.apply(&change, now);
+        self.apply(&change, now.0);
         self.agenda.exits.count(Outcome::Cancelled, 1);
         Ok((outcome, vec![change]))
     }
@@ -106,6 +107,7 @@ impl Queue {
         now: u64,
         wall: Timestamp,
     ) -> Option<Outlook> {
+        let now = Moment(now);
         let share = self.share(self.slot(from.topic, from.partition)?)?;
         let mut unseen = share.untracked(from.offset.0, most.saturating_add(1));
         let mut until = unseen.get(most).map_or(u64::MAX, |range| range.start);
@@ -139,9 +141,9 @@ impl Queue {
     pub fn unseen(&self, topic: TopicId, partition: Partition, wall: Timestamp) -> Option<Ranges> {
         let slot = self.slot(topic, partition)?;
         let mut unseen = self.share(slot)?.unseen.clone();
-        for (due, of, start, end) in &self.agenda.passed {
-            if *of == slot && wall < *due {
-                unseen.remove(*start..*end);
+        for passed in &self.agenda.passed {
+            if passed.slot == slot && wall < passed.due {
+                unseen.remove(passed.offsets());
             }
         }
         Some(unseen)

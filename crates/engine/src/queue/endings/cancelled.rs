@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::queue::delivery::acknowledge::Draft;
 use crate::queue::state::partition::SharePartition;
-use crate::queue::{Cancellation, Change, Position, Queue, Ranges, Refusal, Step, bounds};
+use crate::queue::{Cancellation, Change, Moment, Position, Queue, Ranges, Refusal, Step, bounds};
 
 /// Why a message was not cancelled. Nothing has changed.
 #[derive(Debug)]
@@ -83,6 +83,7 @@ impl Queue {
         at: Position,
         now: u64,
     ) -> Result<(Cancellation, Vec<Change>), CancelError> {
+        let now = Moment(now);
         let (slot, offset) = (self.slot(at.topic, at.partition), at.offset.0);
         let share = slot.and_then(|slot| self.share(slot));
         // A scan would skip a finished record, and deliver the message that it replaces.
@@ -94,11 +95,11 @@ impl Queue {
                 (share.cancel_unread(offset, most), Vec::new())
             }
             Some(_) => return Err(CancelError::Unread),
-            None => self.cancel(at, now).map_err(CancelError::Refused)?,
+            None => self.cancel(at, now.0).map_err(CancelError::Refused)?,
         };
         let mut draft = Draft::default();
         let cancelled = slot.filter(|_| outcome == Cancellation::Cancelled);
-        draft.extend(cancelled.map(|slot| (slot, Step::Cancelled, offset)));
+        draft.extend(cancelled.map(|slot| (slot.message(offset), Step::Cancelled)));
         changes.extend(self.take(&mut draft, now));
         Ok((outcome, changes))
     }

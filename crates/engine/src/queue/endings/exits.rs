@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::queue::bounds;
 use crate::queue::delivery::acknowledge::Draft;
 use crate::queue::state::partition::{SharePartition, Stage};
-use crate::queue::{Action, Change, Outcome, Position, Queue, Ranges, Step, Token};
+use crate::queue::{Action, Change, Moment, Outcome, Position, Queue, Ranges, Step, Token};
 
 /// Numbers of messages, by the way in which they left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -113,6 +113,7 @@ impl Queue {
         bounds: &[(Partition, Range<Offset>)],
         now: u64,
     ) -> Vec<Change> {
+        let now = Moment(now);
         let mut moves = Vec::new();
         for (partition, offsets) in bounds {
             self.grown(topic, *partition, offsets.end);
@@ -132,11 +133,13 @@ impl Queue {
 
     /// Finishes delivered messages as expired. Outdated tokens change nothing.
     pub fn expire(&mut self, tokens: &[Token], now: u64, wall: Timestamp) -> Vec<Change> {
+        let now = Moment(now);
         self.end_delivered(tokens, &Step::Expired, now, wall)
     }
 
     /// The same for those that their consumer's filter excludes.
     pub fn exclude(&mut self, tokens: &[Token], now: u64, wall: Timestamp) -> Vec<Change> {
+        let now = Moment(now);
         self.end_delivered(tokens, &self.ending(Outcome::Excluded), now, wall)
     }
 
@@ -144,17 +147,18 @@ impl Queue {
         &mut self,
         tokens: &[Token],
         step: &Step,
-        now: u64,
+        now: Moment,
         wall: Timestamp,
     ) -> Vec<Change> {
         let is_current = |it: &&Token| matches!(self.judge(it, &Action::Accept, wall), Ok(Some(_)));
         let (current, mut draft) = (tokens.iter().filter(is_current), Draft::default());
-        draft.extend(current.map(|it| (it.slot, step.clone(), it.offset)));
+        draft.extend(current.map(|it| (it.message(), step.clone())));
         self.take(&mut draft, now).into_iter().collect()
     }
 
     /// Finishes all messages below these positions as expired.
     pub fn expire_below(&mut self, ends: &[Position], now: u64) -> Vec<Change> {
+        let now = Moment(now);
         let moves = Vec::from_iter(ends.iter().filter_map(|at| {
             let (slot, mut below) = (self.slot(at.topic, at.partition)?, Ranges::default());
             below.insert(self.share(slot)?.done()..at.offset.0);
@@ -167,6 +171,7 @@ impl Queue {
     /// Expires the parked and the delayed messages below these log starts. No consumer would find them deleted before
     /// they are due, and until then they would take memory, and hold back their keys and a replay.
     pub fn expire_deleted(&mut self, log_starts: &[Position], now: u64) -> Vec<Change> {
+        let now = Moment(now);
         let mut draft = Draft::default();
         let most = self.per_partition(bounds::ends()).max(1);
         for at in log_starts {
@@ -174,11 +179,11 @@ impl Queue {
                 && let Some(share) = self.share(slot)
             {
                 let parked = share.parked.offsets.within(0..at.offset.0).take(most);
-                draft.extend(parked.map(|offset| (slot, Step::Expired, offset)));
+                draft.extend(parked.map(|offset| (slot.message(offset), Step::Expired)));
                 let deleted = share.open.range(..at.offset.0).filter(|(_, entry)| {
                     matches!(entry.stage, Stage::Kept { .. } | Stage::Paused { .. })
                 });
-                draft.extend(deleted.map(|(offset, _)| (slot, Step::Expired, *offset)));
+                draft.extend(deleted.map(|(offset, _)| (slot.message(*offset), Step::Expired)));
             }
         }
         self.take(&mut draft, now).into_iter().collect()

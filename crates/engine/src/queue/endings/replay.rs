@@ -3,7 +3,7 @@
 use pilgrimage_core::types::Timestamp;
 
 use crate::queue::state::partition::{Entry, Stage};
-use crate::queue::{Position, Queue, Token};
+use crate::queue::{Moment, Position, Queue, Token};
 
 impl Queue {
     /// Makes the messages from these positions on unseen again, except the cancelled ones. Unlike a reset, it leaves the
@@ -31,6 +31,7 @@ impl Queue {
     /// Ends the delays with which messages were released, and returns whether there were any. The queue must then be
     /// written as a whole. A [`Step`](crate::queue::Step) would instead track all the parked ones at once.
     pub fn end_pauses(&mut self, now: u64, wall: Timestamp) -> bool {
+        let now = Moment(now);
         let mut has_changed = false;
         let mut end = |entry: &mut Entry| {
             if matches!(entry.stage, Stage::Paused { until, .. } if now < until) {

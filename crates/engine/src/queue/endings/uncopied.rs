@@ -5,7 +5,7 @@ use std::ops::Range;
 use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
-use crate::queue::{Change, Queue, Slot};
+use crate::queue::{Change, Moment, Queue, Slot};
 
 /// How long deaths are deferred after each attempt at a change, in milliseconds.
 const DEFERRAL_MS: u64 = 1_000;
@@ -103,18 +103,20 @@ impl Queue {
         now: u64,
         wall: Timestamp,
     ) -> (Uncopied, Vec<Change>) {
+        let now = Moment(now);
         // A message whose last lock has expired is dead, even if no tick has noticed yet.
-        let changes = self.tick(now, wall);
+        let changes = self.tick(now.0, wall);
         let uncopied = self.uncopied(extents);
         // A topic is deleted some time after this call, and nothing may die in between.
         if uncopied.count != 0 || matches!(extents, [Extent::Topic(_)]) {
-            self.agenda.defers_until = now.saturating_add(DEFERRAL_MS);
+            self.agenda.defers_until = now + DEFERRAL_MS;
         }
         (uncopied, changes)
     }
 
     /// Whether a change is waiting for letters, so that no message should die.
     pub fn defers_deaths(&self, now: u64) -> bool {
+        let now = Moment(now);
         now < self.agenda.defers_until
     }
 

@@ -10,7 +10,7 @@ use crate::queue::bounds::threshold;
 use crate::queue::filters::replacements::Replacements;
 use crate::queue::state::partition::SharePartition;
 use crate::queue::state::transition::PartitionEditor;
-use crate::queue::{Change, Outcome, Position, Queue, Ranges, Slot, Standing};
+use crate::queue::{Change, Moment, Outcome, Position, Queue, Ranges, Slot, Standing};
 
 /// A partition with more separate ranges of waiting matches gets no further ones.
 const WAITING_RANGES: usize = 256;
@@ -97,6 +97,7 @@ impl Queue {
     /// Finishes the unseen records that the stretches exclude, and keeps the next reservation from reading past them.
     /// A partition without new offsets needs an empty stretch.
     pub fn skip_filtered(&mut self, stretches: &[Stretch], now: u64) -> (Demand, Vec<Change>) {
+        let now = Moment(now);
         let stretches: BTreeMap<Slot, &Stretch> = stretches
             .iter()
             .filter_map(|it| Some((self.slot(it.topic, it.partition)?, it)))
@@ -131,7 +132,7 @@ impl Queue {
                     editor.share.live.filtered = None;
                 }
                 None => {
-                    let (offset, keys) = editor.restart(now, max_keys);
+                    let (offset, keys) = editor.restart(now.0, max_keys);
                     let at = Position {
                         topic,
                         partition,
@@ -139,7 +140,7 @@ impl Queue {
                     };
                     demand.restarts.push(Restart {
                         at,
-                        round: now,
+                        round: now.0,
                         keys,
                     });
                 }

@@ -18,7 +18,8 @@ use crate::queue::state::agenda::{Agenda, Look, LookKind};
 use crate::queue::state::partition::{SharePartition, Stage};
 use crate::queue::state::transition::PartitionEditor;
 use crate::queue::{
-    Candidate, CandidateKind, Found, Key, Outcome, Position, Queue, Reservation, Slot, Step, Token,
+    Candidate, CandidateKind, Found, Key, Moment, Outcome, Position, Queue, Reservation, Slot,
+    Step, Token,
 };
 
 impl Queue {
@@ -76,6 +77,7 @@ impl Queue {
     /// A reservation without messages that scans all partitions, or those with messages in flight, and continues
     /// the index of parked messages.
     pub fn reserve_scans(&mut self, only_in_flight: bool, now: u64) -> Option<Reservation> {
+        let now = Moment(now);
         if limits::QUEUE_RESERVATIONS <= self.agenda.reservations.len() {
             return None;
         }
@@ -100,7 +102,7 @@ impl Queue {
             share
                 .replaced
                 .union(&share.live.replaced_ahead)
-                .filter_map(move |offset| self.lease(slot, *offset, 0))
+                .filter_map(move |offset| self.lease(slot.message(*offset), Moment::ZERO))
         });
         leases.map(|lease| lease.token).collect()
     }
@@ -177,7 +179,7 @@ impl SharePartition {
             Some(Stage::Kept { at }) => at.max(AT_ONCE),
             // The wall clock may have been wrong when the pause began.
             Some(Stage::Paused { until, .. }) if agenda.now < until => {
-                let left = until - agenda.now;
+                let left = until.since(agenda.now);
                 Timestamp(agenda.wall.0.saturating_add_unsigned(left)).max(AT_ONCE)
             }
             Some(_) => AT_ONCE,

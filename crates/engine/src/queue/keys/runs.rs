@@ -4,7 +4,7 @@ use pilgrimage_core::types::Timestamp;
 
 use crate::queue::state::agenda::{Look, LookKind};
 use crate::queue::state::partition::SharePartition;
-use crate::queue::{Key, Queue, Reservation};
+use crate::queue::{Key, Moment, Queue, Reservation};
 
 /// The most messages in a reservation with runs, as in SQS.
 const RUN_MAX: usize = 10;
@@ -12,8 +12,9 @@ const RUN_MAX: usize = 10;
 impl Queue {
     /// As [`reserve`](Self::reserve), and with `key_ordered` a message comes with the next ones of its key. From cluster level 5.
     pub fn reserve_runs(&mut self, max: usize, now: u64, wall: Timestamp) -> Option<Reservation> {
+        let now = Moment(now);
         if !self.settings.key_ordered || self.latest_per_key {
-            return self.reserve(max, now, wall);
+            return self.reserve(max, now.0, wall);
         }
         let max = max.min(RUN_MAX);
         let mut looks = Vec::new();

@@ -70,7 +70,7 @@ impl PartitionEditor<'_> {
 impl Queue {
     pub(super) fn change_parking(&mut self, slot: Slot, change: Parking) -> Change {
         let change = Change::Parking(slot, change);
-        self.apply(&change, self.agenda.now);
+        self.apply(&change, self.agenda.now.0);
         change
     }
 

@@ -17,7 +17,7 @@ use crate::queue::delivery::acknowledge::Draft;
 use crate::queue::delivery::read::AT_ONCE;
 use crate::queue::state::partition::{Entry, Stage};
 use crate::queue::state::transition::PartitionEditor;
-use crate::queue::{Change, Parking, Queue, Ranges, Step};
+use crate::queue::{Change, Moment, Parking, Queue, Ranges, Step};
 
 /// The most messages that one call parks.
 const BATCH: usize = 5_000;
@@ -70,6 +70,7 @@ impl Queue {
     /// Parks some of the tracked messages that wait, if the queue is nearly full. Call it before
     /// [`reserve`](Self::reserve).
     pub fn make_room(&mut self, now: u64, wall: Timestamp) -> Vec<Change> {
+        let now = Moment(now);
         let is_crowded = self.room() <= self.agenda.limit() / 5;
         if !is_crowded || now < self.agenda.parks_from || !self.agenda.stores_parking() {
             return Vec::new();
@@ -88,7 +89,7 @@ impl Queue {
                 let is_blocked = !editor.share.is_first_of_key(message.offset, message.key);
                 editor.share.parked.index.insert(message, is_blocked);
                 match form {
-                    Form::Offset => draft.extend([(slot, Step::Parked, message.offset)]),
+                    Form::Offset => draft.extend([(slot.message(message.offset), Step::Parked)]),
                     Form::State => with_state.insert(message.offset..message.offset + 1),
                 }
                 left -= 1;
@@ -100,7 +101,7 @@ impl Queue {
         }
         self.update_claim();
         if 0 < left || changes.is_empty() {
-            self.agenda.parks_from = now.saturating_add(SOON_MS);
+            self.agenda.parks_from = now + SOON_MS;
         }
         changes
     }
@@ -145,7 +146,7 @@ impl PartitionEditor<'_> {
             Stage::Kept { .. } if 0 < entry.attempt => false,
             Stage::Kept { at } => !is_first || agenda.wall.0.saturating_add(SOON_MS as i64) < at.0,
             Stage::Leased { lock_ms: 1.., .. } | Stage::Held => false,
-            _ => agenda.now.saturating_add(SOON_MS) < self.due(entry),
+            _ => agenda.now + SOON_MS < self.due(entry),
         };
         let marks = [&share.replaced, &share.redriven, &share.live.replaced_ahead];
         if !waits || marks.iter().any(|it| it.contains(&offset)) {

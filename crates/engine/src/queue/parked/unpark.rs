@@ -5,7 +5,7 @@ use pilgrimage_core::types::Timestamp;
 use crate::queue::bounds::threshold;
 use crate::queue::delivery::acknowledge::Draft;
 use crate::queue::delivery::reserve::turns;
-use crate::queue::{Change, Queue, Slot, Step};
+use crate::queue::{Change, Moment, Queue, Slot, Step};
 
 /// The most messages that one call unparks.
 const BATCH: usize = 5_000;
@@ -20,6 +20,7 @@ const HORIZONS_MS: [i64; 2] = [30_000, 300_000];
 impl Queue {
     /// Tracks some of the parked messages that are due, or nearly so. Call it before [`reserve`](Self::reserve).
     pub fn unpark(&mut self, now: u64, wall: Timestamp) -> Vec<Change> {
+        let now = Moment(now);
         if self.agenda.parked.is_empty() && self.agenda.stalled.is_empty() {
             return Vec::new();
         }
@@ -90,7 +91,8 @@ impl Queue {
                 let followers = index.of_key(first.key).take(run).skip(1);
                 let followers = followers.take_while(|it| it.due <= until);
                 for message in [first].into_iter().chain(followers) {
-                    draft.extend([(slot, Step::Kept(message.due, message.key), message.offset)]);
+                    let step = Step::Kept(message.due, message.key);
+                    draft.extend([(slot.message(message.offset), step)]);
                     tracked += 1;
                     editor.agenda.turn_parked = Slot(slot.0, slot.1 + 1);
                 }
@@ -109,6 +111,7 @@ impl Queue {
 
     /// Milliseconds until a consumer may find a message that is not there now. None if no timer brings one.
     pub fn due_in(&self, now: u64, wall: Timestamp) -> Option<u64> {
+        let now = Moment(now);
         let shares = self.shares_with_parked();
         let parked = shares
             .filter_map(|(_, it)| it.parked.index.earliest())
@@ -120,7 +123,7 @@ impl Queue {
                 .min(crate::queue::state::queue::WALL_CLOCK_MS),
             false => RETRY_MS,
         });
-        let tracked = self.next_tick().map(|due| due.saturating_sub(now));
+        let tracked = self.next_tick().map(|due| Moment(due).since(now));
         parked.into_iter().chain(tracked).min()
     }
 }

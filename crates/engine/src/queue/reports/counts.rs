@@ -7,7 +7,7 @@ use pilgrimage_core::types::{Offset, Partition, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
 use crate::queue::state::partition::{SharePartition, Stage};
-use crate::queue::{Position, Queue, Ranges, Slot};
+use crate::queue::{Moment, Position, Queue, Ranges, Slot};
 
 /// Where a queue stands in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,14 +79,15 @@ impl Queue {
         now: u64,
         wall: Timestamp,
     ) -> Vec<Standing> {
+        let now = Moment(now);
         let starts = log_starts.iter();
         let starts: BTreeMap<_, _> = starts
             .map(|at| ((at.topic, at.partition), at.offset.0))
             .collect();
         let mut passed: BTreeMap<Slot, Ranges> = BTreeMap::new();
-        for (due, slot, start, end) in &self.agenda.passed {
-            if wall < *due {
-                passed.entry(*slot).or_default().insert(*start..*end);
+        for it in &self.agenda.passed {
+            if wall < it.due {
+                passed.entry(it.slot).or_default().insert(it.offsets());
             }
         }
         let shares = self.topics.iter().flat_map(|(number, topic)| {
@@ -112,6 +113,7 @@ impl Queue {
     /// The offsets from which retention must keep the records. Without `keep_unfinished`, or after a week without
     /// a consumer, those are only the uncopied letters: a forgotten queue must not fill the disk.
     pub fn needed(&self, now: u64) -> Vec<Position> {
+        let now = Moment(now);
         let keeps_all = self.settings.keep_unfinished && now <= self.agenda.wanted + FORGOTTEN_MS;
         let topics = self.topics.values();
         let shares = topics.flat_map(|topic| {
@@ -136,7 +138,13 @@ pub(crate) const FORGOTTEN_MS: u64 = 7 * 24 * 3_600_000;
 impl SharePartition {
     /// `done`, `seen` and the counts, in a log that begins at `start`. The unseen messages among `passed`
     /// were looked at and are due later.
-    fn count(&self, start: u64, passed: &Ranges, now: u64, wall: Timestamp) -> (u64, u64, Counts) {
+    fn count(
+        &self,
+        start: u64,
+        passed: &Ranges,
+        now: Moment,
+        wall: Timestamp,
+    ) -> (u64, u64, Counts) {
         let mut unseen = self.unseen.clone();
         let mut counts = Counts {
             dying: self.dying.len() as u64,

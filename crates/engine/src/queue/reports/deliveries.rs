@@ -3,11 +3,12 @@
 use pilgrimage_core::types::{Partition, Timestamp, TopicId};
 
 use crate::queue::state::partition::Stage;
-use crate::queue::{Action, Queue, Ranges, Token};
+use crate::queue::{Action, Moment, Queue, Ranges, Token};
 
 impl Queue {
     /// Whether this is a message's latest delivery, and its lock has expired.
     pub fn has_expired(&self, token: &Token, now: u64) -> bool {
+        let now = Moment(now);
         let share = self.share(token.slot);
         let entry = share.and_then(|it| it.entry(token.offset));
         entry.is_some_and(|it| {
@@ -28,6 +29,7 @@ impl Queue {
         offsets: std::ops::Range<u64>,
         now: u64,
     ) -> (Ranges, bool) {
+        let now = Moment(now);
         let (mut finished, mut is_in_flight) = (Ranges::default(), false);
         let share = self.slot(topic, partition).and_then(|it| self.share(it));
         if let Some(share) = share.filter(|_| !offsets.is_empty()) {

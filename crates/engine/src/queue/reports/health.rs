@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use pilgrimage_core::types::Timestamp;
 
 use crate::queue::state::partition::Stage;
-use crate::queue::{Key, Queue};
+use crate::queue::{Key, Moment, Queue};
 
 /// Deliveries from which a message counts as failing again and again.
 const RETRIED: u32 = 3;
@@ -16,7 +16,7 @@ const LISTED: usize = 16;
 const PARKED_KEYS: usize = 10_000;
 
 impl Stage {
-    pub(crate) fn leased_since(self) -> Option<u64> {
+    pub(crate) fn leased_since(self) -> Option<Moment> {
         match self {
             Self::Leased { since, .. } => Some(since),
             _ => None,
@@ -27,11 +27,13 @@ impl Stage {
 impl Queue {
     /// For how many milliseconds a consumer has had the oldest lock that has not expired.
     pub fn oldest_lock(&self, now: u64) -> Option<u64> {
-        let running = self.agenda.leases.iter().filter(|(until, ..)| now < *until);
-        let starts = running.filter_map(|(_, slot, offset)| {
-            self.share(*slot)?.open.get(offset)?.stage.leased_since()
+        let now = Moment(now);
+        let running = self.agenda.leases.iter().filter(|(until, _)| now < *until);
+        let starts = running.filter_map(|(_, id)| {
+            let entry = self.share(id.slot)?.open.get(&id.offset.0)?;
+            entry.stage.leased_since()
         });
-        Some(now.saturating_sub(starts.min()?))
+        Some(now.since(starts.min()?))
     }
 
     /// The messages that have failed most often, each under a name that lasts across deliveries.
@@ -43,14 +45,14 @@ impl Queue {
         {
             let entries = share.open.iter().chain(share.states.entries());
             for (offset, entry) in entries.filter(|(_, it)| RETRIED <= it.attempt) {
-                most.insert((Reverse(entry.attempt), slot, *offset));
+                most.insert((Reverse(entry.attempt), slot.message(*offset)));
                 if LISTED < most.len() {
                     most.pop_last();
                 }
             }
         }
         most.into_iter()
-            .map(|(_, slot, offset)| format!("{}/{}/{offset}", slot.0, slot.1))
+            .map(|(_, id)| format!("{}/{}/{}", id.slot.0, id.slot.1, id.offset))
             .collect()
     }
 

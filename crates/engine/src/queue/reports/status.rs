@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::queue::bytes::SentStatus;
 use crate::queue::state::partition::{Entry, SharePartition, Stage};
 use crate::queue::state::transition;
-use crate::queue::{Outcome, Queue};
+use crate::queue::{Moment, Outcome, Queue};
 
 /// The state of a message. The numbers are its deliveries so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +37,7 @@ impl Queue {
         now: u64,
         wall: Timestamp,
     ) -> Option<Vec<Status>> {
+        let now = Moment(now);
         let followed = self.topics.values().find(|it| it.id == topic)?;
         let status = |(partition, offset): &(Partition, Offset)| {
             // The queue is about to follow a new partition.
@@ -51,7 +52,7 @@ impl Queue {
         Some(records.iter().map(status).collect())
     }
 
-    fn status_of(&self, entry: &Entry, now: u64, wall: Timestamp) -> Status {
+    fn status_of(&self, entry: &Entry, now: Moment, wall: Timestamp) -> Status {
         let deliveries = entry.attempt;
         match entry.stage {
             Stage::Held => Status::InFlight(deliveries),
@@ -64,7 +65,7 @@ impl Queue {
             _ if self.settings.max_deliveries <= deliveries => Status::InFlight(deliveries),
             Stage::Kept { at } => Status::Retrying(deliveries, at.max(wall)),
             Stage::Leased { .. } | Stage::Released { .. } | Stage::Paused { .. } => {
-                let left = transition::due(entry, &self.settings, &self.agenda).saturating_sub(now);
+                let left = transition::due(entry, &self.settings, &self.agenda).since(now);
                 Status::Retrying(deliveries, Timestamp(wall.0.saturating_add_unsigned(left)))
             }
         }

@@ -3,42 +3,42 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use pilgrimage_core::types::{Capability, Timestamp};
+use pilgrimage_core::types::{Capability, Offset, Timestamp};
 
 use crate::queue::parked::Claim;
 use crate::queue::state::partition::Entry;
 use crate::queue::state::takeover::Checkpoint;
-use crate::queue::{Exits, Key, ReadKind, Reservation, Slot, bounds};
+use crate::queue::{Exits, Key, MessageId, Moment, ReadKind, Reservation, Slot, bounds};
 
 /// The volatile part of a queue that spans its partitions. Follows from the durable part, but for
 /// the reservations.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Agenda {
     /// Messages that may be delivered again or die, by the monotonic clock.
-    pub(crate) timers: BTreeSet<(u64, Slot, u64)>,
+    pub(crate) timers: BTreeSet<(Moment, MessageId)>,
     /// Leases that end, by the same clock: a pause may follow.
-    pub(crate) leases: BTreeSet<(u64, Slot, u64)>,
+    pub(crate) leases: BTreeSet<(Moment, MessageId)>,
     /// Messages whose lock or backoff has ended, which the next tick stores.
-    pub(crate) lapsed: BTreeSet<(Slot, u64)>,
+    pub(crate) lapsed: BTreeSet<MessageId>,
     pub(crate) checkpoint: Checkpoint,
     /// When this coordinator took over.
-    pub(crate) resumed_at: Option<u64>,
+    pub(crate) resumed_at: Option<Moment>,
     /// Partitions whose log could not be read, and when to try again.
-    pub(crate) left_alone: BTreeSet<(u64, Slot)>,
+    pub(crate) left_alone: BTreeSet<(Moment, Slot)>,
     /// Messages that are due later, by the wall clock.
-    pub(crate) scheduled: BTreeSet<(Timestamp, Slot, u64)>,
-    /// Stretches of unseen messages that were passed by, because none of them is due before that.
-    pub(crate) passed: BTreeSet<(Timestamp, Slot, u64, u64)>,
+    pub(crate) scheduled: BTreeSet<(Timestamp, MessageId)>,
+    /// Stretches of unseen messages that were passed by, because none of them was due.
+    pub(crate) passed: BTreeSet<Passed>,
     /// The keys of which a message was delivered and is not finished, or is to be next, and where. A key stands in
     /// several partitions when its topic has grown, or producers name them.
     pub(crate) begun: BTreeSet<(Key, Slot)>,
-    /// Messages that are due, and wait for one of those in another partition: by key and partition, with their time
-    /// and offset. Invariant: their keys are begun.
-    pub(crate) behind: BTreeMap<(Key, Slot), (Timestamp, u64)>,
+    /// Messages that are due, and wait for one of those in another partition.
+    /// Invariant: their keys are begun.
+    pub(crate) behind: BTreeMap<(Key, Slot), Behind>,
     /// Messages whose last delivery is over: the next tick ends them.
-    pub(crate) exhausted: BTreeSet<(Slot, u64)>,
+    pub(crate) exhausted: BTreeSet<MessageId>,
     /// Such messages that wait for an acquire instead, and until when. They may be finished or renewed by now.
-    pub(crate) overdue: BTreeSet<(u64, Slot, u64)>,
+    pub(crate) overdue: BTreeSet<(Moment, MessageId)>,
     /// Where messages may be delivered again.
     pub(crate) ready: BTreeSet<Slot>,
     /// Where there may be new messages.
@@ -54,7 +54,7 @@ pub(crate) struct Agenda {
     /// The cluster level, from then on.
     pub(crate) level: u32,
     /// When to search again for tracked messages that can be parked.
-    pub(crate) parks_from: u64,
+    pub(crate) parks_from: Moment,
     /// Where the next search for new messages begins.
     pub(crate) turn: Slot,
     /// The same for messages that are due again.
@@ -71,20 +71,42 @@ pub(crate) struct Agenda {
     /// Bytes of the reasons for which messages are dying.
     pub(crate) reasons: usize,
     /// When to ask what became of the transactions that messages are held for.
-    pub(crate) undecided: BTreeMap<u128, u64>,
+    pub(crate) undecided: BTreeMap<u128, Moment>,
     /// When to look again at partitions that had come to their end.
-    pub(crate) doubts_at: Option<u64>,
+    pub(crate) doubts_at: Option<Moment>,
     /// When somebody last wanted messages.
-    pub(crate) wanted: u64,
+    pub(crate) wanted: Moment,
     /// The exits that are not stored yet. A replay cannot tell them from acceptances.
     pub(crate) exits: Exits,
     /// Until when messages do not die of an expired lock.
-    pub(crate) defers_until: u64,
+    pub(crate) defers_until: Moment,
     /// Why dead letters could not be copied.
     pub(crate) copy_error: Option<String>,
     /// The clocks when they were last read.
-    pub(crate) now: u64,
+    pub(crate) now: Moment,
     pub(crate) wall: Timestamp,
+}
+
+/// A stretch of unseen messages of which none is due before `due`. Stretches sort by that time first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Passed {
+    pub(crate) due: Timestamp,
+    pub(crate) slot: Slot,
+    pub(crate) start: Offset,
+    pub(crate) end: Offset,
+}
+
+impl Passed {
+    pub(crate) fn offsets(&self) -> Range<u64> {
+        self.start.0..self.end.0
+    }
+}
+
+/// A due message that waits for its partition's turn with its key.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct Behind {
+    pub(crate) due: Timestamp,
+    pub(crate) offset: Offset,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -92,7 +114,7 @@ pub(crate) struct Reserved {
     pub(crate) reservation: Reservation,
     /// Most messages that are wanted.
     pub(crate) max: usize,
-    pub(crate) until: u64,
+    pub(crate) until: Moment,
     /// For each read of the reservation.
     pub(crate) looks: Vec<Look>,
     /// Whether the consumer takes several messages of one key.
@@ -188,10 +210,11 @@ impl Agenda {
         let later = self.behind.range((key, slot)..);
         let earlier = self.behind.range((key, Slot::default())..(key, slot));
         let mut waiting = later.take_while(|(of, _)| of.0 == key).chain(earlier);
-        if let Some((&(_, next), &(at, offset))) = waiting.next() {
+        if let Some((&(_, next), &Behind { due, offset })) = waiting.next() {
             self.behind.remove(&(key, next));
             self.begun.insert((key, next));
-            self.scheduled.insert((at, next, offset));
+            self.scheduled
+                .insert((due, MessageId { slot: next, offset }));
         }
     }
 }

@@ -90,27 +90,25 @@ impl PartitionEditor<'_> {
         let looks = Vec::from_iter(looks.filter(|it| it.slot == slot && it.is_tracked()));
         let ready = share.live.ready.offsets();
         for (&offset, entry) in &share.open {
+            let id = slot.message(offset);
             let has_timer = match entry.stage {
-                Stage::Kept { at } => agenda.scheduled.contains(&(at, slot, offset)),
-                _ => agenda.timers.contains(&(self.due(entry), slot, offset)),
+                Stage::Kept { at } => agenda.scheduled.contains(&(at, id)),
+                _ => agenda.timers.contains(&(self.due(entry), id)),
             };
             let moves_on = has_timer
                 || ready.contains(&offset)
                 || share.live.in_doubt.contains(&offset)
                 || !share.is_first_of_key(offset, entry.key)
                 || agenda.behind.contains_key(&(entry.key, slot))
-                || agenda.exhausted.contains(&(slot, offset))
-                || agenda
-                    .overdue
-                    .iter()
-                    .any(|it| (it.1, it.2) == (slot, offset))
+                || agenda.exhausted.contains(&id)
+                || agenda.overdue.iter().any(|it| it.1 == id)
                 || looks.iter().any(|it| it.offsets.contains(&offset));
             assert!(moves_on, "{offset} is stuck: {entry:?}");
         }
-        let leases = Vec::from_iter(agenda.leases.iter().filter(|it| it.1 == slot));
+        let leases = Vec::from_iter(agenda.leases.iter().filter(|it| it.1.slot == slot));
         assert_eq!(share.live.leased, leases.len());
-        for (until, _, offset) in leases {
-            assert_eq!(share.open[offset].stage.locked_until(), Some(*until));
+        for (until, id) in leases {
+            assert_eq!(share.open[&id.offset.0].stage.locked_until(), Some(*until));
         }
     }
 

@@ -13,7 +13,7 @@ use crate::queue::endings::cancelled::Cancelled;
 use crate::queue::endings::outcomes::{Outcome, Outcomes};
 use crate::queue::filters::stretches::Filtered;
 use crate::queue::parked::{Notes, Parked, States};
-use crate::queue::{Cause, Key, Ranges, Step};
+use crate::queue::{Cause, Key, Moment, Ranges, Step};
 
 /// One partition as one queue consumes it (KIP-932 calls it a share-partition).
 ///
@@ -114,7 +114,7 @@ pub(crate) struct Live {
     /// Whether a read has found something that must wait for that index.
     pub(crate) needs_index: bool,
     /// Its log could not be read: nobody is sent there before that time.
-    pub(crate) alone_until: u64,
+    pub(crate) alone_until: Moment,
     /// How many messages to look at beyond those wanted: the last look found that many that have to
     /// wait.
     pub(crate) ahead: u32,
@@ -129,7 +129,7 @@ pub(crate) struct Entry {
     pub(crate) stage: Stage,
 }
 
-/// Times are milliseconds of the coordinator's monotonic clock, but for those named `at`.
+/// Who has an unfinished message, or what it waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Stage {
     /// A consumer has it, or had it and has let the time pass.
@@ -139,10 +139,10 @@ pub(crate) enum Stage {
         #[serde(rename = "m")]
         lock_ms: u32,
         #[serde(skip)]
-        until: u64,
+        until: Moment,
         /// When this delivery began, or this coordinator took over.
         #[serde(skip)]
-        since: u64,
+        since: Moment,
     },
     /// A transaction decides what becomes of it.
     #[serde(rename = "h")]
@@ -151,7 +151,7 @@ pub(crate) enum Stage {
     #[serde(rename = "r")]
     Released {
         #[serde(skip)]
-        since: u64,
+        since: Moment,
     },
     /// It was given back for a time that its consumer chose. It is measured by the monotonic clock: a
     /// wall clock that was wrong for a moment must not keep the message for years. A new coordinator
@@ -163,7 +163,7 @@ pub(crate) enum Stage {
         #[serde(rename = "t")]
         at: Timestamp,
         #[serde(skip)]
-        until: u64,
+        until: Moment,
     },
     /// It waits for a time of the wall clock, and for those of its key that stand before it.
     #[serde(rename = "d")]
@@ -181,8 +181,10 @@ impl Entry {
     /// The entry without the times of this coordinator's clock.
     pub(crate) fn stored(mut self) -> Self {
         match &mut self.stage {
-            Stage::Leased { until, since, .. } => (*until, *since) = (0, 0),
-            Stage::Released { since: time } | Stage::Paused { until: time, .. } => *time = 0,
+            Stage::Leased { until, since, .. } => (*until, *since) = (Moment::ZERO, Moment::ZERO),
+            Stage::Released { since: time } | Stage::Paused { until: time, .. } => {
+                *time = Moment::ZERO;
+            }
             Stage::Held | Stage::Kept { .. } => {}
         }
         self
@@ -191,10 +193,10 @@ impl Entry {
 
 impl Stage {
     /// Until when a consumer or a transaction has the message, or had it.
-    pub(crate) fn locked_until(self) -> Option<u64> {
+    pub(crate) fn locked_until(self) -> Option<Moment> {
         match self {
             Self::Leased { until, .. } => Some(until),
-            Self::Held => Some(u64::MAX),
+            Self::Held => Some(Moment::NEVER),
             Self::Released { .. } | Self::Paused { .. } | Self::Kept { .. } => None,
         }
     }

@@ -15,7 +15,8 @@ use crate::queue::state::change::Moves;
 use crate::queue::state::partition::SharePartition;
 use crate::queue::state::transition::PartitionEditor;
 use crate::queue::{
-    Cause, Change, Exits, Outcome, Position, Prepared, Refusal, Settings, Slot, Step,
+    Cause, Change, Exits, MessageId, Moment, Outcome, Position, Prepared, Refusal, Settings, Slot,
+    Step,
 };
 
 /// Longest time between two looks at the wall clock while messages are scheduled by it.
@@ -245,12 +246,14 @@ impl Queue {
 
     /// Whether a consumer that asks now may find something.
     pub fn has_messages(&mut self, now: u64, wall: Timestamp) -> bool {
+        let now = Moment(now);
         self.pass(now, wall);
         !self.agenda.ready.is_empty() || !self.agenda.fresh.is_empty() || self.has_due_parked(wall)
     }
 
     /// Takes in a change: the fold. One that does not fit the state is passed over.
     pub fn apply(&mut self, change: &Change, now: u64) {
+        let now = Moment(now);
         match change {
             Change::Moved(moves) => return self.move_all(moves, now),
             Change::Prepared(id, prepared) => return self.hold(*id, prepared, now),
@@ -315,7 +318,7 @@ impl Queue {
     }
 
     /// Has messages take steps.
-    pub(crate) fn move_all(&mut self, moves: &Moves, now: u64) {
+    pub(crate) fn move_all(&mut self, moves: &Moves, now: Moment) {
         let ends = self.ends_per_partition();
         let cancellations = self.per_partition(bounds::ends());
         let partitions = self.partitions();
@@ -375,29 +378,30 @@ impl Queue {
 
     /// What time has brought about: locks and backoffs end, and messages whose last delivery is over die.
     pub fn tick(&mut self, now: u64, wall: Timestamp) -> Vec<Change> {
+        let now = Moment(now);
         // Each death may be followed by that of the next message of its key.
         let mut changes = Vec::from_iter(std::iter::from_fn(|| self.end_exhausted(now, wall)));
         changes.extend(self.store_progress(now, wall));
         changes
     }
 
-    fn end_exhausted(&mut self, now: u64, wall: Timestamp) -> Option<Change> {
+    fn end_exhausted(&mut self, now: Moment, wall: Timestamp) -> Option<Change> {
         self.pass(now, wall);
-        if self.defers_deaths(now) {
+        if self.defers_deaths(now.0) {
             return None;
         }
         self.sort_overdue(now);
         let mut draft = Draft::default();
-        for (slot, offset) in std::mem::take(&mut self.agenda.exhausted) {
+        for id in std::mem::take(&mut self.agenda.exhausted) {
             let step = match self
-                .share(slot)
-                .is_some_and(|share| share.replaced.contains(&offset))
+                .share(id.slot)
+                .is_some_and(|share| share.replaced.contains(&id.offset.0))
             {
                 // A release ends a replaced message, and tells the fold that no consumer has accepted it.
                 true => Step::Released,
                 false => Step::Died(Cause::MaxDeliveries),
             };
-            draft.extend([(slot, step, offset)]);
+            draft.extend([(id, step)]);
         }
         self.take(&mut draft, now)
     }
@@ -407,15 +411,15 @@ impl Queue {
     pub fn next_tick(&self) -> Option<u64> {
         let agenda = &self.agenda;
         if !agenda.exhausted.is_empty() {
-            return Some(agenda.now.max(agenda.defers_until));
+            return Some(agenda.now.max(agenda.defers_until).0);
         }
-        let timer = agenda.timers.first().map(|(due, ..)| *due);
-        let scheduled = agenda.scheduled.first().map(|(due, ..)| *due);
-        let passed = agenda.passed.first().map(|(due, ..)| *due);
+        let timer = agenda.timers.first().map(|(due, _)| *due);
+        let scheduled = agenda.scheduled.first().map(|(due, _)| *due);
+        let passed = agenda.passed.first().map(|it| it.due);
         let scheduled = scheduled.into_iter().chain(passed).min().map(|due| {
             let wait = due.0.saturating_sub(agenda.wall.0);
             let wait = u64::try_from(wait).unwrap_or(0).min(WALL_CLOCK_MS);
-            agenda.now.saturating_add(wait)
+            agenda.now + wait
         });
         let reserved = agenda.reservations.first_key_value();
         let reserved = reserved.map(|(_, reserved)| reserved.until);
@@ -429,6 +433,7 @@ impl Queue {
             .into_iter()
             .flatten()
             .min()
+            .map(|due| due.0)
     }
 
     /// Whether messages are dying, or held for a transaction.
@@ -437,7 +442,7 @@ impl Queue {
     }
 
     /// Moves the clocks.
-    pub(crate) fn pass(&mut self, now: u64, wall: Timestamp) {
+    pub(crate) fn pass(&mut self, now: Moment, wall: Timestamp) {
         self.agenda.now = now;
         self.agenda.wall = wall;
         // They are numbered in the order in which they end.
@@ -447,9 +452,9 @@ impl Queue {
             let reserved = first.remove();
             self.return_all(&reserved);
         }
-        while let Some((_, slot, offset)) = pop_if(&mut self.agenda.leases, |it| it.0 <= now) {
-            self.agenda.lapsed.insert((slot, offset));
-            if let Some(mut editor) = self.edit(slot) {
+        while let Some((_, id)) = pop_if(&mut self.agenda.leases, |it| it.0 <= now) {
+            self.agenda.lapsed.insert(id);
+            if let Some(mut editor) = self.edit(id.slot) {
                 editor.share.live.leased -= 1;
                 editor.settle();
             }
@@ -457,15 +462,15 @@ impl Queue {
         while let Some((_, slot)) = pop_if(&mut self.agenda.left_alone, |it| it.0 <= now) {
             self.settle(slot);
         }
-        while let Some((_, slot, offset)) = pop_if(&mut self.agenda.timers, |it| it.0 <= now) {
-            self.wake(slot, offset);
+        while let Some((_, id)) = pop_if(&mut self.agenda.timers, |it| it.0 <= now) {
+            self.wake(id);
         }
-        while let Some((_, slot, offset)) = pop_if(&mut self.agenda.scheduled, |it| it.0 <= wall) {
-            self.wake(slot, offset);
+        while let Some((_, id)) = pop_if(&mut self.agenda.scheduled, |it| it.0 <= wall) {
+            self.wake(id);
         }
-        while let Some((_, slot, start, end)) = pop_if(&mut self.agenda.passed, |it| it.0 <= wall) {
-            if let Some(mut editor) = self.edit(slot) {
-                editor.share.free_unseen(start..end);
+        while let Some(passed) = pop_if(&mut self.agenda.passed, |it| it.due <= wall) {
+            if let Some(mut editor) = self.edit(passed.slot) {
+                editor.share.free_unseen(passed.offsets());
                 editor.settle();
             }
         }
@@ -477,9 +482,9 @@ impl Queue {
         }
     }
 
-    fn wake(&mut self, slot: Slot, offset: u64) {
-        if let Some(mut editor) = self.edit(slot) {
-            editor.wake(offset);
+    fn wake(&mut self, id: MessageId) {
+        if let Some(mut editor) = self.edit(id.slot) {
+            editor.wake(id.offset.0);
             editor.settle();
         }
     }

@@ -9,7 +9,7 @@ use pilgrimage_core::types::Timestamp;
 use crate::queue::delivery::acknowledge::Draft;
 use crate::queue::delivery::transactions::DECIDED_MS;
 use crate::queue::state::partition::Stage;
-use crate::queue::{Change, Exits, Queue, Slot, Step};
+use crate::queue::{Change, Exits, MessageId, Moment, Queue, Step};
 
 /// The milliseconds between two checkpoints. After a takeover they start at the first and double, so that frequent
 /// restarts cannot renew a lock for ever.
@@ -19,14 +19,14 @@ const CHECKPOINT_MS: u64 = 60_000;
 /// When the rest of each running lock is stored next.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Checkpoint {
-    last: u64,
+    last: Moment,
     interval: u64,
 }
 
 impl Default for Checkpoint {
     fn default() -> Self {
         Self {
-            last: 0,
+            last: Moment::ZERO,
             interval: CHECKPOINT_MS,
         }
     }
@@ -36,11 +36,12 @@ impl Queue {
     /// Takes the queue over from another coordinator, after the fold: locks and backoffs restart with their stored
     /// length. Of pauses that consumers chose, the wall clock tells how much is left.
     pub fn resume(&mut self, now: u64, wall: Timestamp) {
+        let now = Moment(now);
         self.agenda.now = now;
         self.agenda.wanted = now;
         self.agenda.resumed_at = Some(now);
         self.agenda.exits = Exits::default();
-        let due = now.saturating_add(DECIDED_MS);
+        let due = now + DECIDED_MS;
         self.agenda.undecided = self.prepared.keys().map(|id| (*id, due)).collect();
         for share in self.topics.values_mut().flat_map(|topic| &mut topic.shares) {
             share.live.end = None;
@@ -65,33 +66,33 @@ impl Queue {
     }
 
     /// When [`store_progress`](Self::store_progress) has something to do.
-    pub(crate) fn next_progress(&self) -> Option<u64> {
+    pub(crate) fn next_progress(&self) -> Option<Moment> {
         let agenda = &self.agenda;
         if !agenda.lapsed.is_empty() {
             return Some(agenda.now);
         }
-        let (last_end, ..) = agenda.leases.last()?;
+        let (last_end, _) = agenda.leases.last()?;
         let Checkpoint { last, interval } = agenda.checkpoint;
         // Locks that end sooner are stored when their message is due again.
-        (agenda.now.saturating_add(interval) <= *last_end).then(|| last.saturating_add(interval))
+        (agenda.now + interval <= *last_end).then(|| last + interval)
     }
 
     /// Stores what time has done to locks and backoffs. This coordinator's own timers stay as they are.
-    pub(crate) fn store_progress(&mut self, now: u64, wall: Timestamp) -> Option<Change> {
+    pub(crate) fn store_progress(&mut self, now: Moment, wall: Timestamp) -> Option<Change> {
         let mut messages = std::mem::take(&mut self.agenda.lapsed);
         let Checkpoint { last, interval } = self.agenda.checkpoint;
-        if last.saturating_add(interval) <= now {
+        if last + interval <= now {
             let locked = self.agenda.leases.iter();
-            messages.extend(locked.map(|(_, slot, offset)| (*slot, *offset)));
+            messages.extend(locked.map(|(_, id)| *id));
             self.agenda.checkpoint = Checkpoint {
                 last: now,
                 interval: CHECKPOINT_MS.min(2 * interval),
             };
         }
         let mut draft = Draft::default();
-        for (slot, offset) in messages {
-            let step = self.shorten(slot, offset, interval, wall);
-            draft.extend(step.map(|step| (slot, step, offset)));
+        for id in messages {
+            let step = self.shorten(id, interval, wall);
+            draft.extend(step.map(|step| (id, step)));
         }
         let moves = draft.moves();
         // The fold of any step also applies a partition's limits, which fall when the queue gets more partitions.
@@ -102,8 +103,8 @@ impl Queue {
 
     /// Shortens the stored wait of a message if that is over, or if its lock has run for `least` milliseconds. Returns
     /// the step whose fold does the same.
-    fn shorten(&mut self, slot: Slot, offset: u64, least: u64, wall: Timestamp) -> Option<Step> {
-        let editor = self.edit(slot)?;
+    fn shorten(&mut self, id: MessageId, least: u64, wall: Timestamp) -> Option<Step> {
+        let (editor, offset) = (self.edit(id.slot)?, id.offset.0);
         let (now, due) = (
             editor.agenda.now,
             editor.due(editor.share.open.get(&offset)?),
@@ -111,7 +112,7 @@ impl Queue {
         let stage = &mut editor.share.open.get_mut(&offset)?.stage;
         match stage {
             Stage::Leased { lock_ms, until, .. } if *lock_ms != 0 => {
-                let left = until.saturating_sub(now);
+                let left = until.since(now);
                 if left != 0 && u64::from(*lock_ms) < left + least {
                     return None;
                 }
@@ -133,13 +134,13 @@ impl Queue {
 }
 
 impl Stage {
-    fn resume(&mut self, now: u64, wall: Timestamp) {
+    fn resume(&mut self, now: Moment, wall: Timestamp) {
         match self {
             Self::Leased {
                 lock_ms,
                 until,
                 since,
-            } => (*since, *until) = (now, now.saturating_add((*lock_ms).into())),
+            } => (*since, *until) = (now, now + u64::from(*lock_ms)),
             Self::Released { since } => *since = now,
             Self::Paused {
                 delay_ms,
@@ -147,7 +148,7 @@ impl Stage {
                 until,
             } => {
                 let left = u64::try_from(at.0.saturating_sub(wall.0)).unwrap_or(0);
-                *until = now.saturating_add(left.min(*delay_ms));
+                *until = now + left.min(*delay_ms);
             }
             Self::Held | Self::Kept { .. } => {}
         }

@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use crate::queue::delivery::read::AT_ONCE;
-use crate::queue::state::agenda::{Agenda, Look, LookKind};
+use crate::queue::state::agenda::{Agenda, Behind, Look, LookKind};
 use crate::queue::state::partition::{Dying, Entry, Live, SharePartition, Stage};
-use crate::queue::{Cause, Key, Outcome, Settings, Slot, Step};
+use crate::queue::{Cause, Key, Moment, Outcome, Settings, Slot, Step};
 
 /// A partition, with all that has to change when a message of it does.
 pub(crate) struct PartitionEditor<'a> {
@@ -18,7 +18,7 @@ pub(crate) struct PartitionEditor<'a> {
 
 impl PartitionEditor<'_> {
     /// The fold of one step. What does not fit the state is passed over.
-    pub(crate) fn apply_step(&mut self, step: &Step, offsets: Range<u64>, now: u64) {
+    pub(crate) fn apply_step(&mut self, step: &Step, offsets: Range<u64>, now: Moment) {
         // Whatever happens to a message that is parked with its state happens to the tracked message.
         let restored = self.restore(offsets.clone());
         match *step {
@@ -75,7 +75,7 @@ impl PartitionEditor<'_> {
                 let stage = Stage::Paused {
                     delay_ms,
                     at,
-                    until: now.saturating_add(delay_ms),
+                    until: now + delay_ms,
                 };
                 self.release(offsets, stage);
             }
@@ -231,70 +231,77 @@ impl PartitionEditor<'_> {
 
     /// Notes when the message is due. Does nothing if that is known.
     pub(crate) fn attach(&mut self, offset: u64, entry: &Entry) {
+        let id = self.slot.message(offset);
         if entry.was_leased() && entry.key.is_some() && self.settings.key_ordered {
             self.agenda.begun.insert((entry.key, self.slot));
         }
         if let Stage::Kept { at } = entry.stage {
             if self.share.is_first_of_key(offset, entry.key) {
-                self.agenda.scheduled.insert((at, self.slot, offset));
+                self.agenda.scheduled.insert((at, id));
             }
             return;
         }
         let due = self.due(entry);
-        self.agenda.timers.insert((due, self.slot, offset));
+        self.agenda.timers.insert((due, id));
         if let Some(until) = entry.stage.locked_until()
             && self.agenda.now < until
-            && self.agenda.leases.insert((until, self.slot, offset))
+            && self.agenda.leases.insert((until, id))
         {
             self.share.live.leased += 1;
         }
     }
 
     fn detach(&mut self, offset: u64, entry: &Entry) {
+        let id = self.slot.message(offset);
         if let Stage::Kept { at } = entry.stage {
-            self.agenda.scheduled.remove(&(at, self.slot, offset));
+            self.agenda.scheduled.remove(&(at, id));
             if self.share.is_first_of_key(offset, entry.key) {
                 self.agenda.behind.remove(&(entry.key, self.slot));
             }
         } else {
             let due = self.due(entry);
-            self.agenda.timers.remove(&(due, self.slot, offset));
+            self.agenda.timers.remove(&(due, id));
         }
         if let Some(until) = entry.stage.locked_until()
-            && self.agenda.leases.remove(&(until, self.slot, offset))
+            && self.agenda.leases.remove(&(until, id))
         {
             self.share.live.leased -= 1;
         }
         self.share.live.ready.remove(offset);
         self.share.live.undelayed.remove(&offset);
         self.share.live.in_doubt.remove(&offset);
-        self.agenda.exhausted.remove(&(self.slot, offset));
-        self.agenda.lapsed.remove(&(self.slot, offset));
+        self.agenda.exhausted.remove(&id);
+        self.agenda.lapsed.remove(&id);
     }
 
     /// When the message may be delivered again, or is dead, by the monotonic clock.
-    pub(crate) fn due(&self, entry: &Entry) -> u64 {
+    pub(crate) fn due(&self, entry: &Entry) -> Moment {
         due(entry, self.settings, self.agenda)
     }
 
     /// The message's time has come.
     pub(crate) fn wake(&mut self, offset: u64) {
+        let id = self.slot.message(offset);
         let Some(entry) = self.share.open.get(&offset) else {
             return self.share.parked.index.set_due(offset);
         };
         let is_first = self.share.is_first_of_key(offset, entry.key);
         if matches!(entry.stage, Stage::Released { .. }) {
-            self.agenda.lapsed.insert((self.slot, offset));
+            self.agenda.lapsed.insert(id);
         }
         // Dead letters keep the order of their key.
         let is_exhausted = is_first && self.settings.max_deliveries <= entry.attempt;
         if is_exhausted || self.share.replaced.contains(&offset) {
-            self.agenda.exhausted.insert((self.slot, offset));
+            self.agenda.exhausted.insert(id);
         } else if let Stage::Kept { at } = entry.stage
             && self.agenda.holds_back(self.slot, entry)
         {
             let place = (entry.key, self.slot);
-            self.agenda.behind.insert(place, (at, offset));
+            let behind = Behind {
+                due: at,
+                offset: id.offset,
+            };
+            self.agenda.behind.insert(place, behind);
         } else if is_first {
             self.share.live.ready.insert(offset);
             if entry.stage == (Stage::Kept { at: AT_ONCE }) {
@@ -313,7 +320,7 @@ impl PartitionEditor<'_> {
     }
 
     /// Nobody is sent to the partition before that time.
-    pub(crate) fn leave_alone(&mut self, until: u64) {
+    pub(crate) fn leave_alone(&mut self, until: Moment) {
         self.share.live.alone_until = until;
         self.share.live.is_scanning = false;
         self.agenda.left_alone.insert((until, self.slot));
@@ -390,24 +397,24 @@ impl PartitionEditor<'_> {
 }
 
 /// See [`PartitionEditor::due`].
-pub(crate) fn due(entry: &Entry, settings: &Settings, agenda: &Agenda) -> u64 {
+pub(crate) fn due(entry: &Entry, settings: &Settings, agenda: &Agenda) -> Moment {
     let from = match entry.stage {
         // Its lock expired under an earlier coordinator, and it may have been visible there.
         Stage::Leased { until, .. } if Some(until) <= agenda.resumed_at => return until,
         Stage::Leased { until, .. } => until,
-        Stage::Held => u64::MAX,
+        Stage::Held => Moment::NEVER,
         Stage::Released { since } => since,
         Stage::Paused { until, .. } => return until,
-        Stage::Kept { .. } => 0,
+        Stage::Kept { .. } => Moment::ZERO,
     };
     if entry.attempt == 0 || settings.max_deliveries <= entry.attempt {
         return from;
     }
-    from.saturating_add(settings.backoff(entry.attempt))
+    from + settings.backoff(entry.attempt)
 }
 
-fn leased(lock_ms: u32, since: u64, now: u64) -> Stage {
-    let until = now.saturating_add(lock_ms.into());
+fn leased(lock_ms: u32, since: Moment, now: Moment) -> Stage {
+    let until = now + u64::from(lock_ms);
     Stage::Leased {
         lock_ms,
         until,
