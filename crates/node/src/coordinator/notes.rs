@@ -17,6 +17,8 @@ use pilgrimage_engine::group::Topics;
 /// Time between two notes, at the least; and at the least so many times what the last one took.
 const PAUSE: Duration = Duration::from_secs(1);
 const SHARE: u32 = 20;
+/// Bounds the list of changed subjects, which grows during a pause.
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// A coordinator that is never idle stops for a note that is so late.
 const LATE: Duration = Duration::from_secs(5);
 
@@ -76,7 +78,7 @@ impl Notes {
         if let Some(sent) = &mut self.sent {
             match sent.try_recv() {
                 Err(oneshot::error::TryRecvError::Empty) => return false,
-                Ok(took) => self.due = Instant::now() + PAUSE.max(took * SHARE),
+                Ok(took) => self.due = Instant::now() + (took * SHARE).clamp(PAUSE, LONGEST_PAUSE),
                 Err(oneshot::error::TryRecvError::Closed) => {
                     (self.file, self.due) = (None, Instant::now() + PAUSE);
                 }
