@@ -8,6 +8,7 @@ mod operators;
 mod polling;
 mod retention;
 mod transactions;
+mod workers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
