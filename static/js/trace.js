@@ -1,4 +1,4 @@
-// A topic's Trace tab: the records of one key, and what each group, queue and subscription has done with them.
+// A topic's Trace tab: the records of one key or position, and what each group, queue and subscription has done with them.
 
 import { param, setParams } from "./address.js";
 import { request } from "./api.js";
@@ -89,16 +89,16 @@ function step(topic, raw) {
  * @param {Search} search
  * @param {Unsearched | undefined} within
  */
-function summary(records, { since, attempts_since: kept, unsearched }, within) {
+function summary(records, { since, unsearched }, within) {
   const where = within === undefined ? "" : ` in partition ${within.partition}${within.before === undefined ? "" : ` below offset ${count(within.before)}`}`;
   const back = since === undefined ? "" : `, back to ${time(since)}`;
   const extent = unsearched.length === 0 ? `The search reached the oldest stored record${back}.`
     : `The search covered only a part${back}: older records may be in ${plural(unsearched.length, "partition")}.`;
-  return `Found ${plural(records, "record")}${where}. ${extent}${kept === undefined ? "" : ` Attempts before ${time(kept)} may be missing.`}`;
+  return `Found ${plural(records, "record")}${where}. ${extent}`;
 }
 
 /**
- * Fills the Trace tab. The key is part of the address, so a trace can be linked.
+ * Fills the Trace tab. The key or position is part of the address, so a trace can be linked.
  * @param {HTMLElement} root
  * @param {AbortSignal} signal
  * @param {string} topic
@@ -111,34 +111,42 @@ export function traceTab(root, signal, topic) {
   let running = new AbortController();
   signal.addEventListener("abort", () => running.abort());
   const input = h("input", { type: "text", name: "trace-key", required: true, autocomplete: "off", autocapitalize: "off", spellcheck: "false", value: param("key") ?? "" });
-  const form = h("form", { class: "filters", role: "search" }, field("Key", input), button("Trace", { type: "submit", kind: "primary" }));
-  const status = h("p", { class: "hint", role: "status" }, "Enter a key to see its records, and their state in every group, queue and subscription.");
+  const form = h("form", { class: "filters", role: "search", "aria-label": "Trace by key" }, field("Key", input), button("Trace", { type: "submit", kind: "primary" }));
+  const position = h("input", { type: "text", name: "trace-position", required: true, autocomplete: "off", pattern: "[0-9]+:[0-9]+", placeholder: "0:42", value: param("position") ?? "" });
+  const positionForm = h("form", { class: "filters", role: "search", "aria-label": "Trace by position" },
+    field("Or partition:offset", position), button("Trace record", { type: "submit" }));
+  const status = h("p", { class: "hint", role: "status" }, "Enter a key or a position to see its records, and their state in every group, queue and subscription.");
   const results = h("div", {});
-  root.append(h("section", { class: "trace" }, form, status, results));
+  root.append(h("section", { class: "trace" }, form, positionForm, status, results));
 
   /**
-   * @param {string} key
+   * @param {{ key: string } | { position: string }} target
    * @param {Unsearched} [within]
    */
-  async function trace(key, within) {
+  async function trace(target, within) {
     running.abort();
     running = new AbortController();
     const { signal: own } = running;
-    setParams({ key });
+    const shown = { key: "", position: "", ...target };
+    setParams(shown);
+    [input.value, position.value] = [shown.key, shown.position];
+    const [partition, offset] = shown.position.split(":");
+    const query = "key" in target ? { ...target, ...within } : { partition, offset };
     setText(status, "Searching…");
     results.replaceChildren();
     try {
-      const response = await request("GET", `/v1/topics/${encodeURIComponent(topic)}/trace`, { query: { key, ...within }, signal: own });
+      const response = await request("GET", `/v1/topics/${encodeURIComponent(topic)}/trace`, { query, signal: own });
       const found = members(await response.text());
       const records = elements(found.get("records"));
       /** @type {Search} */
       const search = JSON.parse(found.get("search"));
-      const further = search.unsearched.slice(0, CONTINUATIONS).map((rest) => button(`Search further back in partition ${rest.partition}`, { onclick: () => trace(key, rest) }));
-      setText(status, summary(records.length, search, within));
+      const further = search.unsearched.slice(0, CONTINUATIONS).map((rest) => button(`Search further back in partition ${rest.partition}`, { onclick: () => trace(target, rest) }));
+      const extent = "key" in target ? summary(records.length, search, within) : `Found ${plural(records.length, "record")} at ${target.position}.`;
+      setText(status, search.attempts_since === undefined ? extent : `${extent} Attempts before ${time(search.attempts_since)} may be missing.`);
       results.replaceChildren(
-        ...JSON.parse(found.get("warnings")).map((/** @type {string} */ text) => notice("error", "The trace is incomplete", sentence(text))),
+        ...JSON.parse(found.get("warnings")).map((/** @type {string} */ text) => notice("warning", "The trace is incomplete", sentence(text))),
         h("div", { class: "row" }, further),
-        h("ol", { class: "timeline", "aria-label": "Records of the key, oldest first" }, records.map((/** @type {string} */ raw) => step(topic, raw))));
+        h("ol", { class: "timeline", "aria-label": "Records, oldest first" }, records.map((/** @type {string} */ raw) => step(topic, raw))));
     } catch (error) {
       if (own.aborted) return;
       setText(status, "");
@@ -148,7 +156,12 @@ export function traceTab(root, signal, topic) {
 
   form.addEventListener("submit", (/** @type {Event} */ event) => {
     event.preventDefault();
-    trace(input.value);
+    trace({ key: input.value });
   });
-  if (input.value !== "") trace(input.value);
+  positionForm.addEventListener("submit", (/** @type {Event} */ event) => {
+    event.preventDefault();
+    trace({ position: position.value });
+  });
+  if (input.value !== "") trace({ key: input.value });
+  else if (position.value !== "") trace({ position: position.value });
 }

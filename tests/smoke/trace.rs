@@ -1,4 +1,4 @@
-//! The trace of a key through groups, queues and subscriptions.
+//! The trace of a key or a position through groups, queues and subscriptions.
 
 use std::time::Duration;
 
@@ -7,6 +7,7 @@ use pilgrimage::client::Verdict;
 use serde_json::{Value, json};
 
 use crate::support::caller::Caller;
+use crate::support::kafka_transactional::Transactional;
 use crate::support::receiver::{Receiver, status};
 use crate::support::shell::Shell;
 use crate::support::{Node, eventually, require};
@@ -113,7 +114,7 @@ async fn a_trace_has_the_state_of_each_record_in_every_consumer() {
         .await
         .expect(204);
 
-    let mut expected = [
+    let expected = [
         (
             "billing",
             "done done not_reached not_reached not_reached not_reached",
@@ -169,13 +170,92 @@ async fn a_trace_has_the_state_of_each_record_in_every_consumer() {
     assert_eq!(rest["records"].as_array().unwrap().len(), 1);
     assert_eq!(rest["search"]["unsearched"], json!([]));
 
-    // After a change of the filter, only a stored attempt tells a sent record from an excluded one.
+    // After a change of the filter, the queue still tells sent records from excluded ones.
     let filter = json!({"filter": {"header": ["customer:bob"]}});
     api.put("/v1/subscriptions/ada", filter).await.expect(200);
-    expected[4].1 = "done dead unknown unknown unknown delayed";
     let storage = shell.node.storage().to_owned();
     shell.node.kill();
     let node = Node::start_in(&storage, &[]).await;
     let trace = traced(&Caller::anonymous(&node), &expected).await;
     assert_eq!(trace["warnings"], json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_record_of_an_open_request_is_in_flight() {
+    let node = Node::start().await;
+    let (api, receiver) = (Caller::anonymous(&node), Receiver::start(|_| None));
+    api.topic("orders", &[]).await;
+    write(
+        &api,
+        json!([{"key": "4711", "value": "sent"}, {"key": "4711", "value": "unsent"}]),
+    )
+    .await;
+    // With `give_up_after`, the runner acquires records that it cannot send yet.
+    let settings = json!({"topics": ["orders"], "url": receiver.url, "concurrency": 1, "timeout": "60s", "give_up_after": "1h"});
+    api.put("/v1/subscriptions/crm", settings).await.expect(201);
+    receiver.wait("/", 1).await;
+    eventually("the runner to hold both records", async || {
+        let waiting = api.get(TRACE).await.ok()["records"][1]["consumers"][0].clone();
+        require(waiting["detail"] == "it waits for its request", waiting)
+    })
+    .await;
+    traced(&api, &[("crm", "in_flight not_reached")]).await;
+}
+
+#[tokio::test]
+async fn a_record_without_a_key_is_traced_by_its_position_unless_a_transaction_hides_it() {
+    let shell = Shell::start(&["--kafka-listen", "0"]).await;
+    let api = Caller::anonymous(&shell.node);
+    api.topic("orders", &["tea", "milk"]).await;
+    let acquire = json!({"max": 2, "lock": "1h", "wait": "50s"});
+    let acquired = api.post("/v1/queues/orders/acquire", acquire).await;
+    let tokens = acquired.each("messages", "token");
+    let reject = json!({"reject": [{"token": tokens[0], "reason": "sold out"}, {"token": tokens[1], "reason": "sour"}]});
+    api.post("/v1/queues/orders/acknowledge", reject)
+        .await
+        .success();
+    let path = |query: &str| format!("/v1/topics/orders/trace?{query}");
+    eventually("the reason in the record's letter", async || {
+        let trace = api.get(&path("partition=0&offset=0")).await.ok();
+        require(
+            trace["records"][0]["consumers"][0]["detail"] == "sold out",
+            trace,
+        )
+    })
+    .await;
+    let shown = shell.line("trace orders --partition 0 --offset 0");
+    assert!(shown.text().contains("sold out"), "{}", shown.text());
+    for query in [
+        "partition=0",
+        "offset=0",
+        "partition=0&offset=0&key=k",
+        "partition=0&offset=0&limit=1",
+    ] {
+        api.get(&path(query)).await.failed(400, "offset");
+    }
+
+    let mut producer = Transactional::start(&api, "import").await;
+    producer.write("orders", "other", "imported").await;
+    write(&api, json!([{"key": "4711", "value": "paid"}])).await;
+    let from = "an open transaction hides the records of partition 0 from offset 2 on";
+    let at = "an open transaction hides offset 3 of partition 0";
+    for (query, warnings) in [
+        ("key=4711", json!([from])),
+        ("key=4711&partition=0&before=2", json!([])),
+        ("partition=0&offset=3", json!([at])),
+        ("partition=0&offset=4", json!([])),
+    ] {
+        let trace = api.get(&path(query)).await.ok();
+        assert_eq!(trace["records"], json!([]), "{query}");
+        assert_eq!(trace["warnings"], warnings, "{query}");
+    }
+    assert_eq!(producer.end(false).await, 0);
+    eventually("the record behind the transaction", async || {
+        let trace = api.get(&path("partition=0&offset=3")).await.ok();
+        require(trace["records"][0]["record"]["value"] == "paid", trace)
+    })
+    .await;
+    let aborted = api.get(&path("partition=0&offset=2")).await.ok();
+    assert_eq!(aborted["records"], json!([]));
+    assert_eq!(aborted["warnings"], json!([]));
 }

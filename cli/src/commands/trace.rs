@@ -1,4 +1,4 @@
-//! `trace`: what has happened to the records of a key.
+//! `trace`: what has happened to the records of a key, or to one record.
 
 use std::ffi::OsString;
 
@@ -18,14 +18,19 @@ use crate::output::{self, Output};
 /// Characters of a value that the table shows.
 const VALUE_CHARS: usize = 80;
 
-/// Show the records of a key, and their state in every group, queue and subscription.
+/// Show the state of a key's records, or of one record, in every group, queue and subscription.
 #[derive(Debug, Args)]
 pub(crate) struct TraceArgs {
     /// The topic.
     topic: TopicName,
     /// The key.
-    #[arg(long, short, allow_negative_numbers = true)]
-    key: OsString,
+    #[arg(
+        long,
+        short,
+        allow_negative_numbers = true,
+        required_unless_present = "offset"
+    )]
+    key: Option<OsString>,
     /// KEY is in base64, as `consume` shows binary keys.
     #[arg(long)]
     base64: bool,
@@ -38,25 +43,38 @@ pub(crate) struct TraceArgs {
     /// Search only below this offset of the partition.
     #[arg(long, value_name = "OFFSET", requires = "partition")]
     before: Option<u64>,
+    /// Instead of a key, trace the record at this offset of the partition.
+    #[arg(long, requires = "partition", conflicts_with_all = ["key", "base64", "limit", "before"])]
+    offset: Option<u64>,
 }
 
 /// Runs `trace`.
 pub(crate) async fn run(args: TraceArgs, target: &Target, output: Output) -> Result<(), Failure> {
-    let mut options = TraceOptions::default();
-    options.limit = Some(args.limit);
-    options.partition = args.partition.map(Partition);
-    options.before = args.before.map(Offset);
-    let key = key_bytes(&args.key, args.base64)?;
-    let trace = target.client()?.trace(&args.topic, key, options).await?;
+    let partition = args.partition.map(Partition);
+    let trace = if let Some((partition, offset)) = partition.zip(args.offset.map(Offset)) {
+        let client = target.client()?;
+        client.trace_record(&args.topic, partition, offset).await?
+    } else {
+        let mut options = TraceOptions::default();
+        options.limit = Some(args.limit);
+        options.partition = partition;
+        options.before = args.before.map(Offset);
+        let key = key_bytes(&args.key.unwrap_or_default(), args.base64)?;
+        target.client()?.trace(&args.topic, key, options).await?
+    };
     for warning in &trace.warnings {
         output::warn(&shown(warning.as_bytes()));
     }
     output.one(&trace, || {
         let mut parts = Vec::from_iter(trace.records.iter().map(|it| story(&args.topic, it)));
-        if parts.is_empty() {
-            parts.push("no record with this key was found".into());
+        if args.offset.is_none() {
+            if parts.is_empty() {
+                parts.push("no record with this key was found".into());
+            }
+            parts.push(searched(&trace.search));
+        } else if parts.is_empty() {
+            parts.push("no record was found at this position".into());
         }
-        parts.push(searched(&trace.search));
         let attempts = trace.search.attempts_since.map(output::time);
         parts.extend(attempts.map(|time| format!("attempts before {time} may be missing")));
         parts.join("\n\n")

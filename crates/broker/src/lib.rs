@@ -60,7 +60,7 @@ pub use protocol_features::{HttpFeatures, KafkaFeatures, SqsFeatures};
 
 /// What protocols name of push subscriptions.
 pub mod subscriptions {
-    pub use pilgrimage_messaging::consumers::trace::TraceRequest;
+    pub use pilgrimage_messaging::consumers::trace::{TraceRequest, TraceTarget};
     pub use pilgrimage_push::{
         AttemptSearch, PutSubscription, SubscriptionError, SubscriptionStatus,
     };

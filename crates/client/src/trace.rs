@@ -1,4 +1,4 @@
-//! Traces a key through the consumers of its topic.
+//! Traces records through the consumers of their topic.
 
 use reqwest::Method;
 
@@ -32,7 +32,26 @@ impl Client {
         options: TraceOptions,
     ) -> Result<Trace, ClientError> {
         let path = format!("/v1/topics/{topic}/trace?key={}", query_value(key.as_ref()));
-        let call = self.request(Method::GET, &path).with(|mut call| {
+        self.fetch_trace(&path, options).await
+    }
+
+    /// As [`trace`](Self::trace), for one record, which need not have a key. If no record is stored at the position, the
+    /// trace has none.
+    ///
+    /// # Errors
+    /// As for [`trace`](Self::trace).
+    pub async fn trace_record(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        offset: Offset,
+    ) -> Result<Trace, ClientError> {
+        let path = format!("/v1/topics/{topic}/trace?partition={partition}&offset={offset}");
+        self.fetch_trace(&path, TraceOptions::default()).await
+    }
+
+    async fn fetch_trace(&self, path: &str, options: TraceOptions) -> Result<Trace, ClientError> {
+        let call = self.request(Method::GET, path).with(|mut call| {
             if self.exact_values {
                 call = call.header(HEADER_VALUES, "exact");
             }

@@ -105,6 +105,8 @@ impl Endpoint {
         delivery: &mut Delivery,
         permit: Permit,
     ) -> Option<(Outcome, DeliveryAttempt)> {
+        let requests = &self.subscriptions.open_requests;
+        let _open = requests.open(&self.definition.queue, &delivery.messages);
         let mut request = Request::new(self, delivery, None);
         let sender = &self.subscriptions.sender;
         let outcome = sender

@@ -11,6 +11,7 @@ mod endpoint;
 mod filter_changes;
 mod filtering;
 mod history;
+mod open_requests;
 mod operations;
 mod payload;
 pub mod peer_server;
@@ -35,6 +36,7 @@ pub use self::delivery::run;
 use self::endpoint::Endpoint;
 use self::history::History;
 pub use self::history::{AttemptSearch, KeptAttempts};
+use self::open_requests::OpenRequests;
 pub use self::operations::PutSubscription;
 use self::payload::is_event;
 use self::status::Activities;
@@ -74,6 +76,7 @@ pub struct Subscriptions {
     access: Arc<Access>,
     sender: Sender,
     history: Arc<History>,
+    open_requests: OpenRequests,
     /// Serialises this node's changes, so that they do not conflict with each other.
     editing: Semaphore,
     activities: ArcSwap<Activities>,
@@ -108,6 +111,7 @@ impl Subscriptions {
                 &messaging.budgets,
             ),
             history: Arc::new(History::new(node, messaging)),
+            open_requests: OpenRequests::default(),
             editing: Semaphore::new(1),
             activities: ArcSwap::default(),
             router: ArcSwapOption::empty(),

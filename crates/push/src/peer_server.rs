@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::Subscriptions;
 use crate::filtering::FindExcluded;
+use crate::open_requests::FindOpen;
 use crate::recovery::EndOutage;
 use crate::status::DescribeActivity;
 use pilgrimage_core::tasks::boxed;
@@ -18,6 +19,7 @@ pub async fn serve(subscriptions: &Subscriptions, path: &str, bytes: Bytes) -> S
             Some(plain(bytes, |ask| subscriptions.serve_describe_activity(ask)).await)
         }
         FindExcluded::PATH => Some(plain(bytes, |ask| subscriptions.excluded_here(ask)).await),
+        FindOpen::PATH => Some(plain(bytes, |ask| subscriptions.open_records_here(ask)).await),
         EndOutage::PATH => Some(
             plain(
                 bytes,

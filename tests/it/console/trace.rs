@@ -114,11 +114,20 @@ async fn support_sees_the_timeline_of_a_hostile_key_and_cannot_consume() {
         .until("return document.documentElement.scrollWidth <= 320")
         .await;
 
+    // The warning names none of the hidden consumers.
+    says(&browser, ".trace .notice", "Some consumers are not shown").await;
+    assert!(!support.get(&path).await.body.contains("secret"));
+
+    browser.type_into("[name=trace-position]", "0:1").await;
+    browser.click(".trace form + form button", None).await;
+    shows(&browser, ".timeline td[data-label=State]", &states[2..]).await;
+
     // Without the right to read the dead-letter topic, the reason stays hidden.
     admin
         .acl("support deny read topic orders.dead-letters")
         .await;
-    let dead = json!({"kind": "queue", "name": "orders", "state": "dead"});
+    let dead = json!({"kind": "queue", "name": "orders", "state": "dead",
+        "detail": "its letter is not shown, because you may not read the dead-letter topic"});
     assert_eq!(
         support.get(&path).await.ok()["records"][0]["consumers"][0],
         dead

@@ -6,7 +6,7 @@ use utoipa::ToSchema;
 use super::{ConsumerKind, DeadLetterId, DeliveryAttempt, Record};
 use crate::fields::{Fields, macro_rules_derive};
 
-/// The records of a key, and what has happened to them.
+/// The records of a key or the record at a position, and what has happened to them.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct Trace {
@@ -14,7 +14,7 @@ pub struct Trace {
     pub records: Vec<TracedRecord>,
     /// How far back the search went.
     pub search: TraceSearch,
-    /// What could not be read or asked, and may therefore be missing.
+    /// What may be missing, because of an open transaction, the caller's rights or a failure.
     pub warnings: Vec<String>,
 }
 
@@ -94,7 +94,7 @@ pub enum MessageState {
     Excluded,
     /// It is due later.
     Delayed,
-    /// A consumer has it.
+    /// A consumer has it. For a subscription: a request with it is open.
     InFlight,
     /// A delivery has failed, and another will follow.
     Retrying,

@@ -82,4 +82,5 @@ capabilities! {
     7 KeyHistories      "Queues with `key_ordered` deliver during a rebuild, by looking up the earlier records of a key."
     7 KeptWindows       "The file that says how far a node has shortened its windows of deduplication."
     7 MixedGroups       "Classic members in a group that uses KIP-848."
+    7 OpenRequests      "The request for the records that a node is sending to endpoints, for a trace."
 }

@@ -1,4 +1,4 @@
-//! `GET …/trace`: the records of a key, and their state in every consumer.
+//! `GET …/trace`: the records of a key or a position, and their state in every consumer.
 
 use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
@@ -14,7 +14,7 @@ use crate::error::ApiError;
 use crate::extract::{Params, Topic, within};
 use crate::schemas::ValuesHeader;
 use pilgrimage_api::v1::{Problem, Trace};
-use pilgrimage_broker::subscriptions::TraceRequest;
+use pilgrimage_broker::subscriptions::{TraceRequest, TraceTarget};
 use pilgrimage_core::types::{Offset, Partition};
 use pilgrimage_render::Decoded;
 use pilgrimage_render::json_out::{Layout, put, put_stored};
@@ -22,22 +22,50 @@ use pilgrimage_render::json_out::{Layout, put, put_stored};
 const RECORDS_DEFAULT: usize = 20;
 const RECORDS_MAX: usize = 100;
 
-/// The key to trace, and where to search.
+/// The key and where to search for it, or a position.
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct TraceParams {
-    /// The key: any bytes, percent-encoded.
-    key: String,
+    /// The key: any bytes, percent-encoded. Required unless `offset` is given.
+    key: Option<String>,
     /// Maximum number of records, up to 100. Default: 20.
     limit: Option<usize>,
     /// Only this partition. Default: all.
     partition: Option<u32>,
     /// Only the records below this offset of `partition`.
     before: Option<u64>,
+    /// Instead of a key, the record at this offset of `partition`. If none is stored there, `records` is empty.
+    offset: Option<u64>,
 }
 
-/// Lists the newest records of a key, each with its state in every group, queue and subscription.
+impl TraceParams {
+    fn target(self, uri: &Uri) -> Result<TraceTarget, ApiError> {
+        let (partition, before) = (self.partition.map(Partition), self.before.map(Offset));
+        let detail = match (self.key, partition, self.offset) {
+            (Some(_), None, None) if before.is_some() => {
+                "before is an offset, and needs a partition"
+            }
+            (Some(key), _, None) => {
+                return Ok(TraceTarget::Key {
+                    key: query::bytes(uri, "key").unwrap_or_else(|| key.into()),
+                    within: partition.map(|it| (it, before)),
+                    limit: within("limit", self.limit.unwrap_or(RECORDS_DEFAULT), RECORDS_MAX)?,
+                });
+            }
+            (None, Some(partition), Some(offset)) if before.is_none() && self.limit.is_none() => {
+                return Ok(TraceTarget::Position(partition, Offset(offset)));
+            }
+            (None, _, None) | (None, None, _) => {
+                "a trace needs a key, or a partition and an offset"
+            }
+            _ => "offset names one record, and cannot be combined with key, before or limit",
+        };
+        Err(ApiError::invalid(detail))
+    }
+}
+
+/// Lists a key's newest records or the record at a position, with their state in every consumer.
 ///
 /// It consumes nothing, and shows the consumers that the caller may describe. The search goes back from the end of each
 /// partition for up to 5 seconds, and `search` says how far it got. A repeated request gets further.
@@ -57,23 +85,8 @@ pub(crate) async fn trace_key(
     caller: Caller,
     desk: Desk,
 ) -> Result<Response, ApiError> {
-    if params.before.is_some() && params.partition.is_none() {
-        return Err(ApiError::invalid(
-            "before is an offset, and needs a partition",
-        ));
-    }
-    let request = TraceRequest {
-        topic,
-        limit: within(
-            "limit",
-            params.limit.unwrap_or(RECORDS_DEFAULT),
-            RECORDS_MAX,
-        )?,
-        within: params
-            .partition
-            .map(|it| (Partition(it), params.before.map(Offset))),
-        key: query::bytes(&uri, "key").unwrap_or_else(|| params.key.into()),
-    };
+    let target = params.target(&uri)?;
+    let request = TraceRequest { topic, target };
     let room = desk.take(ROOM).await?;
     let traced = Box::pin(app.subscriptions.trace(caller.user(), &request)).await?;
     let (layout, plain) = (Layout::of_page(&headers), Decoded::default());

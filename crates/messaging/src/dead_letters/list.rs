@@ -17,7 +17,7 @@ use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicName}
 use pilgrimage_engine::queue::Standing;
 
 /// Records of a partition that are looked at: several queues may have one topic for their letters.
-const LOOKED_AT: u64 = 100_000;
+pub(super) const LOOKED_AT: u64 = 100_000;
 /// Bytes of letters that are shown at once, unless a single one has more.
 const BYTES: usize = 16 * 1024 * 1024;
 /// Bytes that are read at a time.
@@ -215,7 +215,7 @@ impl DeadLetters {
     }
 
     /// The newest letters between these offsets, and whether others were left out.
-    async fn letters_in(
+    pub(super) async fn letters_in(
         &self,
         is_listed: &(dyn Fn(&StoredRecord) -> bool + Sync),
         topic: &TopicName,

@@ -1,4 +1,4 @@
-//! Finds the dead letters of known records by their key, for a trace.
+//! Finds the dead letters of known records for a trace, by their key if they have one.
 
 use std::time::Duration;
 
@@ -6,8 +6,10 @@ use bytes::Bytes;
 
 use super::DeadLetters;
 use super::headers::{DEAD_LETTER_HEADERS, header, is_letter_of};
+use super::list::LOOKED_AT;
 use crate::GroupError;
 use crate::read::keys::all::SearchBounds;
+use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicName, limits};
 
@@ -17,6 +19,9 @@ const BOUNDS: SearchBounds = SearchBounds {
     most: 200,
     timeout: Duration::from_secs(1),
 };
+
+/// The letters that a search without a key reads in one step back.
+const SCAN_STEP: u64 = 1_000;
 
 /// A record that has died. Its timestamp tells it from one of an earlier topic of the same name.
 pub(crate) type Origin = (Partition, Offset, Timestamp);
@@ -31,6 +36,15 @@ pub(crate) struct FoundLetter {
     pub(crate) is_handled: bool,
 }
 
+fn comes_from(letter: &StoredRecord, source: &TopicName, origin: &Origin) -> bool {
+    let [_, topic, partition, offset, time, ..] =
+        DEAD_LETTER_HEADERS.map(|name| header(&letter.record, name).unwrap_or_default());
+    topic == source.as_str()
+        && partition.parse() == Ok(origin.0.0)
+        && offset.parse() == Ok(origin.1.0)
+        && time.parse() == Ok(origin.2.0)
+}
+
 impl DeadLetters {
     /// The letters in `letter_topic` that `queue` has written for these records of `source`, as far as they are found.
     #[boxed]
@@ -38,7 +52,7 @@ impl DeadLetters {
         &self,
         queue: &GroupName,
         letter_topic: &TopicName,
-        (source, key): (&TopicName, &Bytes),
+        (source, key): (&TopicName, Option<&Bytes>),
         mut origins: Vec<Origin>,
     ) -> Result<Vec<FoundLetter>, GroupError> {
         let Some(topic) = self.node.find_topic(letter_topic) else {
@@ -46,13 +60,21 @@ impl DeadLetters {
         };
         let handled = self.handled(queue, topic.entry.id).await?;
         let mut hits = Vec::new();
-        for (partition, searched) in self.reader.find_records(&topic, None, key, BOUNDS).await {
-            hits.extend(
-                searched?
-                    .hits
-                    .iter()
-                    .map(|it| (it.appended, partition, it.offset)),
-            );
+        if let Some(key) = key {
+            for (partition, searched) in self.reader.find_records(&topic, None, key, BOUNDS).await {
+                hits.extend(
+                    searched?
+                        .hits
+                        .iter()
+                        .map(|it| (it.appended, partition, it.offset)),
+                );
+            }
+        } else {
+            let is_wanted = |letter: &StoredRecord| {
+                is_letter_of(queue, letter)
+                    && origins.iter().any(|it| comes_from(letter, source, it))
+            };
+            hits = self.newest_wanted(letter_topic, &is_wanted).await?;
         }
         hits.sort_unstable();
         let mut letters = Vec::new();
@@ -66,21 +88,11 @@ impl DeadLetters {
             let Some(letter) = letter.filter(|it| is_letter_of(queue, it)) else {
                 continue;
             };
-            let [
-                _,
-                from,
-                from_partition,
-                from_offset,
-                time,
-                deliveries,
-                reason,
-            ] = DEAD_LETTER_HEADERS.map(|name| header(&letter.record, name).unwrap_or_default());
-            let named = origins.iter().position(|it| {
-                from == source.as_str()
-                    && from_partition.parse() == Ok(it.0.0)
-                    && from_offset.parse() == Ok(it.1.0)
-                    && time.parse() == Ok(it.2.0)
-            });
+            let [.., deliveries, reason] =
+                DEAD_LETTER_HEADERS.map(|name| header(&letter.record, name).unwrap_or_default());
+            let named = origins
+                .iter()
+                .position(|it| comes_from(&letter, source, it));
             letters.extend(named.map(|index| FoundLetter {
                 origin: origins.swap_remove(index),
                 at: (partition, offset),
@@ -90,5 +102,30 @@ impl DeadLetters {
             }));
         }
         Ok(letters)
+    }
+
+    /// The newest wanted letter of each partition, as far back as a list looks.
+    async fn newest_wanted(
+        &self,
+        topic: &TopicName,
+        is_wanted: &(dyn Fn(&StoredRecord) -> bool + Sync),
+    ) -> Result<Vec<(Timestamp, Partition, Offset)>, GroupError> {
+        let mut hits = Vec::new();
+        for partition in (0..self.reader.partition_count(topic)?).map(Partition) {
+            let (start, mut to) = self.reader.bounds(topic, partition).await?;
+            let oldest = Offset(to.0.saturating_sub(LOOKED_AT)).max(start);
+            while oldest < to {
+                let from = Offset(to.0.saturating_sub(SCAN_STEP)).max(oldest);
+                let (found, _) = self
+                    .letters_in(is_wanted, topic, partition, from..to, 1)
+                    .await?;
+                if let Some((_, letter)) = found.last() {
+                    hits.push((letter.timestamp, partition, letter.offset));
+                    break;
+                }
+                to = from;
+            }
+        }
+        Ok(hits)
     }
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -61,9 +62,18 @@ pub(crate) struct Recorder {
     rows: mpsc::Sender<Waiting>,
     buffer: Budget,
     filling: Arc<Notify>,
+    /// How many rows the writer was given, and how many of those it has appended.
+    queued: AtomicUsize,
+    written: watch::Receiver<usize>,
 }
 
 impl Recorder {
+    /// Waits until the attempts that were kept so far are appended, or the writer has stopped.
+    pub(crate) async fn flushed(&self) {
+        let (queued, mut written) = (self.queued.load(Ordering::SeqCst), self.written.clone());
+        let _ = written.wait_for(|written| queued <= *written).await;
+    }
+
     /// Keeps an attempt with these messages, if there is room.
     pub(crate) fn keep(&self, queue: QueueId, attempt: &DeliveryAttempt, messages: &[Pending]) {
         // The last quarter of the buffer is for failures.
@@ -95,6 +105,7 @@ impl Recorder {
                 duration_ms: attempt.duration_ms,
             };
             let source = source(&run[0]);
+            self.queued.fetch_add(1, Ordering::SeqCst);
             slot.send(Waiting {
                 source,
                 row,
@@ -112,10 +123,13 @@ impl History {
     pub(crate) fn start(self: &Arc<Self>, tasks: &Tasks, stop: &CancellationToken) {
         let (rows, waiting) = mpsc::channel(self.buffer.size() / ROW_BYTES);
         let filling = Arc::new(Notify::new());
+        let written = watch::Sender::new(0);
         self.recorder.store(Some(Arc::new(Recorder {
             rows,
             buffer: self.buffer.clone(),
             filling: filling.clone(),
+            queued: AtomicUsize::new(0),
+            written: written.subscribe(),
         })));
         let (history, stop) = (self.clone(), stop.clone());
         tasks.spawn("push-history", async move {
@@ -124,13 +138,18 @@ impl History {
                 sleep(STOP_TIMEOUT).await;
             };
             tokio::select! {
-                () = history.write(waiting, &filling) => {}
+                () = history.write(waiting, &filling, &written) => {}
                 () = late => {}
             }
         });
     }
 
-    async fn write(&self, mut waiting: mpsc::Receiver<Waiting>, filling: &Notify) {
+    async fn write(
+        &self,
+        mut waiting: mpsc::Receiver<Waiting>,
+        filling: &Notify,
+        written: &watch::Sender<usize>,
+    ) {
         while let Some(first) = waiting.recv().await {
             if !is_filling(&self.buffer) {
                 let _ = timeout(FLUSH_INTERVAL, filling.notified()).await;
@@ -147,6 +166,7 @@ impl History {
                 self.append(FAILED, &taken).await;
                 self.append(ACCEPTED, &taken).await;
             }
+            written.send_modify(|count| *count += taken.len());
         }
     }
 

@@ -76,6 +76,7 @@ pub(super) const PURE: &[&str] = &[
     "crates/push/src/webhook/address.rs",
     "crates/push/src/history/format.rs",
     "crates/push/src/payload.rs",
+    "crates/push/src/trace/evidence.rs",
     "crates/push/src/webhook/secrets.rs",
     "crates/push/src/webhook/signature.rs",
     "crates/push/src/webhook/backoff.rs",
@@ -154,6 +155,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/storage/src/transactions/mod.rs", 1),
     // The transactions that are being completed: requests and the background task start each only once.
     ("crates/messaging/src/kafka_transactions/completion.rs", 1),
+    // The open requests to endpoints: each adds and removes itself, and traces read them.
+    ("crates/push/src/open_requests.rs", 1),
     // The list of running tasks.
     ("crates/core/src/tasks.rs", 1),
     // The entries of the Raft log: the leader reads them for each follower while it adds more.

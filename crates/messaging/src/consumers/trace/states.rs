@@ -2,11 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::KeyRecord;
+use super::FoundRecord;
 use pilgrimage_api::v1::{ConsumerKind, ConsumerTrace, MessageState};
 use pilgrimage_core::record::{RedrivenCopy, due};
 use pilgrimage_core::types::{GroupName, Offset, Timestamp, TopicId, TopicName};
 use pilgrimage_engine::queue::{Outcome, Status};
+
+const FOREIGN_COPY: &str = "it is a copy that was redriven for another consumer";
+const REPLAYED_COPY: &str = "it is a redriven copy, and a replay sends its original instead";
 
 /// What a coordinator knows of one consumer. The lists have an item for each record.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -33,7 +36,8 @@ impl Progress {
         &self,
         name: &GroupName,
         topic: TopicId,
-        records: &[KeyRecord],
+        is_compacted: bool,
+        records: &[FoundRecord],
         now: Timestamp,
     ) -> Vec<ConsumerTrace> {
         let (kind, shown) = match (self, name.subscription()) {
@@ -50,8 +54,7 @@ impl Progress {
             };
             match self {
                 _ if copy.is_some_and(is_foreign) => {
-                    let why = "it is a copy that was redriven for another consumer";
-                    trace.set(MessageState::Excluded, Some(why));
+                    trace.set(MessageState::Excluded, Some(FOREIGN_COPY));
                 }
                 Self::Group {
                     committed,
@@ -65,9 +68,27 @@ impl Progress {
                     );
                 }
                 Self::Queue(queue) => {
+                    let exclusion = match copy.filter(|_| record.is_redriven) {
+                        Some(copy) if !copy.is_for(name) => Some(FOREIGN_COPY),
+                        Some(_) if kind == ConsumerKind::Subscription => Some(REPLAYED_COPY),
+                        _ => None,
+                    };
                     queue.apply(&mut trace, records, index, now);
+                    match (queue.statuses[index], trace.state) {
+                        (Status::Ended(Outcome::Excluded), _) if trace.detail.is_none() => {
+                            trace.set(MessageState::Excluded, exclusion);
+                        }
+                        // The queue may have read a replica on which compaction had already removed the record.
+                        (Status::AcceptedOrExcluded, MessageState::Done)
+                            if exclusion.is_some() || is_compacted =>
+                        {
+                            let why = "it is finished, but may have been left out as a redriven or compacted record";
+                            trace.set(MessageState::Unknown, Some(why));
+                        }
+                        _ => {}
+                    }
                     let mut older = records.iter().zip(&traces);
-                    let holds_back = |(other, its): (&KeyRecord, &ConsumerTrace)| {
+                    let holds_back = |(other, its): (&FoundRecord, &ConsumerTrace)| {
                         other.partition == record.partition && its.state.is_unfinished()
                     };
                     if trace.state == MessageState::NotReached
@@ -81,6 +102,16 @@ impl Progress {
             traces.push(trace);
         }
         traces
+    }
+}
+
+/// Says why the dead records of a queue come without their letters.
+pub(super) fn note_hidden_letters(traces: &mut [ConsumerTrace]) {
+    for trace in traces {
+        if trace.state == MessageState::Dead {
+            let why = "its letter is not shown, because you may not read the dead-letter topic";
+            trace.detail = Some(why.into());
+        }
     }
 }
 
@@ -102,7 +133,7 @@ impl QueueProgress {
     fn apply(
         &self,
         trace: &mut ConsumerTrace,
-        records: &[KeyRecord],
+        records: &[FoundRecord],
         index: usize,
         now: Timestamp,
     ) {
@@ -110,9 +141,10 @@ impl QueueProgress {
         let (record, status) = (&records[index], self.statuses[index]);
         let stored = &record.stored;
         let replaces =
-            |newer: &KeyRecord| newer.partition == record.partition && !newer.is_redriven;
+            |newer: &FoundRecord| newer.partition == record.partition && !newer.is_redriven;
         let is_replaced = self.latest_per_key && records[index + 1..].iter().any(replaces);
-        let is_tombstone = self.latest_per_key && stored.record.value.is_none();
+        let is_tombstone =
+            self.latest_per_key && stored.record.key.is_some() && stored.record.value.is_none();
         match status {
             Status::Undelivered(_)
             | Status::Ended(Outcome::Replaced | Outcome::Excluded)
@@ -132,6 +164,7 @@ impl QueueProgress {
                 trace.due = known.or(times.max()).filter(|at| now < *at).map(|at| at.0);
                 trace.state = trace.due.map_or(State::NotReached, |_| State::Delayed);
             }
+            Status::InFlight(0) => trace.set(State::NotReached, Some("a move task has it")),
             Status::InFlight(count) => {
                 (trace.state, trace.deliveries) = (State::InFlight, Some(count))
             }
@@ -144,6 +177,7 @@ impl QueueProgress {
                 trace.deliveries = Some(count);
             }
             Status::Ended(Outcome::Cancelled) => trace.state = State::Cancelled,
+            // The callers check whether anything can have excluded the record.
             Status::Ended(Outcome::Accepted) | Status::AcceptedOrExcluded => {
                 trace.state = State::Done
             }
@@ -160,5 +194,50 @@ impl QueueProgress {
                 trace.set(State::Unknown, Some(why));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pilgrimage_core::record::{Record, StoredRecord};
+
+    #[test]
+    fn a_record_that_may_have_been_excluded_is_done_only_if_it_is_known_to_be_accepted() {
+        use MessageState::{Done, Excluded, Unknown};
+        let topic = TopicId(uuid::Uuid::from_u128(1));
+        let [own, other] = ["own", "other"].map(|it| it.parse::<GroupName>().unwrap());
+        let state = |status, is_redriven: bool, is_compacted| {
+            let mut record = Record::text("tea");
+            if is_redriven {
+                record = RedrivenCopy::mark(&record, topic, &other, [Offset::ZERO]);
+            }
+            let (offset, timestamp) = (Offset(1), Timestamp(1));
+            let found = FoundRecord {
+                partition: pilgrimage_core::types::Partition(0),
+                stored: StoredRecord {
+                    offset,
+                    timestamp,
+                    record,
+                },
+                appended: timestamp,
+                is_redriven,
+            };
+            let progress = Progress::Queue(QueueProgress {
+                statuses: vec![status],
+                key_ordered: false,
+                latest_per_key: false,
+                dead_letter: None,
+            });
+            progress.states(&own, topic, is_compacted, &[found], timestamp)[0].state
+        };
+        assert_eq!(state(Status::AcceptedOrExcluded, false, false), Done);
+        assert_eq!(state(Status::AcceptedOrExcluded, true, false), Unknown);
+        assert_eq!(state(Status::AcceptedOrExcluded, false, true), Unknown);
+        assert_eq!(state(Status::Ended(Outcome::Accepted), true, true), Done);
+        assert_eq!(
+            state(Status::Ended(Outcome::Excluded), true, true),
+            Excluded
+        );
     }
 }

@@ -63,6 +63,9 @@ pub(crate) struct Searched {
     pub(crate) is_complete: bool,
     /// The error that ended the search.
     pub(crate) error: Option<String>,
+    /// The offset from which an open transaction hides records. Older versions ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) hidden_from: Option<Offset>,
 }
 
 impl Searched {
@@ -118,6 +121,7 @@ fn search(
         since: first.map(|it| it.append_time).filter(|time| time.0 != 0),
         is_complete: from <= start,
         error: error.map(|it| it.to_string()),
+        hidden_from: None,
     };
     if most < searched.hits.len() {
         searched.drop_oldest();
@@ -179,15 +183,20 @@ impl Reader {
         if let Err(error) = self.node.confirm_end(handle).await? {
             return Ok(Err(error.into()));
         }
-        let last = Offset(handle.reader().high_watermark().0.saturating_sub(1));
+        let committed = handle.reader().high_watermark();
+        let last = Offset(committed.0.saturating_sub(1));
         let end = match self.coordinators.stable_end(handle, last).await {
             Ok(end) => bounds.before.map_or(end, |before| before.min(end)),
             Err(error) => return Ok(Err(error.into())),
         };
+        let hidden_from = (end < committed && bounds.before != Some(end)).then_some(end);
         let searched = self
             .key_indexes
             .with_index(handle, move |index, handle, turn| {
-                Ok(search(index, (handle, turn), &key, end, limits))
+                Ok(Searched {
+                    hidden_from,
+                    ..search(index, (handle, turn), &key, end, limits)
+                })
             });
         searched.await.map(Ok).map_err(|_| NotLeader::default())
     }

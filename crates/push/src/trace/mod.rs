@@ -1,24 +1,38 @@
-//! Completes the trace of a key with what only subscriptions know: their filters, their pauses and their attempts.
+//! Completes a trace with what only subscriptions know: their filters, their pauses and their requests.
 
-use std::collections::BTreeMap;
+mod evidence;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use self::evidence::Evidence;
+use crate::open_requests::OpenRecords;
 use crate::selection::Selection;
 use crate::{Definition, SubscriptionError, Subscriptions, store};
 use pilgrimage_api::v1::{ConsumerKind, ConsumerTrace, MessageState};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Code};
+use pilgrimage_core::types::{Capability, Code, Timestamp};
+use pilgrimage_engine::queue::Status;
 use pilgrimage_messaging::auth::Authenticated;
 use pilgrimage_messaging::consumers::Admits;
-use pilgrimage_messaging::consumers::trace::{KeyRecord, TraceRequest, Traced};
+use pilgrimage_messaging::consumers::trace::{TraceRequest, Traced};
 
 /// How long the filters of all subscriptions may take.
 const FILTER_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// What is known of the subscriptions' requests, besides their attempts.
+struct Requests {
+    /// When the queues had reported their statuses.
+    asked_at: Timestamp,
+    open: OpenRecords,
+    /// The time from which the attempts are complete. None if they could not be read.
+    kept_from: Option<Timestamp>,
+}
+
 impl Subscriptions {
-    /// Traces a key through the groups, queues and subscriptions that the caller may describe. The caller must have
+    /// Traces records through the groups, queues and subscriptions that the caller may describe. The caller must have
     /// checked the right to read the topic.
     #[boxed]
     pub async fn trace(
@@ -34,6 +48,7 @@ impl Subscriptions {
             user.is_none_or(|it| it.may(operation, &resource))
         };
         let mut traced = self.consumers.trace(request, &may).await?;
+        let asked_at = self.node.now();
         // A deleted subscription's queue may still exist.
         let all = std::mem::take(&mut traced.consumers).into_iter();
         let (queues, others) = all.partition(|(name, _)| name.subscription().is_some());
@@ -64,12 +79,20 @@ impl Subscriptions {
             });
             traced.consumers.insert(of.queue.clone(), traces);
         }
-        if !definitions.is_empty() {
-            self.add_attempts(&mut traced, &definitions).await;
+        if definitions.is_empty() {
+            return Ok(traced);
         }
+        // In this order, a request that has begun by now is either open or among the attempts.
+        let open = self.open_among(&traced).await;
+        let kept_from = self.add_attempts(&mut traced, &definitions).await;
+        let requests = Requests {
+            asked_at,
+            open,
+            kept_from,
+        };
         let this = self.clone();
         let refining = tokio::task::spawn_blocking(move || {
-            this.refine_all(&mut traced, &definitions);
+            this.refine_all(&mut traced, &definitions, &requests);
             traced
         });
         let failed = |_| {
@@ -78,8 +101,29 @@ impl Subscriptions {
         refining.await.map_err(failed)
     }
 
+    /// Asks the runners that have acquired any of the records.
+    async fn open_among(&self, traced: &Traced) -> OpenRecords {
+        let (mut queues, mut records) = (Vec::new(), BTreeSet::new());
+        for (queue, statuses) in &traced.statuses {
+            let was_acquired =
+                |it: &Status| matches!(it, Status::InFlight(_) | Status::Retrying(..));
+            if queue.subscription().is_some() && statuses.iter().any(was_acquired) {
+                queues.push(queue.clone());
+            }
+        }
+        for record in &traced.records {
+            records.insert((traced.topic, record.partition, record.stored.offset));
+        }
+        self.open_records(&queues, &records).await
+    }
+
+    /// Returns the time from which the attempts are complete, unless they could not be read.
     #[boxed]
-    async fn add_attempts(&self, traced: &mut Traced, definitions: &[Definition]) {
+    async fn add_attempts(
+        &self,
+        traced: &mut Traced,
+        definitions: &[Definition],
+    ) -> Option<Timestamp> {
         let positions = Vec::from_iter(
             traced
                 .records
@@ -99,9 +143,10 @@ impl Subscriptions {
         {
             Ok(kept) => kept,
             Err(error) => {
-                return traced.warnings.push(format!(
+                traced.warnings.push(format!(
                     "the attempts of subscriptions are missing: {error}"
                 ));
+                return None;
             }
         };
         traced.search.attempts_since = kept
@@ -114,19 +159,35 @@ impl Subscriptions {
                 traces[index].attempts = attempts;
             }
         }
+        Some(kept.kept_from.unwrap_or_default())
     }
 
     /// Blocking, because filters may read whole values.
-    fn refine_all(&self, traced: &mut Traced, definitions: &[Definition]) {
-        let deadline = Instant::now() + FILTER_TIMEOUT;
+    fn refine_all(&self, traced: &mut Traced, definitions: &[Definition], requests: &Requests) {
+        let (deadline, topic) = (Instant::now() + FILTER_TIMEOUT, traced.topic);
         for of in definitions {
-            let filter = self.filter_of(of).ok();
+            let (filter, open) = (self.filter_of(of).ok(), requests.open.get(&of.queue));
             let traces = traced.consumers.get_mut(&of.queue).into_iter().flatten();
-            for (trace, record) in traces.zip(&traced.records) {
+            let statuses = traced.statuses.get(&of.queue).into_iter().flatten();
+            for ((trace, status), record) in traces.zip(statuses).zip(&traced.records) {
                 let filter = filter.as_ref().filter(|_| Instant::now() < deadline);
-                let is_admitted =
-                    filter.map(|it| it.admits(traced.topic, record.partition, &record.stored));
-                refine(trace, of, record, is_admitted);
+                let place = (topic, record.partition, record.stored.offset);
+                let evidence = Evidence {
+                    status: *status,
+                    asked_at: requests.asked_at,
+                    appended: record.appended,
+                    is_admitted: filter
+                        .map(|it| it.admits(topic, record.partition, &record.stored)),
+                    filter_changed_at: of.filter_changed_at,
+                    is_open: open.map(|it| it.contains(&place)),
+                    has_all_attempts: requests
+                        .kept_from
+                        .is_some_and(|from| from <= record.appended.max(of.created_at)),
+                };
+                evidence.refine(trace);
+                if trace.state.is_unfinished() {
+                    trace.detail = hindrance(of).or(trace.detail.take());
+                }
             }
         }
     }
@@ -139,45 +200,11 @@ impl Subscriptions {
     }
 }
 
-/// Corrects the state that a subscription's queue has reported. To the queue, an excluded record is like an accepted one.
-fn refine(
-    trace: &mut ConsumerTrace,
-    of: &Definition,
-    record: &KeyRecord,
-    is_admitted: Option<bool>,
-) {
-    use MessageState as State;
-    // Leases that sent nothing count there too.
-    trace.deliveries = None;
-    let has_succeeded = trace.attempts.last().map(|it| it.error.is_none());
-    let is_unfinished = trace.state.is_unfinished();
-    let is_ambiguous = matches!(trace.state, State::Done | State::Replaced);
-    // A replaced filter is kept only while it has unfinished records.
-    let has_changed = of.filter_changed_at.is_some_and(|at| record.appended <= at);
-    match (is_admitted, has_succeeded) {
-        (_, Some(true)) if trace.state == State::Done => {}
-        (None, _) if is_unfinished || is_ambiguous => {
-            trace.set(State::Unknown, Some("its filter could not be applied"));
-        }
-        _ if is_ambiguous && has_changed => {
-            let why = "it is finished, but the filter has changed since and may have excluded it";
-            trace.set(State::Unknown, Some(why));
-        }
-        (Some(false), _) if is_unfinished || is_ambiguous => {
-            trace.set(State::Excluded, Some("the filter does not admit it"));
-        }
-        // The runner holds the records that it retries during an outage.
-        (_, Some(false)) if trace.state == State::InFlight => trace.state = State::Retrying,
-        _ => {}
-    }
-    if trace.state.is_unfinished() {
-        let paused = of
-            .paused
-            .as_ref()
-            .map(|why| format!("the subscription is paused: {why}"));
-        let down = of
-            .is_down
-            .then(|| "the endpoint is down, and gets one request at a time".to_owned());
-        trace.detail = paused.or(down).or(trace.detail.take());
+/// What holds up all records of a subscription.
+fn hindrance(of: &Definition) -> Option<String> {
+    match &of.paused {
+        Some(why) => Some(format!("the subscription is paused: {why}")),
+        None if of.is_down => Some("the endpoint is down, and gets one request at a time".into()),
+        None => None,
     }
 }

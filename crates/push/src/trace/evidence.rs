@@ -1,0 +1,177 @@
+//! Corrects the state that a subscription's queue has reported, so that it claims no request without evidence.
+
+use pilgrimage_api::v1::{ConsumerTrace, MessageState as State};
+use pilgrimage_core::types::Timestamp;
+use pilgrimage_engine::queue::{Outcome, Status};
+
+/// A change of the filter gets its time before it is committed. For so long, new records may still meet the old filter.
+const FILTER_CHANGE_MS: i64 = 60_000;
+/// How long after a successful response its record may still be locked.
+const ACKNOWLEDGEMENT_MS: i64 = 1_000;
+
+const FILTERED: &str = "the filter does not admit it";
+const NO_FILTER: &str = "its filter could not be applied";
+
+/// What is known of one record in one subscription, besides the attempts in its trace.
+#[derive(Clone, Copy)]
+pub(super) struct Evidence {
+    /// What the queue has reported, and when.
+    pub(super) status: Status,
+    pub(super) asked_at: Timestamp,
+    pub(super) appended: Timestamp,
+    /// None if the filter could not be applied.
+    pub(super) is_admitted: Option<bool>,
+    pub(super) filter_changed_at: Option<Timestamp>,
+    /// Whether it is in an open request. None without a response from the runner.
+    pub(super) is_open: Option<bool>,
+    pub(super) has_all_attempts: bool,
+}
+
+impl Evidence {
+    pub(super) fn refine(&self, trace: &mut ConsumerTrace) {
+        // The queue also counts the leases that sent nothing.
+        trace.deliveries = None;
+        let has_succeeded = trace.attempts.iter().any(|it| it.error.is_none());
+        let may_be_filtered = self.is_admitted == Some(false) || self.filter_changed_at.is_some();
+        match (self.status, trace.state) {
+            // It may also have been resent, or sent before a replay excluded it.
+            (Status::AcceptedOrExcluded | Status::Ended(Outcome::Excluded), _) if has_succeeded => {
+                trace.set(State::Done, None);
+            }
+            (Status::Ended(Outcome::Excluded), _) if trace.detail.is_none() && may_be_filtered => {
+                trace.set(State::Excluded, Some("the filter did not admit it"));
+            }
+            (Status::AcceptedOrExcluded, State::Done | State::Unknown)
+            | (Status::Ended(Outcome::Replaced), State::Replaced) => self.refine_ambiguous(trace),
+            (_, state) if state.is_unfinished() || state == State::Replaced => {
+                self.refine_pending(trace)
+            }
+            _ => {}
+        }
+    }
+
+    /// For a finished record that a filter may have excluded. A replaced filter is kept only for unfinished records.
+    fn refine_ambiguous(&self, trace: &mut ConsumerTrace) {
+        // `FILTER_CHANGE_MS` is no guarantee, so `done` does not rely on it.
+        let would_be_done = trace.state == State::Done && self.is_admitted == Some(true);
+        let is_in_doubt =
+            |at: Timestamp| would_be_done || self.appended.0 <= at.0 + FILTER_CHANGE_MS;
+        match self.is_admitted {
+            None => trace.set(State::Unknown, Some(NO_FILTER)),
+            _ if self.filter_changed_at.is_some_and(is_in_doubt) => {
+                let why =
+                    "it is finished, but an earlier filter may have decided whether it was sent";
+                trace.set(State::Unknown, Some(why));
+            }
+            Some(false) => trace.set(State::Excluded, Some(FILTERED)),
+            Some(true) => {}
+        }
+    }
+
+    fn refine_pending(&self, trace: &mut ConsumerTrace) {
+        match self.is_admitted {
+            _ if self.is_open == Some(true) => trace.set(State::InFlight, None),
+            None => trace.set(State::Unknown, Some(NO_FILTER)),
+            Some(false) => trace.set(State::Excluded, Some(FILTERED)),
+            _ if matches!(trace.state, State::InFlight | State::Retrying) => {
+                self.refine_acquired(trace)
+            }
+            Some(true) => {}
+        }
+    }
+
+    /// A runner acquires records before it can send them, and gives them back when it stops.
+    fn refine_acquired(&self, trace: &mut ConsumerTrace) {
+        let last = trace.attempts.last();
+        let has_failed = last.is_some_and(|it| it.error.is_some());
+        let ended = last.map(|it| it.timestamp.saturating_add_unsigned(it.duration_ms));
+        if has_failed {
+            trace.state = State::Retrying;
+        } else if ended.is_some_and(|at| self.asked_at.0 - ACKNOWLEDGEMENT_MS <= at) {
+            trace.set(State::InFlight, None);
+        } else if self.is_open.is_some() && self.has_all_attempts {
+            trace.set(State::NotReached, Some("it waits for its request"));
+        } else {
+            let why = "it is pending, but it is not known whether a request was made";
+            trace.set(State::Unknown, Some(why));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pilgrimage_api::v1::{ConsumerKind, DeliveryAttempt, DeliveryAttemptFields};
+
+    const NOW: Timestamp = Timestamp(1_000_000);
+    const PLAIN: Evidence = Evidence {
+        status: Status::AcceptedOrExcluded,
+        asked_at: NOW,
+        appended: Timestamp(100_000),
+        is_admitted: Some(true),
+        filter_changed_at: None,
+        is_open: Some(false),
+        has_all_attempts: true,
+    };
+
+    /// The endpoint's responses came long before the trace.
+    fn refined(evidence: Evidence, reported: State, responses: &[u16]) -> State {
+        let mut trace = ConsumerTrace::new(ConsumerKind::Subscription, "crm", reported);
+        trace.attempts.extend(responses.iter().map(|status| {
+            DeliveryAttempt::from(DeliveryAttemptFields {
+                timestamp: evidence.appended.0,
+                id: String::new(),
+                topic: None,
+                partition: None,
+                offset: None,
+                records: 1,
+                attempt: 1,
+                status: Some(*status),
+                error: (*status != 204).then(String::new),
+                duration_ms: 1,
+            })
+        }));
+        evidence.refine(&mut trace);
+        trace.state
+    }
+
+    #[test]
+    fn a_record_is_done_only_on_evidence() {
+        assert_eq!(refined(PLAIN, State::Done, &[]), State::Done);
+        for (changed_at, if_filtered) in [
+            (0, State::Excluded),
+            (99_999, State::Unknown),
+            (100_001, State::Unknown),
+        ] {
+            let mut it = PLAIN;
+            it.filter_changed_at = Some(Timestamp(changed_at));
+            assert_eq!(refined(it, State::Done, &[]), State::Unknown);
+            assert_eq!(refined(it, State::Done, &[500]), State::Unknown);
+            assert_eq!(refined(it, State::Done, &[204, 500]), State::Done);
+            it.is_admitted = Some(false);
+            assert_eq!(refined(it, State::Done, &[]), if_filtered);
+            it.status = Status::Ended(Outcome::Accepted);
+            assert_eq!(refined(it, State::Done, &[]), State::Done);
+        }
+    }
+
+    #[test]
+    fn an_acquired_record_is_in_flight_or_retrying_only_with_a_request() {
+        for (status, reported) in [
+            (Status::InFlight(3), State::InFlight),
+            (Status::Retrying(3, NOW), State::Retrying),
+        ] {
+            let mut it = Evidence { status, ..PLAIN };
+            assert_eq!(refined(it, reported, &[]), State::NotReached);
+            assert_eq!(refined(it, reported, &[500]), State::Retrying);
+            // A replay has made it pending again.
+            assert_eq!(refined(it, reported, &[500, 204]), State::NotReached);
+            it.is_open = Some(true);
+            assert_eq!(refined(it, reported, &[]), State::InFlight);
+            it.is_open = None;
+            assert_eq!(refined(it, reported, &[]), State::Unknown);
+            (it.is_open, it.has_all_attempts) = (Some(false), false);
+            assert_eq!(refined(it, reported, &[]), State::Unknown);
+        }
+    }
+}
