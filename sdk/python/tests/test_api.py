@@ -73,6 +73,7 @@ def test_typescript_offers_the_same_operations():
         "ProducerOptions": options(client.producer),
         "ReadOptions": options(client.read),
         "LookupOptions": options(client.lookup),
+        "TraceOptions": options(client.trace),
         "TokenOptions": options(client.create_token),
         "WorkOptions": options(pilgrimage.Queue.work),
         "ProcessOptions": options(client.group) | options(pilgrimage.Group.process),

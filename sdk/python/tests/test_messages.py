@@ -33,6 +33,15 @@ def test_delayed_messages_are_listed_and_cancelled(client, http, name):
         assert [(message.value, message.due) for message in messages.delayed()] == [("b", second.timestamp + 3_600_000)]
 
 
+def test_records_are_traced_by_key_and_by_position(client, name):
+    client.queue(name).configure()
+    client.publish(name, "later", key=b"\xff", delay="1h")
+    keyless = client.publish(name, b"\xfe")
+    traces = client.trace(name, b"\xff", limit=1), client.trace_record(name, keyless.partition, keyless.offset)
+    states = [(it.record.value, it.consumers[0]["state"]) for found in traces for it in found.records]
+    assert states == [("later", "delayed"), (b"\xfe", "not_reached")]
+
+
 def test_a_key_is_replaced_and_cancelled(client, http, name):
     queue, hook = client.queue(name), client.subscription(name)
     queue.configure(latest_per_key=True)

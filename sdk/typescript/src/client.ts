@@ -2,6 +2,7 @@ import { isBytes, randomId, toBase64, toBytes, toText } from "./bytes.js";
 import { hasCode } from "./errors.js";
 import { Group } from "./group.js";
 import { parse } from "./json.js";
+import { trace, type Trace, type TraceOptions } from "./message_traces.js";
 import { type Camel, onlyOptions, pathOf, toCamel } from "./options.js";
 import { Producer, type ProducerOptions, type Producers } from "./producer.js";
 import { Queue } from "./queue.js";
@@ -86,6 +87,18 @@ export class Client {
       if (hasCode(error, "record_not_found")) return undefined;
       throw error;
     }
+  }
+
+  /** The newest records of a key, with their state in every consumer. */
+  async trace<T = unknown>(topic: string, key: string | Uint8Array, options: TraceOptions = {}): Promise<Trace<T>> {
+    onlyOptions(options, ["limit", "partition", "before"]);
+    if (typeof key !== "string" && !isBytes(key)) throw new TypeError("the key must be a string or a Uint8Array");
+    return trace(this.#transport, topic, { ...options, key: toBytes(key) });
+  }
+
+  /** As `trace`, for the record at a position, which need not have a key. */
+  async traceRecord<T = unknown>(topic: string, partition: number, offset: number): Promise<Trace<T>> {
+    return trace(this.#transport, topic, { partition, offset });
   }
 
   /** Issues a token with which a web page reads one key of a topic, or the whole topic. See `LiveStream`. */

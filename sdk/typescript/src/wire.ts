@@ -284,6 +284,12 @@ export type NewToken = {
   topic: string;
 };
 
+export type Trace = {
+  records: Array<TracedRecord>;
+  search: TraceSearch;
+  warnings: Array<string>;
+};
+
 export type Reject = {
   reason?: string;
   token: string;
@@ -530,6 +536,17 @@ export type Secret = string;
 
 export type SubscriptionState = "active" | "probing" | "paused";
 
+export type TracedRecord = {
+  consumers: Array<ConsumerTrace>;
+  record: Record;
+};
+
+export type TraceSearch = {
+  attempts_since?: number | null;
+  since?: number | null;
+  unsearched: Array<UnsearchedRecords>;
+};
+
 export type HeaderPair = [string, string];
 
 export type HeaderValues = string | Array<string>;
@@ -554,3 +571,34 @@ export type ScheduleProblem = {
 export type MissedTimes = "latest" | "all" | "skip";
 
 export type ScheduleState = "active" | "failing" | "paused" | "unknown";
+
+export type ConsumerTrace = {
+  attempts?: Array<DeliveryAttempt>;
+  deliveries?: number | null;
+  detail?: string | null;
+  due?: number | null;
+  kind: ConsumerKind;
+  letter?: DeadLetterId | null;
+  name: string;
+  state: MessageState;
+};
+
+export type UnsearchedRecords = {
+  before?: number | null;
+  partition: number;
+};
+
+export type ConsumerKind = "group" | "queue" | "subscription" | "schedule";
+
+export type MessageState = "not_reached"
+  | "excluded"
+  | "delayed"
+  | "in_flight"
+  | "retrying"
+  | "done"
+  | "replaced"
+  | "cancelled"
+  | "dead"
+  | "expired"
+  | "skipped"
+  | "unknown";

@@ -23,6 +23,15 @@ describe("single messages and trace context", () => {
   const storedTraces = async (topic) =>
     (await collect(client.read(topic))).map(({ rawHeaders }) => rawHeaders.filter(([name]) => /^traceparent$/i.test(name)).map(([, value]) => value.slice(3, 35)));
 
+  test("records are traced by key and by position", async () => {
+    await client.queue("sought").configure({});
+    await client.publish("sought", "later", { key: "a&b", delay: "1h" });
+    const { partition, offset } = await client.publish("sought", { order_id: 17 });
+    const traces = [await client.trace("sought", "a&b", { limit: 1 }), await client.traceRecord("sought", partition, offset)];
+    const states = traces.flatMap(({ records }) => records.map(({ record, consumers }) => [record.value, consumers[0].state]));
+    assert.deepEqual(states, [["later", "delayed"], [{ order_id: 17 }, "not_reached"]]);
+  });
+
   test("a key is replaced and cancelled", async () => {
     const [queue, hook] = [client.queue("keyed"), client.subscription("keyed")];
     await queue.configure({ latestPerKey: true });

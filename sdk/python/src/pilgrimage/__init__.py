@@ -12,6 +12,7 @@ from ._errors import (
 )
 from ._group import AsyncGroup, Transaction
 from ._locks import Reject, Retry
+from ._message_traces import Trace, TracedRecord
 from ._messages import AsyncMessages
 from ._producer import AsyncProducer, Producer
 from ._push import verify_push
@@ -23,6 +24,7 @@ from ._subscription import AsyncSubscription
 from ._sync import Client, Group, Messages, Queue, Schedules, Subscription, Topics
 from ._time import Duration
 from ._wire import (
+    ConsumerTrace,
     DeliveryAttempt,
     IssuedToken,
     QueuePatch,
@@ -48,6 +50,7 @@ __all__ = [
     "AuthError",
     "Client",
     "ConflictError",
+    "ConsumerTrace",
     "Delayed",
     "Delivery",
     "DeliveryAttempt",
@@ -78,6 +81,8 @@ __all__ = [
     "Topic",
     "TopicPatch",
     "Topics",
+    "Trace",
+    "TracedRecord",
     "Transaction",
     "UnavailableError",
     "verify_push",

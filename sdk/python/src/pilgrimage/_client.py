@@ -9,6 +9,7 @@ from . import _reading, _wire
 from ._errors import NotFoundError
 from ._group import AsyncGroup
 from ._http import AsyncHttp, BlockingHttp, client_options
+from ._message_traces import Trace, trace
 from ._producer import AsyncProducer, Producers, publish
 from ._queue import AsyncQueue
 from ._records import Position, Record, RecordOptions
@@ -122,6 +123,14 @@ class AsyncClient:
         Its headers come as HTTP headers: names are in lower case, and those that HTTP cannot carry are left out.
         """
         return await _reading.lookup(self._transport, topic, key, partition, decode)
+
+    async def trace(self, topic: str, key: str | bytes, *, limit: int | None = None, partition: int | None = None, before: int | None = None) -> Trace:
+        """The newest records of a key, by default 20, with their state in every consumer. `before` is an offset of `partition`."""
+        return await trace(self._transport, topic, key=key, limit=limit, partition=partition, before=before)
+
+    async def trace_record(self, topic: str, partition: int, offset: int) -> Trace:
+        """As `trace`, for the record at a position, which need not have a key."""
+        return await trace(self._transport, topic, partition=partition, offset=offset)
 
     async def create_token(self, topic: str, *, key: Key = ..., expires_in: Duration = 900) -> _wire.IssuedToken:
         """Issues a token with which a web page reads the records with `key`, or without it the whole topic. It lasts up to a day."""

@@ -9,6 +9,7 @@ from ._client import AsyncTopics
 from ._group import AsyncGroup, Member, Transaction
 from ._handlers import Stop, ThreadRunner
 from ._http import BlockingHttp, client_options
+from ._message_traces import Trace, trace
 from ._messages import AsyncMessages
 from ._producer import Producer, Producers, publish
 from ._queue import AsyncQueue, Worker
@@ -259,6 +260,14 @@ class Client:
         Its headers come as HTTP headers: names are in lower case, and those that HTTP cannot carry are left out.
         """
         return finish(_reading.lookup(self._transport, topic, key, partition, decode))
+
+    def trace(self, topic: str, key: str | bytes, *, limit: int | None = None, partition: int | None = None, before: int | None = None) -> Trace:
+        """The newest records of a key, by default 20, with their state in every consumer. `before` is an offset of `partition`."""
+        return finish(trace(self._transport, topic, key=key, limit=limit, partition=partition, before=before))
+
+    def trace_record(self, topic: str, partition: int, offset: int) -> Trace:
+        """As `trace`, for the record at a position, which need not have a key."""
+        return finish(trace(self._transport, topic, partition=partition, offset=offset))
 
     def create_token(self, topic: str, *, key: Key = ..., expires_in: Duration = 900) -> _wire.IssuedToken:
         """Issues a token with which a web page reads the records with `key`, or without it the whole topic. It lasts up to a day."""

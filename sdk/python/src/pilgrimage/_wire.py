@@ -407,3 +407,41 @@ class IssuedToken(TypedDict):
 class ScheduleList(TypedDict):
     schedules: list[Schedule]
     next_page_token: NotRequired[str | None]
+
+
+class DeadLetterId(TypedDict):
+    partition: int
+    offset: int
+
+
+class ConsumerTrace(TypedDict):
+    kind: str
+    name: str
+    state: Literal["not_reached", "excluded", "delayed", "in_flight", "retrying", "done", "replaced", "cancelled", "dead", "expired", "skipped", "unknown"]
+    due: NotRequired[int | None]
+    deliveries: NotRequired[int | None]
+    detail: NotRequired[str | None]
+    letter: NotRequired[DeadLetterId | None]
+    attempts: NotRequired[list[DeliveryAttempt]]
+
+
+class TracedRecord(TypedDict):
+    record: Record
+    consumers: list[ConsumerTrace]
+
+
+class UnsearchedRecords(TypedDict):
+    partition: int
+    before: NotRequired[int | None]
+
+
+class TraceSearch(TypedDict):
+    since: NotRequired[int | None]
+    unsearched: list[UnsearchedRecords]
+    attempts_since: NotRequired[int | None]
+
+
+class Trace(TypedDict):
+    records: list[TracedRecord]
+    search: TraceSearch
+    warnings: list[str]
