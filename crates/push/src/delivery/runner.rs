@@ -36,10 +36,11 @@ use pilgrimage_api::v1::DeliveryAttempt;
 use pilgrimage_core::auth::{AuthError, Operation};
 use pilgrimage_core::record::seal::random;
 use pilgrimage_core::tuning::threshold;
-use pilgrimage_core::types::Timestamp;
+use pilgrimage_core::types::{GroupName, Timestamp};
 use pilgrimage_engine::queue::{Action, LockLost, Token};
 use pilgrimage_messaging::GroupError;
 use pilgrimage_messaging::gate::Metering;
+use pilgrimage_messaging::queues::Deliveries;
 use pilgrimage_messaging::queues::feed::Feed;
 use pilgrimage_messaging::queues::latest::State;
 
@@ -60,12 +61,30 @@ enum Event {
     Responded(Arc<Endpoint>, Delivery, Sent, Outcome, DeliveryAttempt),
     /// The records could not be read again.
     Unsent(Delivery, Sent),
-    /// With the time at which the request began.
+    /// With the excluded messages, and the time at which the request began.
     Acknowledged(
         Actions,
+        Vec<Token>,
         Instant,
         Result<Vec<Result<(), LockLost>>, GroupError>,
     ),
+}
+
+/// Returns the result of each action. After an error, both the actions and the exclusions may be repeated.
+async fn update_queue(
+    deliveries: &Deliveries,
+    queue: &GroupName,
+    actions: &[(Token, Action)],
+    excluded: &[Token],
+) -> Result<Vec<Result<(), LockLost>>, GroupError> {
+    let mut results = Vec::new();
+    if !actions.is_empty() {
+        results = deliveries.acknowledge(queue, actions.to_vec()).await?;
+    }
+    if !excluded.is_empty() {
+        deliveries.exclude(queue, excluded.to_vec()).await?;
+    }
+    Ok(results)
 }
 
 pub(super) struct Runner {
@@ -107,6 +126,8 @@ pub(super) struct Runner {
     renew_at: Instant,
     /// What the next acknowledgement says.
     actions: Actions,
+    /// The messages that it finishes without a request.
+    excluded: Vec<Token>,
     acknowledging_since: Option<Instant>,
     /// The queue is left alone until then, after a failure.
     retry_at: Instant,
@@ -172,6 +193,7 @@ impl Runner {
             sent_at: now,
             renew_at: now,
             actions: Vec::new(),
+            excluded: Vec::new(),
             acknowledging_since: None,
             retry_at: now,
             send_at: now,
@@ -240,14 +262,10 @@ impl Runner {
         for token in self.locks.keys() {
             actions.push((*token, Action::Release { delay_ms: Some(0) }));
         }
-        if !actions.is_empty() {
-            // If this fails, the locks expire.
-            let released = self
-                .subscriptions
-                .deliveries
-                .acknowledge(&self.definition.queue, actions);
-            let _ = timeout(RELEASE_TIMEOUT, released).await;
-        }
+        let (deliveries, queue) = (&self.subscriptions.deliveries, &self.definition.queue);
+        // If this fails, the locks expire.
+        let released = update_queue(deliveries, queue, &actions, &self.excluded);
+        let _ = timeout(RELEASE_TIMEOUT, released).await;
         if let Some(feed) = &mut self.feed {
             // If this fails, the next runner filters those records again.
             let _ = timeout(FLUSH_TIMEOUT, feed.flush()).await;
@@ -370,18 +388,17 @@ impl Runner {
             self.actions
                 .extend(ending.map(|(token, _)| (*token, Action::Renew { lock_ms })));
         }
-        if self.actions.is_empty() {
+        if self.actions.is_empty() && self.excluded.is_empty() {
             return;
         }
         self.acknowledging_since = Some(now);
         let actions = std::mem::take(&mut self.actions);
+        let excluded = std::mem::take(&mut self.excluded);
         let (subscriptions, queue) = (self.subscriptions.clone(), self.definition.queue.clone());
         self.work.push(Box::pin(async move {
-            let results = subscriptions
-                .deliveries
-                .acknowledge(&queue, actions.clone())
-                .await;
-            Event::Acknowledged(actions, now, results)
+            let results =
+                update_queue(&subscriptions.deliveries, &queue, &actions, &excluded).await;
+            Event::Acknowledged(actions, excluded, now, results)
         }));
     }
 
@@ -412,7 +429,8 @@ impl Runner {
                 self.send_again(delivery, sent, now);
                 self.end_waiting(|it| it.is_gone().then_some(GONE));
             }
-            Event::Acknowledged(actions, began, Ok(results)) => {
+            Event::Acknowledged(actions, excluded, began, Ok(results)) => {
+                self.may_have_more |= !excluded.is_empty();
                 (self.acknowledging_since, self.is_failing) = (None, false);
                 for ((token, action), result) in actions.into_iter().zip(results) {
                     let is_renewal = matches!(action, Action::Renew { .. });
@@ -430,7 +448,8 @@ impl Runner {
                     }
                 }
             }
-            Event::Acknowledged(mut actions, _, Err(error)) => {
+            Event::Acknowledged(mut actions, mut excluded, _, Err(error)) => {
+                self.excluded.append(&mut excluded);
                 actions.retain(|(_, action)| !matches!(action, Action::Renew { .. }));
                 self.actions.append(&mut actions);
                 (self.acknowledging_since, self.renew_at) = (None, now);

@@ -12,7 +12,7 @@ use crate::webhook::pacing::History;
 use crate::webhook::standing::Standing;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::limits;
-use pilgrimage_engine::queue::{Action, Token};
+use pilgrimage_engine::queue::Token;
 use pilgrimage_messaging::Message;
 use pilgrimage_messaging::budget::Share;
 use pilgrimage_metadata::View;
@@ -90,7 +90,8 @@ impl Runner {
             return 0;
         }
         let batch = self.definition.settings.batch as usize;
-        let room = limits::QUEUE_ACQUIRE_MAX.saturating_sub(self.locks.len() + self.actions.len());
+        let held = self.locks.len() + self.actions.len() + self.excluded.len();
+        let room = limits::QUEUE_ACQUIRE_MAX.saturating_sub(held);
         let deliveries = self
             .pacing
             .wanted(now - self.started, &self.lineup)
@@ -151,9 +152,7 @@ impl Runner {
             self.renew_at = now;
             self.scanned_at = self.scanned_at.and(Some(self.started));
         }
-        let excluded = acquired.excluded.iter();
-        self.actions
-            .extend(excluded.map(|token| (*token, Action::Accept)));
+        self.excluded.append(&mut acquired.excluded);
         let overdue = self.overdue();
         messages.retain(|pending| {
             let Message { token, lock, .. } = pending.message;
