@@ -174,7 +174,7 @@ impl Subscriptions {
             let mut stored = store::existing(catalog, &of.name)?;
             if stored.queue == of.queue {
                 stored.is_down = outage.is_down;
-                (stored.down_since, stored.held_until) = (outage.down_since, outage.held_until);
+                (stored.down_ms, stored.held_until) = (outage.down_ms, outage.held_until);
             }
             Ok((Some(stored), ()))
         });

@@ -112,7 +112,7 @@ fn blank(name: &GroupName, now: Timestamp) -> Result<(Definition, Secrets)> {
         owner: None,
         paused: None,
         is_down: false,
-        down_since: None,
+        down_ms: None,
         held_until: None,
         probes: 0,
         retries: 0,

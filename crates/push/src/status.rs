@@ -50,9 +50,11 @@ pub struct Activity {
     /// Since when it has waited for the node's connections or memory.
     #[serde(skip)]
     pub(crate) short_since: Option<Instant>,
-    /// While it is probing, the time from which `pause_after` counts.
+    /// While it is probing, the time that counts towards `pause_after`, and how much of it is to be stored.
     #[serde(skip)]
-    pub(crate) down_since: Option<Timestamp>,
+    pub(crate) down_ms: u64,
+    #[serde(skip)]
+    pub(crate) stored_down_ms: u64,
     /// The end of the endpoint's `Retry-After`, and that of its last long one.
     #[serde(skip)]
     pub(crate) held_until: Option<Timestamp>,
@@ -64,7 +66,8 @@ impl Activity {
     pub(super) fn at_start(of: &Definition) -> Self {
         Self {
             is_probing: of.is_down,
-            down_since: of.down_since,
+            down_ms: of.down_ms.unwrap_or(0),
+            stored_down_ms: of.down_ms.unwrap_or(0),
             held_until: of.held_until,
             long_held_until: of.held_until,
             ..Self::default()
@@ -74,7 +77,7 @@ impl Activity {
     pub(crate) fn outage(&self) -> Outage {
         Outage {
             is_down: self.is_probing,
-            down_since: self.down_since.filter(|_| self.is_probing),
+            down_ms: self.is_probing.then_some(self.stored_down_ms),
             held_until: self.long_held_until,
         }
     }
@@ -92,7 +95,7 @@ impl Activity {
     /// Forgets what a change of the definition has ended.
     pub(crate) fn follow(&mut self, before: &Definition, after: &Definition) {
         if before.probes != after.probes {
-            self.down_since = None;
+            (self.down_ms, self.stored_down_ms) = (0, 0);
         }
         if before.retries != after.retries {
             (self.held_until, self.long_held_until) = (None, None);

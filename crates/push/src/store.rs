@@ -61,9 +61,9 @@ pub struct Definition {
     /// Whether the endpoint was last found to be down. Older binaries ignore it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_down: bool,
-    /// Since when. Older binaries ignore this field and the next four too.
+    /// For at least how long its requests have failed. Older binaries ignore this field and the next four too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) down_since: Option<Timestamp>,
+    pub(super) down_ms: Option<u64>,
     /// The end of the endpoint's last long `Retry-After`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) held_until: Option<Timestamp>,
@@ -91,7 +91,7 @@ fn is_zero(count: &u32) -> bool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Outage {
     pub(super) is_down: bool,
-    pub(super) down_since: Option<Timestamp>,
+    pub(super) down_ms: Option<u64>,
     pub(super) held_until: Option<Timestamp>,
 }
 
@@ -110,7 +110,7 @@ impl Definition {
 
     /// Lets the runner try an endpoint that is down at once. `pause_after` starts over.
     pub(super) fn probe_at_once(&mut self) {
-        (self.probes, self.down_since) = (self.probes.wrapping_add(1), None);
+        (self.probes, self.down_ms) = (self.probes.wrapping_add(1), None);
     }
 
     /// The same, and the endpoint's `Retry-After` no longer counts.

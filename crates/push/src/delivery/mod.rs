@@ -4,6 +4,7 @@
 
 mod attempts;
 mod batching;
+mod downtime;
 mod holding;
 mod next_permit;
 mod renewal;

@@ -21,6 +21,7 @@ use self::outdated::GONE;
 use super::RETRY_BACKOFF;
 use super::attempts::Attempts;
 use super::batching::Batching;
+use super::downtime::{Downtime, checkpoint};
 use super::holding::Holding;
 use super::next_permit::NextPermit;
 use super::renewal::{RENEW_BELOW, next_renewal};
@@ -97,6 +98,7 @@ pub(super) struct Runner {
     recorder: Option<(Arc<Recorder>, QueueId)>,
     pacing: Pacing,
     conduct: Conduct,
+    downtime: Downtime,
     permit: NextPermit,
     batching: Batching,
     attempts: Attempts,
@@ -175,6 +177,7 @@ impl Runner {
             recorder: recorder.map(|it| (it, QueueId::of(&definition.queue))),
             pacing,
             conduct: Conduct::default(),
+            downtime: Downtime::default(),
             permit: NextPermit::Unwanted,
             attempts: Attempts::new(is_down),
             give_up_at: now,
@@ -422,7 +425,7 @@ impl Runner {
                     true => self.send_again(delivery, sent, now),
                     false => self.take_response(delivery, sent, &outcome, &attempt, now),
                 }
-                self.report(attempt);
+                self.report(attempt, now);
             }
             Event::Unsent(delivery, sent) => {
                 self.quiet_until = None;
@@ -603,14 +606,21 @@ impl Runner {
         });
     }
 
-    /// Shows an attempt in the status, and pauses if the outage has lasted for `pause_after`.
-    fn report(&mut self, attempt: DeliveryAttempt) {
+    /// Shows an attempt in the status, and pauses if requests have failed for `pause_after`.
+    fn report(&mut self, attempt: DeliveryAttempt, now: Instant) {
         let (subscription, is_probing) = (self.definition.name.as_str(), self.pacing.is_probing());
-        let (ended, mut down_ms) = (Timestamp(attempt.timestamp + attempt.duration_ms as i64), 0);
+        let (took, is_retry) = (
+            Duration::from_millis(attempt.duration_ms),
+            1 < attempt.attempt,
+        );
+        let counted = self.downtime.count(now - self.started, took, is_retry);
+        let (limit, mut down_ms) = (self.definition.settings.pause_after_ms, 0);
         self.activity.send_modify(|activity| {
-            let since = activity.down_since.filter(|_| activity.is_probing);
-            activity.down_since = is_probing.then(|| since.unwrap_or(ended));
-            down_ms = activity.down_since.map_or(0, |since| ended.0 - since.0);
+            if is_probing && activity.is_probing {
+                down_ms = activity.down_ms + counted.as_millis() as u64;
+            }
+            activity.down_ms = down_ms;
+            activity.stored_down_ms = checkpoint(activity.stored_down_ms, down_ms, limit);
             match (
                 std::mem::replace(&mut activity.is_probing, is_probing),
                 is_probing,
@@ -624,8 +634,7 @@ impl Runner {
             }
             activity.record(attempt);
         });
-        let limit = self.definition.settings.pause_after_ms;
-        if !self.is_changing && limit.is_some_and(|limit| limit as i64 <= down_ms) {
+        if !self.is_changing && limit.is_some_and(|limit| limit <= down_ms) {
             self.pause_reason = Some("the endpoint was down for longer than pause_after");
         }
     }

@@ -81,6 +81,7 @@ pub(super) const PURE: &[&str] = &[
     "crates/push/src/webhook/signature.rs",
     "crates/push/src/webhook/backoff.rs",
     "crates/push/src/delivery/batching.rs",
+    "crates/push/src/delivery/downtime.rs",
     "crates/push/src/webhook/lineup.rs",
     "crates/push/src/webhook/pacing/",
     "crates/metadata/src/catalog.rs",

@@ -135,6 +135,9 @@ impl Runner {
 
     /// Queues the messages that the subscription wants for sending, and ends the others.
     pub(super) fn admit(&mut self, mut acquired: Acquired, now: Instant) {
+        if self.locks.is_empty() {
+            self.downtime.note_idle();
+        }
         if !acquired.unselected.is_empty() {
             let locks = acquired.unselected.iter();
             self.locks.extend(locks.map(|it| (it.token, now + it.lock)));

@@ -12,6 +12,7 @@ use super::{Event, FLUSH_TIMEOUT, Runner};
 use crate::Endpoint;
 use crate::delivery::RETRY_BACKOFF;
 use crate::delivery::batching::Batching;
+use crate::delivery::downtime::Downtime;
 use crate::delivery::next_permit::NextPermit;
 use pilgrimage_api::v1::DeliveryAttempt;
 
@@ -38,6 +39,7 @@ impl Runner {
             self.batching = Batching::new(after.settings.batch as usize);
         }
         if before.probes != after.probes {
+            self.downtime = Downtime::default();
             self.lineup.end_holds();
             if self.pacing.is_probing() {
                 self.pacing.continue_outage();
