@@ -1,6 +1,8 @@
 //! The acquired messages of one request. Their records are only cached: a message keeps its lock and its attempt when
 //! its record is unloaded, and the record is read again before it is sent.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
 use crate::payload::rendered_bytes;
 use pilgrimage_core::record::{Record, RedrivenCopy, StoredRecord, due};
 use pilgrimage_core::types::{Timestamp, TopicId};
@@ -29,6 +31,8 @@ pub(crate) struct Pending {
     /// Its record is empty unless it is loaded.
     pub(crate) message: Message,
     pub(crate) topic: TopicId,
+    /// A hash of its topic and key, if it has one.
+    pub(crate) key: Option<u64>,
     contents: Contents,
     /// The bytes of its key, value and headers.
     pub(crate) size: usize,
@@ -51,8 +55,13 @@ impl Pending {
         let delays = delays.filter_map(|(name, value)| due(name, value, *timestamp));
         let size = record.size();
         let memory = size + RECORD_OVERHEAD + HEADER_OVERHEAD * record.headers.len();
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
         Self {
             topic,
+            key: record
+                .key
+                .as_deref()
+                .map(|key| hasher.hash_one((topic, key))),
             contents: Contents::Loaded,
             size,
             due: delays.fold(*timestamp, Timestamp::max),
@@ -106,6 +115,10 @@ impl Delivery {
     /// The bytes of their keys, values and headers.
     pub(crate) fn size(&self) -> usize {
         self.messages.iter().map(|it| it.size).sum()
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = u64> {
+        self.messages.iter().filter_map(|it| it.key)
     }
 
     pub(crate) fn cached_bytes(&self) -> usize {

@@ -53,6 +53,12 @@ impl Token {
         self.slot.message(self.offset)
     }
 
+    /// It grows when a reset or a replay makes the message unseen again.
+    #[doc(hidden)]
+    pub fn generation(&self) -> u64 {
+        self.generation
+    }
+
     /// What the tokens of all deliveries of the message have in common.
     pub fn without_attempt(self) -> Self {
         Self { attempt: 0, ..self }

@@ -232,16 +232,30 @@ async fn serve(
                 }
             }
         }
-        if let Some(runner) = runner.take() {
-            Box::pin(runner.finish()).await;
-        }
-        if let Some(reason) = pause_reason {
-            let pause = || subscriptions.suspend_subscription(&definition, reason);
-            retry(&definition.name, &ended, pause).await;
-        }
+        finish_if_answered(&mut runner).await;
+        let pausing = async {
+            if let Some(reason) = pause_reason {
+                let pause = || subscriptions.suspend_subscription(&definition, reason);
+                retry(&definition.name, &ended, pause).await;
+            }
+        };
+        let draining = async {
+            if let Some(running) = &mut runner {
+                Box::pin(running.drain(&ended)).await;
+            }
+            finish_if_answered(&mut runner).await;
+        };
+        tokio::join!(pausing, draining);
         ended.cancelled().await;
     }
     if let Some(runner) = runner {
+        Box::pin(runner.finish()).await;
+    }
+}
+
+/// Ends the runner of a paused subscription, unless the next one could then overtake a key's unanswered request.
+async fn finish_if_answered(runner: &mut Option<Box<Runner>>) {
+    if let Some(runner) = runner.take_if(|it| !it.has_keys_in_flight()) {
         Box::pin(runner.finish()).await;
     }
 }

@@ -3,6 +3,7 @@
 
 mod acquiring;
 mod changes;
+mod key_order;
 mod outdated;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,7 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use self::acquiring::{Acquired, Taken};
+use self::key_order::KeyOrder;
 use self::outdated::GONE;
 use super::RETRY_BACKOFF;
 use super::attempts::Attempts;
@@ -114,6 +116,7 @@ pub(super) struct Runner {
     /// Whether the queue may have messages that the feed would not wake for.
     may_have_more: bool,
     lineup: Lineup<(Delivery, History)>,
+    key_order: KeyOrder,
     /// Released messages whose failures are known to be their own.
     blamed: BTreeSet<Token>,
     /// When the lock of each message that waits or is in flight ends.
@@ -139,7 +142,7 @@ pub(super) struct Runner {
     pause_reason: Option<&'static str>,
     /// The definition has changed, and the runner has yet to get it.
     is_changing: bool,
-    /// When it last got one. A renewal from before then does not show that a lock has outlasted the change.
+    /// When it last got one, or noticed a replay. An earlier renewal does not show that a lock has outlasted that.
     changed_at: Instant,
     /// Whether the feed was made for an earlier definition.
     is_feed_outdated: bool,
@@ -188,6 +191,7 @@ impl Runner {
             feed: Some(feed),
             may_have_more: true,
             lineup: Lineup::new(),
+            key_order: KeyOrder::default(),
             blamed: BTreeSet::new(),
             locks: BTreeMap::new(),
             held_bytes: 0,
@@ -249,7 +253,7 @@ impl Runner {
                 self.handle(event);
             }
         }
-        self.pause_reason
+        self.pause_reason.take()
     }
 
     /// Lets requests in flight end, and releases the other messages for the next runner.
@@ -316,6 +320,9 @@ impl Runner {
             };
             if let Some((gate, owner)) = gate.as_ref().zip(owner) {
                 gate.count(&owner, delivery.size());
+            }
+            if definition.settings.key_ordered {
+                self.key_order.start(&delivery);
             }
             let endpoint = self.endpoint.clone();
             self.work.push(Box::pin(async move {
@@ -418,6 +425,7 @@ impl Runner {
             }
             Event::Responded(endpoint, delivery, sent, outcome, attempt) => {
                 self.quiet_until = None;
+                self.free_keys(&delivery);
                 if let Some((recorder, queue)) = &self.recorder {
                     recorder.keep(*queue, &attempt, &delivery.messages);
                 }
@@ -429,6 +437,7 @@ impl Runner {
             }
             Event::Unsent(delivery, sent) => {
                 self.quiet_until = None;
+                self.free_keys(&delivery);
                 self.send_again(delivery, sent, now);
                 self.end_waiting(|it| it.is_gone().then_some(GONE));
             }
@@ -569,7 +578,7 @@ impl Runner {
             }
             Verdict::Pause => {
                 self.pause_reason = Some("the endpoint responded 410 Gone");
-                return;
+                return self.lineup.push((delivery, History::default()));
             }
         };
         self.held_bytes -= delivery.size();

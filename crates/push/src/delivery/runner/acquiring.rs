@@ -155,6 +155,7 @@ impl Runner {
             self.renew_at = now;
             self.scanned_at = self.scanned_at.and(Some(self.started));
         }
+        self.notice_replay(&messages, now);
         self.excluded.append(&mut acquired.excluded);
         let overdue = self.overdue();
         messages.retain(|pending| {
@@ -190,7 +191,7 @@ impl Runner {
         };
         let delivery = Delivery::new(messages, cache);
         self.held_bytes += delivery.size();
-        self.lineup.push((delivery, history));
+        self.enqueue(delivery, history);
         self.quiet_until = None;
     }
 

@@ -6,15 +6,18 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::acquiring::Acquired;
 use super::{Event, FLUSH_TIMEOUT, Runner};
 use crate::Endpoint;
 use crate::delivery::RETRY_BACKOFF;
+use crate::delivery::attempts::Attempts;
 use crate::delivery::batching::Batching;
 use crate::delivery::downtime::Downtime;
 use crate::delivery::next_permit::NextPermit;
 use pilgrimage_api::v1::DeliveryAttempt;
+use pilgrimage_engine::queue::Action;
 
 impl Runner {
     /// Takes responses and renews locks while `work` prepares the change, but starts no request.
@@ -25,6 +28,24 @@ impl Runner {
             self.acknowledge(Instant::now());
             tokio::select! {
                 done = &mut work => return done,
+                Some(event) = self.work.next() => self.handle(event),
+                () = sleep(RETRY_BACKOFF) => {}
+            }
+        }
+    }
+
+    /// For a pause, releases the waiting messages, and keeps the locks of those in flight until each key has its
+    /// response. Returns early if the subscription changes again, so that a resume waits for no other key.
+    pub(in crate::delivery) async fn drain(&mut self, ended: &CancellationToken) {
+        (self.permit, self.is_changing) = (NextPermit::Unwanted, true);
+        self.activity.send_modify(|it| it.short_since = None);
+        // As for a new runner, the releases must use no attempts during an outage.
+        self.attempts = Attempts::new(self.pacing.is_probing());
+        while self.has_keys_in_flight() {
+            self.end_waiting(|_| Some(Action::Release { delay_ms: Some(0) }));
+            self.acknowledge(Instant::now());
+            tokio::select! {
+                () = ended.cancelled() => break,
                 Some(event) = self.work.next() => self.handle(event),
                 () = sleep(RETRY_BACKOFF) => {}
             }
@@ -52,11 +73,16 @@ impl Runner {
         self.holding
             .charge_to(capacity.records(&endpoint.target.holder));
         self.endpoint = Arc::new(endpoint);
-        // A replay or the removal of a topic voids locks. Nothing more is sent until their renewal has told which.
-        self.locks.values_mut().for_each(|end| *end = now);
-        (self.changed_at, self.renew_at, self.send_at) = (now, now, now);
+        self.recheck_locks(now);
+        self.send_at = now;
         (self.is_changing, self.is_feed_outdated) = (false, true);
         self.quiet_until = None;
+    }
+
+    /// A replay or the removal of a topic voids locks. Nothing more is sent until their renewal has told which.
+    pub(super) fn recheck_locks(&mut self, now: Instant) {
+        self.locks.values_mut().for_each(|end| *end = now);
+        (self.changed_at, self.renew_at) = (now, now);
     }
 
     /// Whether a failure is that of a server or a URL that the subscription may have left since the request began.

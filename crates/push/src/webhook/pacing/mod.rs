@@ -326,6 +326,10 @@ impl Pacing {
         outcome: &Outcome,
         retry_after: Option<Duration>,
     ) -> Verdict {
+        if matches!(outcome, Outcome::Status(410, _)) {
+            self.cancel(now, sent);
+            return Verdict::Pause;
+        }
         self.in_flight -= 1;
         let failure = match outcome {
             Outcome::Status(200..300, _) => {
@@ -334,7 +338,6 @@ impl Pacing {
                 self.count_ended(now, 1);
                 return Verdict::Accept;
             }
-            Outcome::Status(410, _) => return Verdict::Pause,
             Outcome::Status(status, _) => Failure::of_status(*status),
             Outcome::NoResponse(_) => Failure::Gateway,
             Outcome::Unreachable(_) => Failure::Unreachable,
@@ -370,7 +373,7 @@ impl Pacing {
         }
     }
 
-    /// Ends a request that the node could not send, and returns the history of its delivery.
+    /// Ends a request that says nothing about an outage, and returns the history of its delivery.
     pub(crate) fn cancel(&mut self, now: Duration, sent: Sent) -> History {
         self.in_flight -= 1;
         if let Some(probing) = self.probing.as_mut().filter(|_| sent.is_probe) {
