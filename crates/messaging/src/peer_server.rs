@@ -176,6 +176,8 @@ carried!(
     queues::exits::ResetQueue,
     queues::replay::EndPauses,
     queues::replay::FindFinishedToken,
+    queues::replay::Replay,
+    queues::replay::ReportReplays,
     queues::replay::Rewind,
     queues::DescribeQueue,
     DescribeRetained,

@@ -2,6 +2,7 @@
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
@@ -34,7 +35,7 @@ const DEMAND_WAIT: Duration = Duration::from_secs(10);
 const SIGNATURE_BYTES: usize = 2048;
 
 pub struct Endpoint {
-    subscriptions: Arc<Subscriptions>,
+    pub(super) subscriptions: Arc<Subscriptions>,
     pub(super) definition: Arc<Definition>,
     pub(super) target: Target,
     /// Whether the subscription sets `traceparent` itself.
@@ -44,6 +45,8 @@ pub struct Endpoint {
     pub(super) selection: Selection,
     timeout: Duration,
     pub(super) is_batched: bool,
+    /// The queue has finished all replays up to this generation.
+    pub(super) finished_generation: AtomicU64,
 }
 
 impl Endpoint {
@@ -75,6 +78,7 @@ impl Endpoint {
             selection: Selection::new(definition, &secrets)?,
             timeout: Duration::from_millis(settings.timeout_ms.into()),
             is_batched: 1 < settings.batch,
+            finished_generation: AtomicU64::new(0),
         })
     }
 

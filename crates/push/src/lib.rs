@@ -17,6 +17,7 @@ mod payload;
 pub mod peer_server;
 mod pending;
 mod recovery;
+mod replays;
 mod resending;
 mod selection;
 mod status;
@@ -79,6 +80,8 @@ pub struct Subscriptions {
     open_requests: OpenRequests,
     /// Serialises this node's changes, so that they do not conflict with each other.
     editing: Semaphore,
+    /// Bounds the memory of the background passes over dead letters.
+    settling: Semaphore,
     activities: ArcSwap<Activities>,
     /// Set while this node runs subscriptions.
     router: ArcSwapOption<Router>,
@@ -113,6 +116,7 @@ impl Subscriptions {
             history: Arc::new(History::new(node, messaging)),
             open_requests: OpenRequests::default(),
             editing: Semaphore::new(1),
+            settling: Semaphore::new(2),
             activities: ArcSwap::default(),
             router: ArcSwapOption::empty(),
             started: Instant::now(),

@@ -623,7 +623,7 @@ impl Subscriptions {
     /// Appends up to `max` dead letters to their source topics again, marked for this subscription.
     #[boxed]
     pub async fn redrive_subscription(
-        &self,
+        self: &Arc<Self>,
         user: Option<&Authenticated>,
         name: &GroupName,
         max: usize,
@@ -638,6 +638,8 @@ impl Subscriptions {
                     .await?;
             }
         }
+        self.settle_before_redrive(&Arc::new(definition.clone()), max)
+            .await;
         let is_own = |topic: &TopicName| topics.contains(topic);
         let permit = Authenticated::redrive_permit(user, is_own);
         match self

@@ -4,7 +4,7 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use crate::payload::rendered_bytes;
-use pilgrimage_core::record::{Record, RedrivenCopy, StoredRecord, due};
+use pilgrimage_core::record::{Lineage, Record, RecordId, RedrivenCopy, StoredRecord, due};
 use pilgrimage_core::types::{Timestamp, TopicId};
 use pilgrimage_engine::queue::Position;
 use pilgrimage_messaging::Message;
@@ -33,10 +33,15 @@ pub(crate) struct Pending {
     pub(crate) topic: TopicId,
     /// A hash of its topic and key, if it has one.
     pub(crate) key: Option<u64>,
+    /// Present if it is a redriven copy that names its event.
+    pub(crate) lineage: Option<Box<Lineage>>,
+    pub(crate) is_replayed: bool,
+    /// Whether it has had a request since it was acquired.
+    pub(crate) was_sent: bool,
     contents: Contents,
     /// The bytes of its key, value and headers.
     pub(crate) size: usize,
-    /// Its timestamp, or its due time if it is delayed.
+    /// The latest of its timestamp, its due time and the time of its replay.
     pub(crate) due: Timestamp,
     /// The memory of its record, or 0 if that is inline.
     pub(crate) memory: usize,
@@ -47,7 +52,12 @@ pub(crate) struct Pending {
 }
 
 impl Pending {
-    pub(crate) fn new(message: Message, topic: TopicId, is_batched: bool) -> Self {
+    pub(crate) fn new(
+        message: Message,
+        topic: TopicId,
+        lineage: Option<Lineage>,
+        is_batched: bool,
+    ) -> Self {
         let StoredRecord {
             timestamp, record, ..
         } = &message.record;
@@ -62,6 +72,9 @@ impl Pending {
                 .key
                 .as_deref()
                 .map(|key| hasher.hash_one((topic, key))),
+            lineage: lineage.map(Box::new),
+            is_replayed: false,
+            was_sent: false,
             contents: Contents::Loaded,
             size,
             due: delays.fold(*timestamp, Timestamp::max),
@@ -70,6 +83,20 @@ impl Pending {
             is_batched,
             message,
         }
+    }
+
+    pub(crate) fn position(&self) -> Position {
+        Position {
+            topic: self.topic,
+            partition: self.message.partition,
+            offset: self.message.record.offset,
+        }
+    }
+
+    /// The record that a client wrote.
+    pub(crate) fn event(&self) -> RecordId {
+        let own = RecordId::of(self.message.partition, &self.message.record);
+        self.lineage.as_ref().map_or(own, |it| it.event)
     }
 
     pub(crate) fn is_gone(&self) -> bool {
@@ -169,11 +196,7 @@ impl Delivery {
     pub(crate) async fn load(&mut self, reader: &MessageReader) -> bool {
         let is_unloaded = |it: &Pending| it.contents == Contents::Unloaded;
         let unloaded = self.messages.iter().filter(|it| is_unloaded(it));
-        let positions = Vec::from_iter(unloaded.map(|it| Position {
-            topic: it.topic,
-            partition: it.message.partition,
-            offset: it.message.record.offset,
-        }));
+        let positions = Vec::from_iter(unloaded.map(Pending::position));
         if !positions.is_empty()
             && let Some(found) = reader.reread(&positions).await
         {

@@ -9,7 +9,7 @@ use crate::pending::{Delivery, Pending};
 use crate::{Definition, Endpoint, SubscriptionError, SubscriptionStatus, Subscriptions};
 use pilgrimage_api::v1::DeliveryAttempt;
 use pilgrimage_core::auth::Operation;
-use pilgrimage_core::record::{RedrivenCopy, StoredRecord};
+use pilgrimage_core::record::{Lineage, RedrivenCopy, StoredRecord};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
     Capability, Code, GroupName, Offset, Partition, Timestamp, TopicName,
@@ -72,6 +72,8 @@ impl Subscriptions {
         let copy = RedrivenCopy::of_record(at.topic, &record.record);
         let is_no_message = copy.is_some_and(|it| !it.is_for(&definition.queue))
             || (definition.settings.latest_per_key && record.record.value.is_none());
+        let lineage = Lineage::of_copy(at.topic, &record.record);
+        let contents = record.record.clone();
         let mut message = Message {
             topic: topic.clone(),
             partition,
@@ -86,7 +88,8 @@ impl Subscriptions {
         if is_no_message || !endpoint.selection.admit(&mut message, at.topic, &view) {
             return Err(refuse(Code::Conflict, "the subscription excludes it"));
         }
-        let pending = Pending::new(message, at.topic, endpoint.is_batched);
+        let pending = Pending::new(message, at.topic, lineage, endpoint.is_batched);
+        let event = pending.event();
         let mut delivery = Delivery::new(vec![pending], |_| None);
         let attempt = endpoint.send_on_demand(&mut delivery).await;
         if let Some(recorder) = self.history.recorder.load_full() {
@@ -94,6 +97,8 @@ impl Subscriptions {
         }
         if attempt.error.is_none() {
             self.end_outage(&definition.queue).await;
+            self.settle_resent(&definition, &topic, event, &contents)
+                .await;
         }
         Ok(attempt)
     }
@@ -133,7 +138,7 @@ impl Subscriptions {
         let age = since.map_or(u64::MAX, |since| now.0.abs_diff(since.0));
         if settings.give_up_after_ms.is_some_and(|limit| limit <= age) {
             return Err(conflict(
-                "records older than give_up_after would become dead letters without a request: choose a later time, \
+                "the subscription does not send records that are older than give_up_after: choose a later time, \
                  or raise give_up_after first",
             ));
         }
@@ -147,7 +152,7 @@ impl Subscriptions {
                 .rewind(&definition.queue, &settings.topics, from),
         )
         .await?;
-        // A new revision makes the runner check its locks, and ask its queue.
+        // A new revision makes the runner check its locks, ask its queue, and settle dead letters.
         let changed = self.change_subscription(name, |_, _| Ok(())).await?;
         self.status_of(user, changed).await
     }

@@ -62,7 +62,7 @@ impl Selection {
 
     /// Whether the record matches the filter under which it was written, or is a redriven dead letter, which has matched
     /// before.
-    fn admits(&self, key: PartitionKey, stored: &StoredRecord, view: &View) -> bool {
+    pub(crate) fn admits(&self, key: PartitionKey, stored: &StoredRecord, view: &View) -> bool {
         // An older copy was meant for a deleted subscription of this name.
         if self.created_at <= stored.timestamp && self.is_own_copy(key.topic, stored) {
             return true;

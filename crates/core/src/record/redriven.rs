@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::gaps::retain_batches;
+use super::lineage::FROM;
 use super::{Batch, Header, Record, RecordRef, hash_key};
 use crate::types::{GroupName, Offset, TopicId};
 
@@ -42,9 +43,9 @@ impl<'a> RedrivenCopy<'a> {
         })
     }
 
-    /// Whether [`mark`](Self::mark) adds a header of this name.
+    /// Whether a redrive adds a header of this name.
     pub fn is_header(name: &str) -> bool {
-        name == FOR || name == REPLACES
+        name == FOR || name == REPLACES || name == FROM
     }
 
     /// None unless a redrive has appended `record`, which is in the batch with this header.

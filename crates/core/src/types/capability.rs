@@ -78,6 +78,7 @@ capabilities! {
     6 TopicOwners       "Reminders that leave a topic's keys as they are, and compaction by force."
 
     7 EndReasons        "Queues store why a message ended without a consumer, and the request that excludes delivered ones."
+    7 EventIdentity     "Stored replays, the headers that tie a subscription's letters and copies to their event, and `stable_ids`."
     7 JavaLz4           "Java consumers get lz4 instead of gzip by default, if the cluster was founded at this level."
     7 KeyHistories      "Queues with `key_ordered` deliver during a rebuild, by looking up the earlier records of a key."
     7 KeptWindows       "The file that says how far a node has shortened its windows of deduplication."

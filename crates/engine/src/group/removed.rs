@@ -30,6 +30,14 @@ impl Removed {
         to.0.saturating_sub(from.0 + runs.map(|run| run.end - run.start).sum::<u64>())
     }
 
+    /// The first offset from `from` on that was not removed.
+    pub fn next_remaining(&self, partition: Partition, from: Offset) -> Offset {
+        let offsets = self.0.get(&partition);
+        let run = offsets.and_then(|it| it.within(from.0..u64::MAX).next());
+        run.filter(|it| it.start == from.0)
+            .map_or(from, |it| Offset(it.end))
+    }
+
     /// Counts these letters as removed too.
     pub fn add(&mut self, partition: Partition, offsets: &Ranges) {
         for run in offsets.iter() {

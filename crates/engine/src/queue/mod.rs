@@ -39,6 +39,7 @@ pub use endings::cancel::{Cancellation, Outlook};
 pub use endings::cancelled::CancelError;
 pub use endings::exits::Exits;
 pub use endings::outcomes::Outcome;
+pub use endings::replay::{ReplayProgress, ReplayReport, Replayed};
 pub use endings::uncopied::{Extent, Uncopied, UncopiedLetters};
 pub use filters::stretches::{Demand, Restart, Stretch, pass_excluded};
 pub use keys::salt::key_hint;

@@ -3,9 +3,11 @@
 use bytes::Bytes;
 
 use super::DeadLetters;
-use super::headers::{CUT, DEAD_LETTER_HEADERS, message_of};
+use super::headers::{CUT, DEAD_LETTER_HEADERS, EVENT, message_of};
 use crate::{FetchError, GroupError, ProduceError};
-use pilgrimage_core::record::{Batch, Fingerprint, Format, Record, StoredRecord, hash_key};
+use pilgrimage_core::record::{
+    Batch, Fingerprint, Format, Lineage, Record, RecordId, StoredRecord, hash_key,
+};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{Capability, Code, GroupName, TopicName, TopicPartition, limits};
@@ -35,7 +37,15 @@ struct Letter {
 }
 
 impl Letter {
-    fn new(queue: &GroupName, topic: &TopicName, (dead, stored): Original<'_>) -> Self {
+    fn new(queue: &GroupName, topic: &TopicName, (dead, stored): Original<'_>, level: u32) -> Self {
+        let names_event =
+            queue.subscription().is_some() && Capability::EventIdentity.level() <= level;
+        let event = stored.as_ref().filter(|_| names_event).map(|stored| {
+            let lineage = Lineage::of_copy(dead.topic, &stored.record);
+            let event = lineage.map_or(RecordId::of(dead.partition, stored), |it| it.event);
+            let value = format!("{event}/{}", dead.token.generation());
+            (EVENT.to_owned(), Bytes::from(value))
+        });
         let values = [
             queue.to_string(),
             topic.to_string(),
@@ -64,7 +74,11 @@ impl Letter {
             token: dead.token,
             key,
             message,
-            headers: names.zip(values.map(Bytes::from)).collect(),
+            // Compaction recognises a letter by its last headers.
+            headers: event
+                .into_iter()
+                .chain(names.zip(values.map(Bytes::from)))
+                .collect(),
         }
     }
 
@@ -169,7 +183,7 @@ impl DeadLetters {
         let level = self.node.store().catalog().level();
         let (mut letters, mut records) = (Vec::new(), Vec::new());
         for original in originals {
-            let mut letter = Letter::new(queue, &topic, original);
+            let mut letter = Letter::new(queue, &topic, original, level);
             letter.message = letter.message.filter(|_| may_hold_contents);
             records.extend(
                 letter

@@ -1,6 +1,8 @@
 //! The headers that make a record a dead letter.
 
-use pilgrimage_core::record::{DEAD_LETTER_QUEUE, Record, RedrivenCopy, StoredRecord, says_when};
+use pilgrimage_core::record::{
+    DEAD_LETTER_QUEUE, Lineage, Record, RecordId, RedrivenCopy, StoredRecord, says_when,
+};
 use pilgrimage_core::types::GroupName;
 
 /// Headers of a dead letter: which queue gave the message up, where it stood and its time, after how many
@@ -18,11 +20,13 @@ pub const DEAD_LETTER_HEADERS: [&str; 7] = [
 pub(super) const CUT: &str = "dead-letter-cut";
 /// Where a letter stood at first that was put behind others.
 pub(super) const FIRST: &str = "dead-letter-first";
+/// In a subscription's letter, its event and the generation of its last delivery, as `ID/GENERATION`. From cluster level 7.
+pub(super) const EVENT: &str = "dead-letter-event";
 
 /// Whether a header tells of a death, or of when the message was to be delivered at first.
 fn is_ours_or_due(name: &str) -> bool {
     let told = DEAD_LETTER_HEADERS.contains(&name);
-    told || [CUT, FIRST].contains(&name) || RedrivenCopy::is_header(name) || says_when(name)
+    told || [CUT, FIRST, EVENT].contains(&name) || RedrivenCopy::is_header(name) || says_when(name)
 }
 
 /// The first header of this name, if it is text.
@@ -34,6 +38,21 @@ pub(crate) fn header<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
 /// Whether `queue` has given this letter up. Several queues may share a dead-letter topic.
 pub(super) fn is_letter_of(queue: &GroupName, letter: &StoredRecord) -> bool {
     header(&letter.record, DEAD_LETTER_QUEUE) == Some(queue.as_str())
+}
+
+/// A letter's lineage, and the generation in which its message died if it says so. Without [`EVENT`], the dead record
+/// counts as the event.
+pub(super) fn lineage_of(letter: &Record) -> Option<(Lineage, Option<u64>)> {
+    let [_, _, partition, offset, time, ..] = DEAD_LETTER_HEADERS.map(|it| header(letter, it));
+    let parent = RecordId::parse(&[partition?, offset?, time?].join(":"))?;
+    let (event, generation) = header(letter, EVENT)
+        .and_then(|it| it.split_once('/'))
+        .unzip();
+    let event = event.and_then(RecordId::parse).unwrap_or(parent);
+    Some((
+        Lineage { event, parent },
+        generation.and_then(|it| it.parse().ok()),
+    ))
 }
 
 /// Whether a part of the message was left out of its letter.

@@ -9,11 +9,13 @@ pub(crate) mod letter_queue;
 mod list;
 pub(crate) mod of_key;
 mod redrive;
+mod settle;
 mod topic;
 
 pub use headers::DEAD_LETTER_HEADERS;
 pub use list::PendingLetter;
 pub(crate) use redrive::MayWrite;
+pub use settle::{LetterScan, ScannedLetter};
 
 use std::sync::Arc;
 

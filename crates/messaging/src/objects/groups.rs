@@ -208,6 +208,7 @@ impl Objects {
                     counted.follow(&queue.settings().topics, cost::QUEUE_PARTITION);
                     queue_cost(queue.settings(), &desk.topics)
                         + released::inner(queue).outcome_bytes()
+                        + released::inner(queue).replay_bytes()
                 }
                 Held::Transaction(_) | Held::Aborted(_) => continue,
             };

@@ -21,7 +21,7 @@ mod message_reader;
 mod moved_keys;
 pub(super) mod read_cache;
 mod read_failures;
-pub(super) mod record_cursor;
+pub mod record_cursor;
 mod reminder_topics;
 pub(super) mod replay;
 pub(super) mod retention_floor;

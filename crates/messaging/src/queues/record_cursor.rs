@@ -11,7 +11,8 @@ use pilgrimage_core::types::{Offset, Partition, TopicName};
 
 const READ_BYTES: usize = 32 * 1024;
 
-pub(crate) struct RecordCursor<'a> {
+/// The last read of a partition.
+pub struct RecordCursor<'a> {
     reader: &'a Arc<Reader>,
     topic: &'a TopicName,
     partition: Partition,
@@ -21,7 +22,8 @@ pub(crate) struct RecordCursor<'a> {
 }
 
 impl<'a> RecordCursor<'a> {
-    pub(crate) fn new(reader: &'a Arc<Reader>, topic: &'a TopicName, partition: Partition) -> Self {
+    /// A cursor that has read nothing yet.
+    pub fn new(reader: &'a Arc<Reader>, topic: &'a TopicName, partition: Partition) -> Self {
         Self {
             reader,
             topic,
@@ -32,7 +34,7 @@ impl<'a> RecordCursor<'a> {
     }
 
     /// The record at `offset` unless it is gone, and the next offset that may have one.
-    pub(crate) async fn get(
+    pub async fn get(
         &mut self,
         offset: Offset,
     ) -> Result<(Option<StoredRecord>, Offset), FetchError> {

@@ -7,20 +7,54 @@ use serde::{Deserialize, Serialize};
 
 use super::exits::check_copied;
 use super::{Queues, find, store_whole};
+use crate::coordinators::error::Denial;
 use crate::coordinators::question;
 use crate::{From, GroupError};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{GroupName, Partition, TopicName};
-use pilgrimage_engine::queue::{Extent, Position, Token};
+use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, TopicName};
+use pilgrimage_engine::queue::{Extent, Position, ReplayReport, Token};
+use pilgrimage_node::coordinator::Desk;
 
+fn check_rewind(
+    desk: &mut Desk<'_>,
+    queue: &GroupName,
+    positions: &[Position],
+) -> Result<(), Denial> {
+    let rest = |at: &Position| Extent::Offsets(at.topic, at.partition, at.offset.0..u64::MAX);
+    find(desk, queue)?.check_reset(positions)?;
+    check_copied(desk, queue, &Vec::from_iter(positions.iter().map(rest)))
+}
+
+/// Each position comes with the end of its log. From cluster level 7.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Replay(GroupName, Vec<(Position, Offset)>);
+
+question!(Replay, "/queue/replay", (), |asked, desk| {
+    let (now, wall) = (desk.now, desk.wall);
+    let positions = Vec::from_iter(asked.1.iter().map(|(at, _)| *at));
+    check_rewind(desk, &asked.0, &positions)?;
+    find(desk, &asked.0)?.replay(&asked.1, now, wall);
+    store_whole(desk, &asked.0)
+});
+
+/// From cluster level 7.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ReportReplays(GroupName, Vec<Position>);
+
+question!(
+    ReportReplays,
+    "/queue/replays",
+    ReplayReport,
+    |asked, desk| Ok(find(desk, &asked.0)?.replay_report(&asked.1))
+);
+
+/// A replay at cluster level 6.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Rewind(GroupName, Vec<Position>);
 
 question!(Rewind, "/queue/rewind", (), |asked, desk| {
-    let rest = |at: &Position| Extent::Offsets(at.topic, at.partition, at.offset.0..u64::MAX);
-    let (now, extents) = (desk.now, Vec::from_iter(asked.1.iter().map(rest)));
-    find(desk, &asked.0)?.check_reset(&asked.1)?;
-    check_copied(desk, &asked.0, &extents)?;
+    let now = desk.now;
+    check_rewind(desk, &asked.0, &asked.1)?;
     find(desk, &asked.0)?.rewind(asked.1, now);
     store_whole(desk, &asked.0)
 });
@@ -55,7 +89,8 @@ impl Queues {
         topics: &BTreeSet<TopicName>,
         from: From,
     ) -> Result<(), GroupError> {
-        let mut positions = Vec::new();
+        let is_stored = self.node.allows_by_now(Capability::EventIdentity).await;
+        let (mut positions, mut ends) = (Vec::new(), Vec::new());
         for name in topics {
             let Some(topic) = self.node.known_topic(name).await? else {
                 continue;
@@ -66,11 +101,34 @@ impl Queues {
                     partition,
                     offset: self.reader.resolve(name, partition, from).await?,
                 });
+                if is_stored {
+                    ends.push(self.reader.acknowledged_end(name, partition).await?);
+                }
             }
             self.check_reminder_reset(queue, name, &positions).await?;
         }
+        if is_stored {
+            let spans = positions.into_iter().zip(ends).collect();
+            return self
+                .after_letters(queue, Replay(queue.clone(), spans))
+                .await;
+        }
         self.after_letters(queue, Rewind(queue.clone(), positions))
             .await
+    }
+
+    /// Tells which of these messages were replayed. Below level 7, the report is empty.
+    #[boxed]
+    pub async fn replay_report(
+        &self,
+        queue: &GroupName,
+        positions: Vec<Position>,
+    ) -> Result<ReplayReport, GroupError> {
+        if !self.node.allows(Capability::EventIdentity) {
+            return Ok(ReplayReport::default());
+        }
+        let request = ReportReplays(queue.clone(), positions);
+        self.coordinators.consult(queue, request).await
     }
 
     /// Makes the messages due that were released with a delay.

@@ -75,6 +75,7 @@ impl Task {
         tasks.spawn("subscription", async move {
             tokio::join!(
                 store_outages(&subscriptions, &definition, activity.subscribe(), &stop),
+                settle_letters(&subscriptions, versions.clone(), &stop),
                 serve(&subscriptions, versions, &activity, &stop),
             );
         });
@@ -188,6 +189,23 @@ async fn store_outages(
         if std::mem::replace(&mut stored, outage).is_down && !outage.is_down {
             stop.run_until_cancelled(sleep(OUTAGE_INTERVAL)).await?;
         }
+    }
+}
+
+/// Settles the letters of replayed records until `stop`. Each replay makes a new version.
+async fn settle_letters(
+    subscriptions: &Arc<Subscriptions>,
+    versions: watch::Receiver<Version>,
+    stop: &CancellationToken,
+) {
+    while !stop.is_cancelled() {
+        let Version {
+            definition, ended, ..
+        } = versions.borrow().clone();
+        ended
+            .run_until_cancelled(subscriptions.follow_replay(&definition))
+            .await;
+        ended.cancelled().await;
     }
 }
 

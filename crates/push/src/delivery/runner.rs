@@ -472,12 +472,15 @@ impl Runner {
 
     fn take_response(
         &mut self,
-        delivery: Delivery,
+        mut delivery: Delivery,
         sent: Sent,
         outcome: &Outcome,
         attempt: &DeliveryAttempt,
         now: Instant,
     ) {
+        for pending in &mut delivery.messages {
+            pending.was_sent = true;
+        }
         let received = Timestamp(attempt.timestamp + attempt.duration_ms as i64);
         let retry_after = match outcome {
             Outcome::Status(_, Some(text)) => backoff::retry_after(text, received),
@@ -583,9 +586,11 @@ impl Runner {
         };
         self.held_bytes -= delivery.size();
         for (index, pending) in messages.iter().enumerate() {
+            // After a release, it would get another request.
+            let is_overdue = pending.is_replayed && self.millis_left(pending) == 0;
             let action = match delay {
                 None => Action::Accept,
-                Some(_) if settings.max_deliveries <= used[index] => Action::Reject {
+                Some(_) if is_overdue || settings.max_deliveries <= used[index] => Action::Reject {
                     reason: attempt.error.clone().unwrap_or_default(),
                 },
                 Some(delay) => Action::Release {

@@ -142,7 +142,9 @@ impl Queue {
         wall: Timestamp,
     ) -> Result<Option<Step>, LockLost> {
         let share = self.share(token.slot).ok_or(LockLost)?;
-        if share.generation != token.generation || share.unseen.contains(token.offset) {
+        if share.generation_at(token.offset) != token.generation
+            || share.unseen.contains(token.offset)
+        {
             return Err(LockLost);
         }
         let Some(entry) = share.entry(token.offset) else {

@@ -318,7 +318,7 @@ impl Queue {
             offset: id.offset,
             attempt,
             token: Token {
-                generation: share.generation,
+                generation: share.generation_at(offset),
                 slot,
                 offset,
                 attempt,

@@ -11,6 +11,7 @@ use crate::queue::delivery::acquire::Choice;
 use crate::queue::delivery::ready::Ready;
 use crate::queue::endings::cancelled::Cancelled;
 use crate::queue::endings::outcomes::{Outcome, Outcomes};
+use crate::queue::endings::replay::Replay;
 use crate::queue::filters::stretches::Filtered;
 use crate::queue::parked::{Notes, Parked, States};
 use crate::queue::{Cause, Key, Moment, Ranges, Step};
@@ -21,7 +22,7 @@ use crate::queue::{Cause, Key, Moment, Ranges, Step};
 /// All below the lowest of the four is done.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SharePartition {
-    /// That of the queue when this partition began, or began anew.
+    /// That of the queue when this partition began, or began anew. Tokens have [`Self::generation_at`].
     #[serde(rename = "g")]
     pub(crate) generation: u64,
     /// What nobody has looked at: all from some offset on, and what concurrent reads have left out.
@@ -74,6 +75,9 @@ pub(crate) struct SharePartition {
     /// From cluster level 6.
     #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
     pub(crate) outcomes: Option<Outcomes>,
+    /// In the order of their offsets, which is also that of their generations. From cluster level 7.
+    #[serde(rename = "y", default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) replays: Vec<Replay>,
     #[serde(skip)]
     pub(crate) live: Live,
 }
@@ -231,6 +235,7 @@ impl SharePartition {
             states: States::default(),
             notes: Notes::default(),
             outcomes: None,
+            replays: Vec::new(),
             live: Live::default(),
         }
     }
@@ -257,6 +262,7 @@ impl SharePartition {
             states,
             notes: self.notes.clone(),
             outcomes: self.outcomes.clone(),
+            replays: self.replays.clone(),
             live: Live::default(),
         }
     }
@@ -295,6 +301,7 @@ impl SharePartition {
         self.parked.remove(end..u64::MAX);
         self.states.remove(end..u64::MAX);
         self.notes.cut(end);
+        self.cut_replays(end);
         if let Some(outcomes) = &mut self.outcomes {
             outcomes.cut(end);
         }

@@ -25,8 +25,8 @@ pub(crate) const WALL_CLOCK_MS: u64 = 10_000;
 /// A group that consumes topics as a work queue.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Queue {
-    /// Raised by each reset.
-    generation: u64,
+    /// Raised by each reset and each replay.
+    pub(crate) generation: u64,
     pub(crate) settings: Settings,
     /// What is consumed, by a number that no other topic of this queue gets.
     pub(crate) topics: BTreeMap<u32, Followed>,

@@ -135,7 +135,7 @@ impl PartitionEditor<'_> {
         let dying = Dying {
             attempt,
             cause: cause.clone(),
-            generation: self.share.generation,
+            generation: self.share.generation_at(offset),
         };
         self.share.dying.insert(offset, dying);
         self.agenda.messages += 1;

@@ -79,3 +79,62 @@ fn a_rewind_keeps_cancellations_and_earlier_messages_and_skips_nothing() {
         assert_eq!(sorted(drain(&mut bed)), Vec::from_iter(0..27), "{modes:?}");
     }
 }
+
+fn replay(bed: &mut Bed, from: u64, end: u64) {
+    bed.queue
+        .replay(&[(position(from), Offset(end))], bed.now, bed.wall);
+    bed.shadow = bed.queue.stored();
+}
+
+fn take_tokens(bed: &mut Bed) -> Vec<Token> {
+    bed.take(30).iter().map(|it| it.token).collect()
+}
+
+#[test]
+fn a_replay_keeps_earlier_tokens_and_reports_its_progress_also_after_a_failover() {
+    use ReplayProgress::{Pending, Sent};
+    let mut bed = Bed::with(settings(), 3);
+    bed.queue.keep_outcomes(7);
+    bed.shadow = bed.queue.stored();
+    let before = take_tokens(&mut bed);
+    replay(&mut bed, 1, 3);
+    bed.fail_over();
+    let after = take_tokens(&mut bed);
+    let results = [before[0], before[1], after[0]].map(|it| bed.say(it, Action::Accept));
+    assert_eq!(results, [Ok(()), Err(LockLost), Ok(())]);
+
+    let report = |bed: &Bed| {
+        let report = bed.queue.replay_report(&[0, 1, 2, 3].map(position));
+        let progress = report.messages.iter().map(|it| it.map(|it| it.progress));
+        (Vec::from_iter(progress), report.finished_generation)
+    };
+    assert_eq!(
+        report(&bed),
+        (vec![None, Some(Sent), Some(Pending), None], None)
+    );
+    bed.say(after[1], Action::Accept).unwrap();
+    assert_eq!(report(&bed).1, Some(after[1].generation()));
+    // Another record may get the offset of a truncated one.
+    bed.queue.cut(vec![position(2)], bed.now);
+    assert_eq!(report(&bed).0, [None, Some(Sent), None, None]);
+}
+
+#[test]
+fn forgetting_old_replays_makes_no_token_smaller() {
+    let mut bed = Bed::with(settings(), 20);
+    let mut tokens = Vec::new();
+    for from in 0..20 {
+        replay(&mut bed, from, 20);
+        let taken = take_tokens(&mut bed);
+        for token in &taken {
+            bed.say(*token, Action::Accept).unwrap();
+        }
+        tokens.push(taken[0]);
+    }
+    let positions = Vec::from_iter((0..20).map(position));
+    let remembered = bed.queue.replay_report(&positions).messages;
+    assert_eq!(remembered.iter().position(Option::is_some), Some(4));
+    for (at, token) in positions.into_iter().zip(tokens) {
+        assert!(Some(token) <= bed.queue.finished_token(at));
+    }
+}

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::{Redrive, unavailable};
-use crate::dead_letters::headers::{FIRST, header, is_cut, is_letter_of, message_of};
+use crate::dead_letters::headers::{FIRST, header, is_cut, is_letter_of, lineage_of, message_of};
 use crate::enforcement::Checked;
 use crate::{DEAD_LETTER_HEADERS, FetchError, GroupError, RecordRefusal};
-use pilgrimage_core::record::{Record, RedrivenCopy, StoredRecord, hash_key};
+use pilgrimage_core::record::{Lineage, Record, RedrivenCopy, StoredRecord, hash_key};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code, Offset, Partition, TopicName};
 use pilgrimage_node::node::{Topic, TopicError};
@@ -17,6 +17,7 @@ pub(super) struct Letter {
     name: String,
     pub(super) source: Arc<Topic>,
     pub(super) origin: Option<(Partition, Offset)>,
+    lineage: Option<Lineage>,
     pub(super) message: Record,
     pub(super) idempotency_key: String,
 }
@@ -98,6 +99,7 @@ impl Redrive<'_> {
             name: format!("{partition}:{}", stored.offset),
             source: self.letters.node.existing_topic(&topic).await?,
             origin: origin(),
+            lineage: lineage_of(&stored.record).map(|(lineage, _)| lineage),
             message: message_of(stored.record.clone()),
             idempotency_key: format!(
                 "redrive/{:032x}",
@@ -183,7 +185,13 @@ impl Redrive<'_> {
             ));
         }
         let replaces = replaces.into_iter().filter(|_| !keeps_original);
-        let copy = RedrivenCopy::mark(&letter.message, topic.id, self.queue, replaces);
+        let mut copy = RedrivenCopy::mark(&letter.message, topic.id, self.queue, replaces);
+        if let Some(lineage) = letter.lineage
+            && self.queue.subscription().is_some()
+            && node.allows(Capability::EventIdentity)
+        {
+            copy = lineage.mark(copy);
+        }
         if !node.allows(Capability::AnyHeaders) && copy.check(u32::MAX).is_err() {
             return Err(
                 letter.stays("its headers need cluster level 4; run `pilgrimage cluster finalize`")

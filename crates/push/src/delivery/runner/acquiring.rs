@@ -10,11 +10,12 @@ use crate::Endpoint;
 use crate::pending::{Delivery, Pending};
 use crate::webhook::pacing::History;
 use crate::webhook::standing::Standing;
+use pilgrimage_core::record::Lineage;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::limits;
 use pilgrimage_engine::queue::Token;
-use pilgrimage_messaging::Message;
 use pilgrimage_messaging::budget::Share;
+use pilgrimage_messaging::{GroupError, Message};
 use pilgrimage_metadata::View;
 
 /// No more is acquired while this many bytes of records wait or are in flight.
@@ -44,10 +45,12 @@ impl Acquired {
     fn select(endpoint: &Endpoint, (messages, read): Taken, view: &View) -> Self {
         let (mut selected, mut excluded) = (Vec::new(), Vec::new());
         for mut message in messages {
+            let topic = view.topic(&message.topic).map(|it| it.id);
+            let lineage = topic.and_then(|it| Lineage::of_copy(it, &message.record.record));
             // The queue is about to drop the messages of a deleted topic.
-            match view.topic(&message.topic).map(|it| it.id) {
+            match topic {
                 Some(topic) if endpoint.selection.admit(&mut message, topic, view) => {
-                    selected.push(Pending::new(message, topic, endpoint.is_batched));
+                    selected.push(Pending::new(message, topic, lineage, endpoint.is_batched));
                 }
                 _ => excluded.push(message.token),
             }
@@ -61,7 +64,24 @@ impl Acquired {
     }
 
     /// `view` must be from after the read, so that a record that was written after a change never meets the old filter.
-    pub(super) async fn of(endpoint: Arc<Endpoint>, taken: Taken, view: Arc<View>) -> Self {
+    pub(super) async fn of(
+        endpoint: Arc<Endpoint>,
+        taken: Taken,
+        view: Arc<View>,
+    ) -> Result<Self, GroupError> {
+        let mut acquired = Self::filtered(endpoint.clone(), taken, view).await;
+        let selected = &mut acquired.selected;
+        let may_be_replayed = selected.iter().any(|it| endpoint.may_be_replayed(it));
+        if may_be_replayed {
+            // If this fails, the locks expire.
+            let redundant = Box::pin(endpoint.apply_replays(selected)).await?;
+            selected.retain(|it| !redundant.contains(&it.message.token));
+            acquired.excluded.extend(redundant);
+        }
+        Ok(acquired)
+    }
+
+    async fn filtered(endpoint: Arc<Endpoint>, taken: Taken, view: Arc<View>) -> Self {
         if !endpoint.definition.is_current(&view.catalog) {
             return Self {
                 unselected: taken.0,
@@ -126,7 +146,7 @@ impl Runner {
         let (endpoint, node) = (self.endpoint.clone(), self.subscriptions.node.clone());
         self.work.push(Box::pin(async move {
             let acquired = match feed.acquire(max).await {
-                Ok(taken) => Ok(Acquired::of(endpoint, taken, node.view()).await),
+                Ok(taken) => Acquired::of(endpoint, taken, node.view()).await,
                 Err(error) => Err(error),
             };
             Event::Acquired(feed, acquired)

@@ -118,7 +118,7 @@ impl Runner {
                 message.lock = Duration::ZERO;
             }
             self.work.push(Box::pin(async move {
-                Event::Acquired(feed, Ok(Acquired::of(endpoint, taken, view).await))
+                Event::Acquired(feed, Acquired::of(endpoint, taken, view).await)
             }));
         }
         true

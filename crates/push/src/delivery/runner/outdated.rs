@@ -24,8 +24,11 @@ const SCAN_MAX_AGE: Duration = Duration::from_millis(50);
 /// For a record that the log no longer has. The queue finds that too, and counts it.
 pub(super) const GONE: Action = Action::Release { delay_ms: Some(0) };
 
-/// Milliseconds until a message is `after_ms` past its due time.
+/// Milliseconds until a message is `after_ms` past its due time. A replayed one gets a request first.
 fn millis_left(pending: &Pending, after_ms: u64, now: Timestamp) -> u64 {
+    if pending.is_replayed && !pending.was_sent {
+        return u64::MAX;
+    }
     (pending.due.0)
         .saturating_add_unsigned(after_ms)
         .saturating_sub(now.0)
