@@ -19,7 +19,7 @@ const placeOf = (/** @type {Attempt} */ { topic = "(deleted)", partition, offset
 function resendDialog(name, attempt) {
   formDialog({
     title: `Send ${placeOf(attempt)} again?`,
-    intro: "The endpoint gets this record once more, with a new webhook-id. The request is not retried.",
+    intro: "The endpoint gets this record once more, with a new webhook-id unless the subscription has stable ids. The request is not retried.",
     content: [],
     action: "Send again",
     async submit() {

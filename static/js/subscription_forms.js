@@ -39,6 +39,12 @@ const FIELDS = [
     ...LIMIT,
   },
   { name: "pause_after", label: "Pause after", unset: "never", hint: "The subscription pauses when its endpoint has been down for this long. Such as 3 d, or “never”.", ...LIMIT, advanced: true },
+  {
+    name: "stable_ids", label: "Stable ids", unset: "Default (no)", options: { true: "Yes", false: "No" }, advanced: true,
+    hint: "A record keeps its webhook-id when it is replayed, resent or redriven, so the endpoint can skip it.",
+    read: (/** @type {string} */ text) => text === "true",
+    write: (/** @type {boolean | undefined} */ isOn) => String(isOn ?? false),
+  },
   { name: "backoff", label: "Retry backoff", unset: "1 s", hint: "Doubles with each failed delivery.", ...DURATION, advanced: true },
   { name: "max_backoff", label: "Maximum backoff", unset: "10 m", hint: "The upper limit of the retry backoff.", ...DURATION, advanced: true },
 ];
@@ -70,6 +76,7 @@ export function settingsList(one) {
     ["Maximum deliveries", count(one.max_deliveries), "max_deliveries"],
     ["Give up after", limitText(one.give_up_after_ms), "give_up_after"],
     ["Pause after", limitText(one.pause_after_ms), "pause_after"],
+    ["Stable ids", one.stable_ids ? "Yes" : "No", "stable_ids"],
     ["Retry backoff", `${exactSpan(one.backoff_ms)}, doubled up to ${exactSpan(one.max_backoff_ms)}`, "backoff, max_backoff"],
     ["Extra headers", one.header_count === 0 ? "None" : `${count(one.header_count)}, never shown`, "headers"],
     ["Dead-letter topic", one.dead_letter, "dead_letter"],
@@ -233,7 +240,7 @@ export function replayDialog(name, done) {
   const since = textInput("since", { required: true, placeholder: "-1h" });
   formDialog({
     title: `Replay ${name}?`,
-    intro: "The endpoint gets all records since this time again, each with a new webhook-id.",
+    intro: "The endpoint gets all records since this time again, each with a new webhook-id unless the subscription has stable ids.",
     content: field("Since", since, "Such as -1h, 2026-01-31, 2026-01-31T09:00:00Z or earliest."),
     action: "Replay",
     async submit() {

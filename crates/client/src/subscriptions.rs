@@ -157,7 +157,7 @@ impl Client {
     /// Sends all records again from a time on, which is RFC 3339, `-1h`, `timestamp:MILLISECONDS` or `earliest`.
     ///
     /// # Errors
-    /// `conflict` if `give_up_after` would make dead letters of them; `group_not_found`; any [`ClientError`].
+    /// `conflict` if they are older than `give_up_after`; `group_not_found`; any [`ClientError`].
     pub async fn replay_subscription(
         &self,
         name: &GroupName,

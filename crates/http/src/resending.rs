@@ -60,7 +60,7 @@ pub(super) async fn list_subscription_attempts(
 
 /// Sends a finished record once more from this node, and waits up to 30 s for the response.
 ///
-/// The request has a new `webhook-id`, and is not retried.
+/// The request is not retried, and without `stable_ids` has a new `webhook-id`. Success settles the record's dead letter.
 #[utoipa::path(post, path = "/v1/subscriptions/{name}/messages/{topic}/{partition}/{offset}/resend", tag = "Subscriptions",
     params(("name" = String, Path, description = "Name of the subscription"), MessagePath),
     responses(
@@ -80,7 +80,7 @@ pub(super) async fn resend_push_message(
     Ok(axum::Json(attempt.await?))
 }
 
-/// Sends all records since a time again, with a new `webhook-id`.
+/// Sends all records since a time again. Without `stable_ids`, each gets a new `webhook-id`.
 ///
 /// They meet the present filter. Cancelled records stay cancelled, and earlier ones that are pending stay pending.
 #[utoipa::path(post, path = "/v1/subscriptions/{name}/replay", tag = "Subscriptions",
@@ -89,7 +89,7 @@ pub(super) async fn resend_push_message(
     responses(
         (status = 200, body = Subscription),
         (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "`give_up_after` would make dead letters of the records", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The records are older than `give_up_after`", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(super) async fn replay_subscription(
     app: AdmittedApp,

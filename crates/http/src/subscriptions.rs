@@ -74,6 +74,7 @@ pub(super) fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscr
         latest_per_key: settings.latest_per_key,
         give_up_after_ms: settings.give_up_after_ms,
         pause_after_ms: settings.pause_after_ms,
+        stable_ids: settings.stable_ids,
         warning: activity.warning,
         timeout_ms: settings.timeout_ms,
         max_deliveries: settings.max_deliveries,

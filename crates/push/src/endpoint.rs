@@ -9,7 +9,7 @@ use hyper::StatusCode;
 use hyper::header::{CONTENT_LENGTH, HeaderValue};
 use uuid::Uuid;
 
-use super::payload::Payload;
+use super::payload::{Ids, Payload};
 use super::selection::Selection;
 use super::store::{Definition, unreadable};
 use super::{SubscriptionError, Subscriptions};
@@ -120,7 +120,7 @@ impl Endpoint {
         Some((outcome, attempt))
     }
 
-    /// Sends these messages with a new id, or a test without any, for a caller who waits.
+    /// Sends these messages, or a test without any, for a caller who waits.
     #[boxed]
     pub(super) async fn send_on_demand(&self, delivery: &mut Delivery) -> DeliveryAttempt {
         let permit = self.permit(self.need(Lane::DoubtfulFirst, Standing::Untried, delivery));
@@ -145,7 +145,7 @@ struct Request<'a> {
     delivery: &'a mut Delivery,
     /// Known once it is rendered.
     id: String,
-    /// Makes the id of a request on demand.
+    /// Makes the id of a test, and without `stable_ids` that of a resend.
     nonce: Option<String>,
     /// The time with which it is signed.
     at: Timestamp,
@@ -168,10 +168,14 @@ impl<'a> Request<'a> {
         let (endpoint, messages) = (self.endpoint, &self.delivery.messages[..]);
         let Definition { name, queue, .. } = &*endpoint.definition;
         let scope = self.nonce.as_deref().unwrap_or(queue.as_str());
+        let ids = match endpoint.definition.settings.stable_ids {
+            true => Ids::PerEvent(queue),
+            false => Ids::PerMessage(scope),
+        };
         let mut payload = match messages {
             [] => Payload::test(name, scope),
-            [one] if !endpoint.is_batched => Payload::single(scope, &one.message),
-            _ => Payload::batch(scope, messages),
+            [one] if !endpoint.is_batched => Payload::single(ids, one),
+            _ => Payload::batch(ids, messages),
         };
         // Two of them would make each other invalid.
         if !endpoint.has_trace {

@@ -258,6 +258,11 @@ impl Subscriptions {
                 "any_header, any_json and pause_after need cluster level 6: run `pilgrimage cluster finalize`",
             ));
         }
+        if settings.stable_ids && !catalog.allows(Capability::EventIdentity) {
+            return Err(conflict(
+                "stable_ids needs cluster level 7: run `pilgrimage cluster finalize`",
+            ));
+        }
         if definition
             .dead_letter_topic()
             .is_some_and(|own| settings.topics.contains(&own))

@@ -40,9 +40,30 @@ fn id_of(text: &str) -> String {
     )
 }
 
-/// The same for every delivery of a record within a scope, on any node. A subscription's scope is its queue.
-fn record_id(scope: &str, message: &Message) -> String {
-    id_of(&format!("{scope}/{}", message.token.without_attempt()))
+/// How records get their ids, which are the same on every node.
+#[derive(Clone, Copy)]
+pub(super) enum Ids<'a> {
+    /// One for all retries of a message within this scope: the subscription's queue, or a request on demand.
+    PerMessage(&'a str),
+    /// One for an event, however this queue sends it again.
+    PerEvent(&'a GroupName),
+}
+
+impl Ids<'_> {
+    fn of(self, pending: &Pending) -> String {
+        let message = &pending.message;
+        id_of(&match self {
+            Self::PerMessage(scope) => format!("{scope}/{}", message.token.without_attempt()),
+            Self::PerEvent(queue) => {
+                // Clients choose timestamps, so a recreated topic may have another event with the same position and time.
+                let Record { key, value, .. } = &message.record.record;
+                let [key, value] = [key, value]
+                    .map(|it| u128::from_be_bytes(hash_key(it.as_deref().unwrap_or_default())));
+                let (topic, event) = (&message.topic, pending.event());
+                format!("{queue}/{topic}/{event}/{key:x}/{value:x}")
+            }
+        })
+    }
 }
 
 /// Whether the record was produced as a CloudEvent.
@@ -110,11 +131,12 @@ impl Payload {
     }
 
     /// One record's value. What is not valid in an HTTP header is percent-encoded or left out.
-    pub(super) fn single(scope: &str, message: &Message) -> Self {
+    pub(super) fn single(ids: Ids<'_>, pending: &Pending) -> Self {
+        let message = &pending.message;
         let (stored, record) = (&message.record, &message.record.record);
         let kind = content_type(&record.headers, record.format);
         let body = record.value.clone().unwrap_or_default();
-        let mut payload = Self::new(record_id(scope, message), kind, message.attempt, body);
+        let mut payload = Self::new(ids.of(pending), kind, message.attempt, body);
         let headers = &mut payload.headers;
         if let Ok(topic) = HeaderValue::from_str(message.topic.as_str()) {
             headers.insert(HEADER_TOPIC, topic);
@@ -134,9 +156,9 @@ impl Payload {
     }
 
     /// Several records as JSON; as a CloudEvents batch if all of them are events.
-    pub(super) fn batch(scope: &str, pending: &[Pending]) -> Self {
+    pub(super) fn batch(ids: Ids<'_>, pending: &[Pending]) -> Self {
         let messages = Vec::from_iter(pending.iter().map(|it| &it.message));
-        let ids: Vec<String> = messages.iter().map(|it| record_id(scope, it)).collect();
+        let ids: Vec<String> = pending.iter().map(|it| ids.of(it)).collect();
         let are_events = messages.iter().all(|it| is_event(&it.record.record));
         let (kind, start, end) = match are_events {
             true => (HeaderValue::from_static(CLOUDEVENT_BATCH), "[", "]"),

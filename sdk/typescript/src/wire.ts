@@ -239,6 +239,7 @@ export type Subscription = {
   recent_attempts?: Array<DeliveryAttempt>;
   redacted?: boolean;
   secret?: Secret | null;
+  stable_ids?: boolean;
   state: SubscriptionState;
   timeout_ms: number;
   topics: Array<string>;
@@ -259,6 +260,7 @@ export type SubscriptionPatch = {
   max_deliveries?: number | null;
   pause_after?: string | null;
   rate_limit?: number | null;
+  stable_ids?: boolean | null;
   start?: string | null;
   timeout?: string | null;
   topics?: Array<string> | null;

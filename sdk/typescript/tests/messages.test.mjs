@@ -67,8 +67,8 @@ describe("single messages and trace context", () => {
   test("a subscription lists its attempts and sends again", async () => {
     const hook = client.subscription("again");
     // The node refuses a POST to this route.
-    const created = await hook.configure({ topics: ["again"], url: `${node.url}/healthz`, backoff: "1h", maxDeliveries: 2, pauseAfter: "1d", filter: { anyHeader: ["type:a", "type:b"] } });
-    assert.deepEqual([created.pauseAfterMs, created.filter], [86_400_000, { anyHeader: ["type:a", "type:b"] }]);
+    const created = await hook.configure({ topics: ["again"], url: `${node.url}/healthz`, backoff: "1h", maxDeliveries: 2, pauseAfter: "1d", stableIds: true, filter: { anyHeader: ["type:a", "type:b"] } });
+    assert.deepEqual([created.pauseAfterMs, created.stableIds, created.filter], [86_400_000, true, { anyHeader: ["type:a", "type:b"] }]);
     const { partition, offset } = await client.publish("again", "a", { headers: { type: "b" } });
     await until("a backoff", async () => (await hook.describe()).counts.delayed === 1);
     await hook.retry();

@@ -43,6 +43,7 @@ subscriptions:
     url: {env: SHIPPING_URL}
     headers: {Authorization: {env: TOKEN}}
     pause_after: 72h
+    stable_ids: true
     filter: {any_json: ["/id:1", "/id:2"]}
 schedules:
   nightly:
@@ -148,6 +149,7 @@ async fn applying_twice_changes_nothing_and_an_export_recreates_the_cluster() {
         "total: 1.10",
         "id: 123456789012345678901",
         "pause_after: 3d",
+        "stable_ids: true",
     ] {
         assert!(exported.contains(exact), "{exported}");
     }

@@ -99,8 +99,11 @@ async fn create_sends_every_option_and_set_changes_only_what_is_named() {
     assert_has(&filtered.json(), &expected);
     expected["filter"] = json!({"any_header": ["a:b", "a:c"], "any_json": ["/n:1"]});
     expected["pause_after_ms"] = json!(60_000);
+    expected["stable_ids"] = json!(true);
     let any = "--filter-any-header a=b --filter-any-header a=c --filter-any-json /n=1";
-    let filtered = run(&format!("set billing {any} --pause-after 1m -o json"));
+    let filtered = run(&format!(
+        "set billing {any} --pause-after 1m --stable-ids -o json"
+    ));
     assert_has(&filtered.json(), &expected);
     (expected["filter"], expected["header_count"]) = (json!({}), json!(0));
     assert_has(

@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use super::{numbered, path};
+use super::{bodies, numbered, path};
 use crate::support::caller::Caller;
 use crate::support::receiver::{Receiver, Request, status, status_with};
 use crate::support::{Node, wait_for, wait_until};
@@ -81,6 +81,40 @@ async fn requests_outlast_changes_and_a_former_endpoint_cannot_pause_the_subscri
         let attempts = Vec::from_iter(requests.iter().map(Request::attempt));
         assert_eq!(attempts, vec![1; if code.is_success() { 1 } else { 4 }]);
     }
+}
+
+#[tokio::test]
+async fn neither_a_replay_nor_a_pause_overtakes_the_unanswered_request_of_a_key() {
+    let (node, receiver) = (Node::start().await, Receiver::start(|_| status(204)));
+    let (caller, slow) = (Caller::anonymous(&node), Stalling::start().await);
+    let record = |key: &str, value: &str| json!({"key": key, "value": value});
+    caller.topic("t", &[]).await;
+    let settings = json!({"url": slow.url, "timeout": "10m", "key_ordered": true});
+    caller.subscribe("t", &receiver, settings).await.success();
+    caller
+        .append("t", [record("a", "created"), record("a", "paid")])
+        .await;
+    slow.has_in_flight(1).await;
+
+    caller.act_on("t", "pause").await.success();
+    caller.subscribe("t", &receiver, json!({})).await.success();
+    caller.append("t", [record("b", "other")]).await;
+    caller.act_on("t", "resume").await.success();
+    receiver.wait("/t", 1).await;
+    let replay = format!("{}/replay", path("t"));
+    caller
+        .post(&replay, json!({"since": "earliest"}))
+        .await
+        .success();
+    receiver.wait("/t", 2).await;
+    caller.subscription_with("t", "/backlog", json!(2)).await;
+
+    slow.status.send_replace(Some(StatusCode::OK));
+    caller.drained("t").await;
+    assert_eq!(
+        bodies(&receiver.at("/t")),
+        ["other", "other", "created", "paid"]
+    );
 }
 
 #[tokio::test]

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde_json::{Value, json};
 
 use super::{bodies, numbered, path};
-use crate::support::Node;
 use crate::support::caller::{Caller, Reply};
 use crate::support::receiver::{Receiver, status, status_with};
+use crate::support::{Node, wait_until};
 
 fn record(value: &str, kind: &str, delay: &str) -> Value {
     json!({"value": value, "headers": {"type": kind, "deliver-after": delay}})
@@ -83,6 +83,87 @@ async fn a_replay_sends_what_came_since_its_time_and_leaves_the_rest_as_it_is() 
 
     let ignored = caller.put(&path("t"), json!({"start": "-1h"})).await;
     assert!(ignored.header("pilgrimage-warning").contains("replay"));
+}
+
+#[tokio::test]
+async fn an_event_keeps_its_id_and_is_replayed_once_and_its_delivery_settles_its_letter() {
+    let is_fixed = Arc::new(AtomicBool::new(false));
+    let fixed = is_fixed.clone();
+    let receiver = Receiver::start(move |_| {
+        status(if fixed.load(Ordering::SeqCst) {
+            204
+        } else {
+            422
+        })
+    });
+    let node = Node::start().await;
+    let caller = Caller::anonymous(&node);
+    let letters = format!("{}/dead-letters", path("t"));
+    let pending = async || {
+        caller.get(&letters).await.json()["records"]
+            .as_array()
+            .unwrap()
+            .len()
+    };
+    caller.topic("t", &[]).await;
+    let settings = json!({"stable_ids": true, "key_ordered": true, "max_deliveries": 1});
+    caller.subscribe("t", &receiver, settings).await.success();
+    let events = ["created", "paid"];
+    caller
+        .append("t", events.map(|it| json!({"key": "k", "value": it})))
+        .await;
+    for dead in [2, 4] {
+        caller
+            .subscription_with("t", "/counts/dead", json!(dead))
+            .await;
+        assert_eq!(caller.act_on("t", "redrive").await.json()["redriven"], 2);
+    }
+    caller
+        .subscription_with("t", "/counts/dead", json!(6))
+        .await;
+
+    // The letters of a replay that fails take the place of the older ones.
+    replay(&caller, "t", "earliest").await.success();
+    caller
+        .subscription_with("t", "/counts/dead", json!(8))
+        .await;
+    caller.drained("t").await;
+    wait_until("two letters", || async { pending().await == 2 }).await;
+
+    is_fixed.store(true, Ordering::SeqCst);
+    caller.act_on("t", "messages/t/0/0/resend").await.success();
+    assert_eq!(pending().await, 1);
+    replay(&caller, "t", "earliest").await.success();
+    assert_eq!(caller.act_on("t", "redrive").await.json()["redriven"], 0);
+    caller.drained("t").await;
+    assert_eq!(pending().await, 0);
+
+    let requests = receiver.at("/t");
+    let mut expected = events.repeat(5);
+    expected.insert(8, "created");
+    assert_eq!(bodies(&requests), expected);
+    let ids = Vec::from_iter(requests.iter().map(|it| it.header("webhook-id")));
+    assert_ne!(ids[0], ids[1]);
+    let first_ids = expected.iter().map(|it| ids[usize::from(*it == "paid")]);
+    assert_eq!(ids, Vec::from_iter(first_ids));
+}
+
+#[tokio::test]
+async fn a_replayed_record_is_not_given_up_before_its_request() {
+    let (node, receiver) = (Node::start().await, Receiver::start(|_| status(204)));
+    let caller = Caller::anonymous(&node);
+    caller.append("t", numbered(0..3)).await;
+    caller.subscribe("t", &receiver, json!({})).await.success();
+    caller.subscription_with("t", "/delivered", json!(3)).await;
+    caller.act_on("t", "pause").await.success();
+    replay(&caller, "t", "earliest").await.success();
+    caller
+        .put(&path("t"), json!({"give_up_after": "1ms"}))
+        .await
+        .success();
+    caller.act_on("t", "resume").await.success();
+    receiver.wait("/t", 6).await;
+    assert_eq!(caller.drained("t").await["counts"]["dead"], 0);
 }
 
 #[tokio::test]

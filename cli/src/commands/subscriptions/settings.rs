@@ -56,6 +56,9 @@ pub(super) struct Settings {
     /// Pause the subscription when its endpoint has been down for this long. Default: never.
     #[arg(long, value_name = "DURATION|never")]
     pause_after: Option<String>,
+    /// Keep a record's webhook-id when it is replayed, resent or redriven. Default: false.
+    #[arg(long, num_args = 0..=1, default_missing_value = "true")]
+    stable_ids: Option<bool>,
     /// Retry backoff after the first failed delivery; doubles with each further one. Default: 1s.
     #[arg(long, value_name = "DURATION")]
     backoff: Option<String>,
@@ -103,6 +106,7 @@ impl Settings {
         patch.max_deliveries = self.max_deliveries;
         patch.give_up_after = self.give_up_after;
         patch.pause_after = self.pause_after;
+        patch.stable_ids = self.stable_ids;
         patch.backoff = self.backoff;
         patch.max_backoff = self.max_backoff;
         if !self.headers.is_empty() {

@@ -121,6 +121,10 @@ pub(super) fn describe(one: &Subscription) -> String {
             "Pause after",
             one.pause_after_ms.map_or_else(|| "never".into(), millis),
         ),
+        (
+            "Stable ids",
+            if one.stable_ids { "yes" } else { "no" }.to_owned(),
+        ),
         ("Extra headers", one.header_count.to_string()),
         ("Dead letters", one.dead_letter.clone()),
         ("Owner", one.owner.as_deref().map_or_else(none, shown)),

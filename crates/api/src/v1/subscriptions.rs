@@ -61,6 +61,9 @@ pub struct SubscriptionPatch {
     /// The subscription pauses when its endpoint has been down for this long. At most 366 days, or `never`, the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause_after: Option<String>,
+    /// Whether a record keeps its `webhook-id` when it is replayed, resent or redriven; by default false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stable_ids: Option<bool>,
     /// How long the endpoint has to respond, at most 15 min; by default 30 s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<String>,
@@ -191,6 +194,9 @@ pub struct Subscription {
     /// How long the endpoint may be down before the subscription pauses; absent = for ever.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause_after_ms: Option<u64>,
+    /// Whether a record keeps its `webhook-id` when it is replayed, resent or redriven.
+    #[serde(default)]
+    pub stable_ids: bool,
     /// How long the endpoint has to respond.
     pub timeout_ms: u32,
     /// Failed deliveries after which a record becomes a dead letter.

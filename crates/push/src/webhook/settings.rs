@@ -62,6 +62,9 @@ pub struct Settings {
     /// From cluster level 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause_after_ms: Option<u64>,
+    /// From cluster level 7.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stable_ids: bool,
 }
 
 impl Default for Settings {
@@ -80,6 +83,7 @@ impl Default for Settings {
             latest_per_key: false,
             give_up_after_ms: None,
             pause_after_ms: None,
+            stable_ids: false,
         }
     }
 }
@@ -118,6 +122,7 @@ impl Settings {
             latest_per_key: patch.latest_per_key.unwrap_or(self.latest_per_key),
             give_up_after_ms: limit("give_up_after", &patch.give_up_after, self.give_up_after_ms)?,
             pause_after_ms: limit("pause_after", &patch.pause_after, self.pause_after_ms)?,
+            stable_ids: patch.stable_ids.unwrap_or(self.stable_ids),
         };
         // The one that was not given yields.
         match (&patch.backoff, &patch.max_backoff) {

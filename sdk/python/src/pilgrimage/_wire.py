@@ -255,6 +255,7 @@ class SubscriptionPatch(TypedDict, total=False):
     max_backoff: Duration
     give_up_after: Duration
     pause_after: Duration
+    stable_ids: bool
 
 
 class Subscription(TypedDict):
@@ -279,6 +280,7 @@ class Subscription(TypedDict):
     max_backoff_ms: int
     give_up_after_ms: NotRequired[int | None]
     pause_after_ms: NotRequired[int | None]
+    stable_ids: NotRequired[bool]
     dead_letter: str
     backlog: NotRequired[int | None]
     counts: NotRequired[QueueCounts | None]

@@ -138,6 +138,8 @@ async fn what_needs_level_6_is_refused_at_level_5_and_changes_nothing() {
         let has_cause = refused.body.contains("level 6");
         assert!(!refused.is_success() && has_cause, "{refused:?}");
     }
+    let refused = api.put(hook, json!({"stable_ids": true})).await;
+    assert!(refused.body.contains("level 7"), "{refused:?}");
     assert_eq!(state().await, before);
 
     assert!(cluster.nodes[2].terminate().success());
