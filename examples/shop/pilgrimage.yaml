@@ -1,6 +1,7 @@
 topics:
   orders: {partitions: 3, retention_ms: 30d}
   reminders: {partitions: 3, retention_ms: 30d}
+  payments: {partitions: 3, cleanup: compact}
 queues:
   mails: {topics: [orders], key_ordered: true}
   reminders: {topics: [reminders], latest_per_key: true}
@@ -8,6 +9,7 @@ subscriptions:
   warehouse:
     topics: [orders]
     start: latest
+    stable_ids: true
     url: {env: WAREHOUSE_URL}
     filter: {json: ['/type:"paid"']}
 users:
@@ -18,6 +20,7 @@ acls:
   - {principal: checkout, effect: allow, operations: [write], resource: topic, name: orders}
   - {principal: worker, effect: allow, operations: [read], resource: topic, name: orders}
   - {principal: worker, effect: allow, operations: [read, write], resource: topic, name: reminders}
+  - {principal: worker, effect: allow, operations: [read, write], resource: topic, name: payments}
   - {principal: worker, effect: allow, operations: [read], resource: group, name: mails}
   - {principal: worker, effect: allow, operations: [read], resource: group, name: reminders}
   - {principal: support, effect: allow, operations: [read], resource: topic, name: orders}

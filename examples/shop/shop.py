@@ -8,6 +8,7 @@ import ssl
 import sys
 from collections.abc import Callable
 from functools import partial
+from hashlib import sha256
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -20,7 +21,8 @@ send_mail = ship = partial(print, flush=True)
 
 
 def place(client: Client, order: str, email: str) -> None:
-    client.publish("orders", {"type": "placed", "email": email}, key=order, idempotency_key=f"placed-{order}")
+    address = sha256(email.encode()).hexdigest()
+    client.publish("orders", {"type": "placed", "email": email}, key=order, idempotency_key=f"placed-{order}-{address}")
 
 
 def pay(client: Client, order: str) -> None:
@@ -30,11 +32,13 @@ def pay(client: Client, order: str) -> None:
 def handle_order(client: Client, message: Message) -> None:
     order, event = message.key, message.value
     if event["type"] == "paid":
+        client.publish("payments", event, key=order)
         client.publish("reminders", TOMBSTONE, key=order)
     elif "@" not in event["email"]:
         raise Reject("no such address")
     else:
-        client.publish("reminders", event["email"], key=order, delay=REMIND_AFTER)
+        if client.lookup("payments", order) is None:
+            client.publish("reminders", event["email"], key=order, delay=REMIND_AFTER)
         send_mail(f"to {event['email']}: thank you for order {order}")
 
 

@@ -4,6 +4,7 @@ from functools import partial
 from pathlib import Path
 from queue import SimpleQueue
 from threading import Event, Thread, Timer
+from time import monotonic
 
 import pytest
 import shop
@@ -66,3 +67,30 @@ def test_a_paid_order_is_shipped_and_an_unpaid_one_gets_a_reminder(client, shipm
     counts = client.queue("reminders").describe()["counts"]
     assert (counts["ready"], counts["delayed"]) == (0, 0)
     assert shipments.get(timeout=TIMEOUT) == 'shipping {"type":"paid","order":"17"}'
+
+
+def test_an_order_that_is_sent_again_is_shipped_once(client, shipments):
+    shop.pay(client, "17")
+    warehouse, deadline = client.subscription("warehouse"), monotonic() + TIMEOUT
+
+    def await_deliveries(count):
+        while warehouse.describe()["delivered"] < count:
+            assert monotonic() < deadline
+
+    await_deliveries(1)
+    warehouse.replay("earliest")
+    await_deliveries(2)
+    assert shipments.qsize() == 1
+
+
+def test_a_paid_order_gets_no_reminder_when_its_address_is_corrected(client, monkeypatch):
+    mails = []
+    monkeypatch.setattr(shop, "send_mail", mails.append)
+    shop.place(client, "18", "bob.example.com")
+    shop.pay(client, "18")
+    shop.place(client, "18", "bob@example.com")
+
+    work(client.queue("mails"), partial(shop.handle_order, client), count=3)
+
+    assert mails == ["to bob@example.com: thank you for order 18"]
+    assert "bob@example.com" not in [it.value for it in client.read("reminders")]
