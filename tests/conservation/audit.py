@@ -11,7 +11,8 @@ from operations.groups import poll
 from operations.letters import discard_letters, finish_move, read_letters, redrive
 from operations.members import GROUP, MEMBERS, leave_group, poll_as_member
 from operations.reads import READERS, look_up, read
-from operations.subscriptions import alter_subscription, replay
+from operations.resending import replay
+from operations.subscriptions import alter_subscription
 from operations.transactions import end_transaction
 from tokens import check_tokens
 from traces import check_traces
@@ -38,9 +39,10 @@ def audit(world: World) -> None:
     check_logs(world)
     check_traces(world)
     if world.level() >= 6:
-        for queue in world.queues.keys() & SUBSCRIPTIONS:
-            replay(world, queue)
+        replayed = [it for it in world.queues.keys() & SUBSCRIPTIONS if replay(world, it, "earliest", is_drained=True) == "earliest"]
         eventually(lambda: finish_work(world))
+        for queue in replayed if world.level() >= 7 else []:
+            world.queues[queue].check_replayed_once()
     for log in world.logs.values():
         require(not log.changed_timestamps, "timestamps changed", log.changed_timestamps)
     if world.level() >= 6:

@@ -35,6 +35,16 @@ OPENING = [
     ("create_sqs_queue", {"queue": "jobs.fifo"}),
     *(("create_subscription", {"queue": it}) for it in SUBSCRIPTIONS),
 ]
+# One subscription of every sequence takes these steps, in this order and with others in between.
+SENDING_AGAIN = [
+    ("respond_with", {"status": 400}),
+    ("redrive", {}),
+    ("replay", {}),
+    ("respond_with", {"status": 204}),
+    ("resend", {}),
+    ("replay", {}),
+    ("redrive", {}),
+]
 
 
 class Step(NamedTuple):
@@ -54,7 +64,7 @@ def generate(seed: int) -> list[Step]:
     """The first step is the set-up. Leaving out operations and values lets the others reach deeper states."""
     draw, (nodes, length) = Random(seed).choice, (1, 200) if seed % 4 else (3, 100)
     setup = {"nodes": nodes, "store": draw([False, True]), "encrypted": draw([False, True]), "tuning": f"seed={seed},interval_ms={INTERVAL_MS}"}
-    possible = [name for name, it in sorted(OPERATIONS.items()) if it.needs.items() <= setup.items()]
+    possible = [name for name, it in sorted(OPERATIONS.items()) if it.weight and it.needs.items() <= setup.items()]
     weighted = [name for name in possible for _ in range(OPERATIONS[name].weight * draw([1] if name in ESSENTIAL else [0, 0, 1, 1, 2]))]
     choices = {
         name: {argument: [it for it in values if draw(range(4))] or values for argument, values in OPERATIONS[name].choices.items()}
@@ -74,4 +84,15 @@ def generate(seed: int) -> list[Step]:
             steps.append(step(name, same))
         else:
             steps.append(step(draw(weighted), {}))
+    insert_sending_again(steps, Random(f"sending again {seed}"))
     return steps
+
+
+def insert_sending_again(steps: list[Step], random: Random) -> None:
+    """It separates no step from one that interferes with it."""
+    queue = random.choice(SUBSCRIPTIONS)
+    gaps = [it for it in range(len(OPENING) + 1, len(steps)) if steps[it - 1].name not in INTERFERENCE]
+    places = sorted(random.choices(gaps, k=len(SENDING_AGAIN)))
+    for place, (name, fixed) in reversed(list(zip(places, SENDING_AGAIN, strict=True))):
+        drawn = {argument: random.choice(values) for argument, values in OPERATIONS[name].choices.items()}
+        steps.insert(place, Step(name, drawn | fixed | {"queue": queue}))

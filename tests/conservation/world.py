@@ -153,4 +153,5 @@ class World:
             self.letters[push.subscription].origins.setdefault(record, set()).add(push.seen.position)
             # A deleted subscription had another URL.
             if push.url.startswith(subscription.settings["url"]):
+                subscription.check_id(record, push.id)
                 subscription.pushed(push.seen, push.is_accepted, push.sent_at, push.received_at)

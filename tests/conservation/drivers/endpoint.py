@@ -17,6 +17,7 @@ class Push(NamedTuple):
     subscription: str
     url: str
     seen: Seen
+    id: str
     is_accepted: bool
     sent_at: int
     received_at: float
@@ -50,14 +51,15 @@ class Handler(BaseHTTPRequestHandler):
         name, url = self.path.split("/")[1], self.server.url + self.path
         length, status = int(self.headers.get("content-length", 0)), self.server.statuses.get(name, 204)
         if len(body := self.rfile.read(length)) == length:
-            for seen in self.records(body.decode()):
-                self.server.pushes.append(Push(name, url, seen, status == 204, int(self.headers["webhook-timestamp"]), time.time()))
+            for seen, webhook_id in self.records(body.decode()):
+                self.server.pushes.append(Push(name, url, seen, webhook_id, status == 204, int(self.headers["webhook-timestamp"]), time.time()))
             self.send_response_only(status)
             self.end_headers()
 
-    def records(self, body: str) -> list[Seen]:
+    def records(self, body: str) -> list[tuple[Seen, str]]:
         if body.startswith("{"):
-            return [from_json(it["topic"], it) for it in json.loads(body)["records"]]
+            return [(from_json(it["topic"], it), it["id"]) for it in json.loads(body)["records"]]
         fields = {name.removeprefix("pilgrimage-"): value for name, value in self.headers.items()}
         position = Position(int(fields["partition"]), int(fields["offset"]))
-        return [Seen(fields["topic"], fields.get("key"), None if "tombstone" in fields else body, {"id": fields.get("header-id", "0")}, position)]
+        seen = Seen(fields["topic"], fields.get("key"), None if "tombstone" in fields else body, {"id": fields.get("header-id", "0")}, position)
+        return [(seen, self.headers["webhook-id"])]

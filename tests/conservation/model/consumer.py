@@ -38,10 +38,7 @@ class Consumer:
         log = self.logs[topic]
         self.forget_positions(topic)
         for record in log:
-            self.handled.discard(record)
-            self.excused.pop(record, None)
-            for rule in record.removable:
-                self.excuse([record], rule)
+            self.owe_again(record)
             if start == "latest":
                 if not any(it.id <= record.id and it.shares_partition(record) for it in log.open):
                     self.excuse([record], Rule.START)
@@ -49,6 +46,12 @@ class Consumer:
                         self.finished[record, record.position] = now
             elif start != "earliest" and (record.timestamp or 0) < start:
                 self.excuse([record], Rule.START)
+
+    def owe_again(self, record: Record) -> None:
+        self.handled.discard(record)
+        self.excused.pop(record, None)
+        for rule in record.removable:
+            self.excuse([record], rule)
 
     def forget_positions(self, topic: str) -> None:
         self.finished = {message: since for message, since in self.finished.items() if message[0].topic != topic}

@@ -8,6 +8,7 @@ from model.log import Log
 from model.queue import Queue
 from model.records import Position, Record, Seen
 from model.rules import Rule, require
+from model.subscription import Subscription
 
 
 @dataclass
@@ -17,6 +18,9 @@ class Letter:
     # A letter without contents names only a position, which several topics of one name may have used. See `Rule.HOLLOW`.
     records: list[Record]
     has_contents: bool
+    written_at: float
+    # A newer letter of its record has followed.
+    is_outdated: bool = False
     is_pending: bool = True
     is_discarded: bool = False
     # It was certainly redriven, or deleted or moved out of its SQS queue.
@@ -44,7 +48,11 @@ class Letters:
         require(not lost, "dead letters disappeared", queue.name, lost)
         for seen in read:
             if (topic, seen.position) not in self.stored:
-                letter = Letter(topic, seen.position, self.identify(seen), "id" in seen.headers, "dead-letter-first" not in seen.headers)
+                letter = Letter(topic, seen.position, self.identify(seen), "id" in seen.headers, seen.timestamp / 1000)
+                letter.is_pending = "dead-letter-first" not in seen.headers
+                if letter.is_pending and isinstance(queue, Subscription):
+                    for older in self.stored.values():
+                        older.is_outdated |= older.records == letter.records
                 self.stored[topic, seen.position] = letter
                 self.due -= set(letter.records)
                 queue.handled.update(letter.records)
@@ -67,6 +75,9 @@ class Letters:
         for letter in letters:
             if letter.is_pending and len(letter.records) == 1:
                 record = letter.records[0]
+                # A later delivery settles a subscription's letter, and a newer letter takes its place.
+                if isinstance(queue, Subscription) and (letter.is_outdated or letter.written_at < queue.accepted_at.get(record, 0)):
+                    continue
                 queue.handled.discard(record)
                 queue.excused.pop(record, None)
                 if not letter.has_contents and (record.removable or self.logs[record.topic].was_untiered):

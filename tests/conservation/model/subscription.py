@@ -6,7 +6,7 @@ from typing import Any
 from model.consumer import Start
 from model.log import Log
 from model.queue import CLOCK_TOLERANCE, Queue
-from model.records import Outcome, Record, Seen
+from model.records import Outcome, Position, Record, Seen
 from model.rules import Rule, require
 
 
@@ -22,6 +22,14 @@ class Subscription(Queue):
         self.excluded: set[Record] = set()
         # Those to which no later filter applies.
         self.judged: set[Record] = set()
+        self.first_filter, self.has_changed_filter = settings.get("filter", {}), False
+        # When the endpoint last accepted each record, and from which positions it got it since the last replay.
+        self.accepted_at: dict[Record, float] = {}
+        self.sent_from: dict[Record, set[Position]] = {}
+        self.first_ids: dict[Record, str] = {}
+        self.by_id: dict[str, Record] = {}
+        # A resend also sends a record that was skipped, replaced, or excluded by an earlier filter.
+        self.resending: Record | None = None
 
     def matches(self, record: Record) -> bool:
         wanted = self.settings.get("filter", {})
@@ -32,22 +40,29 @@ class Subscription(Queue):
 
     def follow(self, topics: Iterable[str], start: Start, now: float) -> None:
         """The filter of the moment judges the history of a topic that is added."""
-        self.judge_again(set(topics) - self.topics)
+        self.judge_again({record for topic in set(topics) - self.topics for record in self.logs[topic]})
         super().follow(topics, start, now)
 
-    def replay(self, now: float) -> None:
-        """It owes every record again that its present filter admits, except for the cancelled ones."""
-        self.judge_again(self.topics)
-        for topic in self.topics:
-            self.start_at(topic, "earliest", now)
+    def replay(self, since: Start) -> None:
+        """It owes every record since then again that its present filter admits, except for the cancelled ones."""
+        self.sent_from.clear()
+        self.finished = {(record, at): it for (record, at), it in self.finished.items() if record in self.cancelled and at == record.position}
+        # A start by time may also include earlier records.
+        self.admitted.update(filter(self.matches, self.records()))
+        replayed = {it for it in self.records() if since == "earliest" or (it.timestamp or 0) >= since}
+        self.judge_again(replayed)
+        # Those whose timestamps are unknown may have met the present filter too.
+        self.excluded.update(it for it in self.records() if not it.timestamp and not self.matches(it))
+        for record in replayed - self.cancelled:
+            self.owe_again(record)
 
-    def judge_again(self, topics: set[str]) -> None:
-        history = {record for topic in topics for record in self.logs[topic]}
-        self.judged -= history
-        self.excluded -= history
+    def judge_again(self, records: set[Record]) -> None:
+        self.judged -= records
+        self.excluded -= records
 
     def apply_rules(self) -> None:
         super().apply_rules()
+        self.has_changed_filter |= self.settings.get("filter", {}) != self.first_filter
         for record in self.records():
             if record not in self.judged:
                 (self.admitted if self.matches(record) else self.excluded).add(record)
@@ -59,10 +74,24 @@ class Subscription(Queue):
 
     def pushed(self, seen: Seen, is_accepted: bool, sent_at: float, received_at: float) -> None:
         record = self.logs[seen.topic].identify(seen)
+        self.sent_from.setdefault(record, set()).add(seen.position)
+        if is_accepted:
+            self.handled.add(record)
+            self.accepted.add(record)
+            self.accepted_at[record] = received_at
+        if record is self.resending:
+            return
         require(self.admits(record), "a record was sent that the filter had excluded", self.name, record)
         self.check_delivery(record, seen.position, sent_at - CLOCK_TOLERANCE)
         is_copy = record.position and record.position != seen.position
         self.check_due(record, max(sent_at - CLOCK_TOLERANCE, self.created_at, min(record.redriven.values()) if is_copy else 0), received_at)
-        if is_accepted:
-            self.handled.add(record)
-            self.accepted.add(record)
+
+    def check_id(self, record: Record, webhook_id: str) -> None:
+        require(self.by_id.setdefault(webhook_id, record) is record, "two records have one webhook-id", self.name, record)
+        if self.settings.get("stable_ids"):
+            require(self.first_ids.setdefault(record, webhook_id) == webhook_id, "a stable webhook-id has changed", self.name, record)
+
+    def check_replayed_once(self) -> None:
+        """Call this after a replay of a drained subscription, in which no request has failed."""
+        twice = [it for it, positions in self.sent_from.items() if it.position in positions and len(positions) > 1 and not it.removable]
+        require(not twice, "a replay sent both a record and its redriven copy", self.name, twice)

@@ -12,6 +12,7 @@ from operations import (  # noqa: F401
     refusals,
     reminders,
     replicas,
+    resending,
     subscriptions,
     topics,
     transactions,

@@ -21,6 +21,7 @@ def operation(weight: int, refusals: Sequence[str] = (), needs: dict[str, object
     """Registers a function of the `World` and of one value from each of `choices`. What it returns goes into the trace.
 
     `refusals` are the error codes with which the step may end, and `needs` is what it requires of the set-up.
+    An operation of weight 0 is never drawn, and runs only where `sequence.py` names it.
     """
 
     def register(function: Callable[..., object]) -> Callable[..., object]:

@@ -38,6 +38,8 @@ def create_subscription(world: World, queue: str, ordering: dict[str, Any], batc
     world.http.find("DELETE", world.path(queue))
     world.cluster.await_metadata()
     settings = ordering | {"url": f"{world.endpoint.url}/{queue}/{next(world.ids)}/", "batch": batch, "max_deliveries": 2, "backoff": "100ms", "max_backoff": "500ms"}
+    if queue != SUBSCRIPTIONS[0] and world.level() >= 7:
+        settings["stable_ids"] = True
     now = time.time()
     model = Subscription(queue, world.logs, create_on_orders(world, queue, settings, start), now)
     world.cluster.await_metadata()
@@ -78,18 +80,3 @@ def respond_with(world: World, queue: str, status: int) -> None:
         except Refused as refusal:
             if refusal.code != "conflict" or world.http.get(world.path(queue))["state"] != "paused":
                 raise
-
-
-def replay(world: World, queue: str) -> None:
-    """The audit calls this, when nothing is pending under an earlier filter. A refusal must name a cause that applies."""
-    model = world.queue(queue)
-    world.update_model()
-    try:
-        world.http.call("POST", f"{world.path(queue)}/replay", {"since": "earliest"})
-    except Refused as refusal:
-        keys_have_moved = model.settings.get("latest_per_key") and any(world.logs[it].has_grown for it in model.topics)
-        if not (keys_have_moved and "their keys have moved" in str(refusal)):
-            raise
-        return
-    model.replay(time.time())
-    world.update_model()
