@@ -44,6 +44,7 @@ mod brokers;
 mod cluster;
 mod compaction;
 mod compression;
+mod dry_run;
 mod encryption;
 mod error;
 mod exports;

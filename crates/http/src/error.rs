@@ -38,6 +38,9 @@ pub(super) struct ProblemMembers {
     /// In a transaction: the topic in whose list `record` counts.
     #[serde(skip_serializing_if = "Option::is_none")]
     topic: Option<String>,
+    /// The refused field of the body. Only a dry run reports it.
+    #[serde(skip)]
+    field: Option<String>,
 }
 
 impl ApiError {
@@ -85,6 +88,16 @@ impl ApiError {
     pub(super) fn with_record(mut self, index: Option<usize>) -> Self {
         self.2.record = index.or(self.2.record);
         self
+    }
+
+    /// Names the refused field of the body, if it is known.
+    pub(super) fn with_field(mut self, field: Option<&str>) -> Self {
+        self.2.field = field.map(str::to_owned);
+        self
+    }
+
+    pub(super) fn field(&self) -> Option<&str> {
+        self.2.field.as_deref()
     }
 
     pub(super) fn with_topic(mut self, topic: &TopicName) -> Self {
@@ -141,6 +154,11 @@ impl ApiError {
         };
         Self::new(code, detail)
     }
+}
+
+/// Attributes an error to a field.
+pub(super) fn in_field<E: Into<ApiError>>(field: &'static str) -> impl FnOnce(E) -> ApiError {
+    move |error| Into::<ApiError>::into(error).with_field(Some(field))
 }
 
 /// An error and its causes in one line.

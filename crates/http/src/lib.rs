@@ -15,6 +15,7 @@ mod codec;
 mod conn;
 mod consume;
 mod docs;
+mod dry_run;
 mod error;
 mod extract;
 mod fetch;

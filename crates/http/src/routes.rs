@@ -19,7 +19,7 @@ use super::fetch::{self, key, raw};
 use super::handler::routes;
 use super::produce::{self, idempotency, publish};
 use super::router::{Access, ApiRouter, On, Router};
-use super::{App, registry, resending, schedules, subscriptions};
+use super::{App, dry_run, registry, resending, schedules, subscriptions};
 use crate::admin::kafka_transactions;
 use pilgrimage_broker::Admission;
 use pilgrimage_core::auth::Operation;
@@ -211,6 +211,7 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
         .on(on(Alter, On::Any), routes!(schedules::pause_schedule))
         .on(on(Alter, On::Any), routes!(schedules::resume_schedule))
         .on(on(Alter, On::Any), routes!(schedules::run_schedule))
+        .on(on(Describe, On::Any), routes!(dry_run::try_change))
         .on_list(on(Describe, On::Node), routes!(cluster::get_cluster))
         .on_list(
             on(Describe, On::Node),

@@ -58,6 +58,18 @@ impl Catalog {
         id.parse().ok().map(TopicId)
     }
 
+    /// A copy with these writes, for a dry run.
+    pub fn with_writes(&self, writes: Vec<CatalogEntry>) -> Arc<Self> {
+        let mut copy = self.clone();
+        for (key, value) in writes {
+            match value {
+                Some(value) => copy.0.insert(key, value),
+                None => copy.0.remove(&key),
+            };
+        }
+        Arc::new(copy)
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.len() == 0
     }

@@ -1,6 +1,8 @@
 //! What callers do with subscriptions. `user` is none on a node without authentication.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
+mod dry_run;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -126,13 +128,12 @@ fn blank(name: &GroupName, now: Timestamp) -> Result<(Definition, Secrets)> {
 }
 
 impl Subscriptions {
-    /// Creates or changes a subscription. The signing secret is returned if it is new.
-    #[boxed]
-    pub async fn put_subscription(
+    /// The present definition and the one that a valid request leads to. It changes nothing.
+    async fn validated(
         &self,
         user: Option<&Authenticated>,
         request: &PutSubscription,
-    ) -> Result<(SubscriptionStatus, Option<Secret>)> {
+    ) -> Result<(Option<Definition>, Definition, FilterChange)> {
         authorize(user, Operation::Describe, &request.name).await?;
         // Validated once before anything is looked up or created for it, and again when it is stored.
         let catalog = self.node.latest_catalog().await;
@@ -154,6 +155,17 @@ impl Subscriptions {
                 .check_topic_change(queue, topics, draft.start.0)
                 .await?;
         }
+        Ok((before, draft, change))
+    }
+
+    /// Creates or changes a subscription. The signing secret is returned if it is new.
+    #[boxed]
+    pub async fn put_subscription(
+        &self,
+        user: Option<&Authenticated>,
+        request: &PutSubscription,
+    ) -> Result<(SubscriptionStatus, Option<Secret>)> {
+        let (before, draft, change) = self.validated(user, request).await?;
         let mut missing = Vec::new();
         if request.patch.topics.is_some() {
             let names = Vec::from_iter(&draft.settings.topics);
@@ -166,7 +178,7 @@ impl Subscriptions {
             missing.extend(planned.map_err(GroupError::from)?.into_keys());
         }
         if draft.settings.latest_per_key {
-            let known = store::find(&catalog, &request.name)?.map(|it| it.settings.topics);
+            let known = before.as_ref().map(|it| it.settings.topics.clone());
             for topic in &draft.settings.topics - &known.unwrap_or_default() {
                 let start = draft.start_at(self.node.now());
                 if !missing.contains(&topic) {

@@ -1,5 +1,7 @@
 //! What callers do with schedules.
 
+mod dry_run;
+
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -55,6 +57,30 @@ impl UserSchedules<'_> {
         settings: &ScheduleSettings,
         record: String,
     ) -> Result<(Schedule, bool)> {
+        let schedules = self.schedules;
+        let (draft, through) = self.validated(name, settings, record).await?;
+        check_record(schedules, &draft, true).await?;
+        schedules.coordinators.groups_topic().await?;
+        let stored = store::write(schedules, name, |catalog| {
+            self.replacing(&draft, catalog, through).map(Some)
+        });
+        let stored = stored
+            .await?
+            .ok_or_else(|| store::unreadable(name.as_str()))?;
+        let is_new = stored.id == draft.id;
+        match is_new {
+            true => Ok((self.restarted(stored).await?, true)),
+            false => Ok((self.describe_one(stored).await?, false)),
+        }
+    }
+
+    /// The schedule that a valid request describes, and the time up to which the replaced one is done. It changes nothing.
+    async fn validated(
+        &self,
+        name: &GroupName,
+        settings: &ScheduleSettings,
+        record: String,
+    ) -> Result<(Definition, Timestamp)> {
         let (schedules, node) = (self.schedules, &self.schedules.node);
         self.authorize(Operation::Read, Resource::Group(name.clone()))
             .await?;
@@ -71,19 +97,7 @@ impl UserSchedules<'_> {
             user.authorize_creation(&schedules.topics, &draft.topic)
                 .await?;
         }
-        check_record(schedules, &draft, true).await?;
-        schedules.coordinators.groups_topic().await?;
-        let stored = store::write(schedules, name, |catalog| {
-            self.replacing(&draft, catalog, through).map(Some)
-        });
-        let stored = stored
-            .await?
-            .ok_or_else(|| store::unreadable(name.as_str()))?;
-        let is_new = stored.id == draft.id;
-        match is_new {
-            true => Ok((self.restarted(stored).await?, true)),
-            false => Ok((self.describe_one(stored).await?, false)),
-        }
+        Ok((draft, through))
     }
 
     /// A new schedule with these settings.

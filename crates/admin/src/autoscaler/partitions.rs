@@ -5,7 +5,7 @@ use crate::ClusterError;
 use pilgrimage_core::scaling::Growable;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Code, TopicId, TopicName, limits};
-use pilgrimage_metadata::Catalog;
+use pilgrimage_metadata::{Catalog, View};
 
 fn key(topic: TopicId) -> String {
     Catalog::topic_key(topic, "max_partitions")
@@ -15,7 +15,41 @@ fn maximum(catalog: &Catalog, topic: TopicId) -> Option<u32> {
     catalog.get(&key(topic))?.parse().ok()
 }
 
+fn refuse(why: String) -> Result<(), ClusterError> {
+    Err(ClusterError::Refused(why, Code::InvalidRequest))
+}
+
+fn refuse_internal(topic: &TopicName) -> Result<(), ClusterError> {
+    match topic.is_internal() {
+        true => refuse(format!("topic {topic} is internal and cannot grow")),
+        false => Ok(()),
+    }
+}
+
 impl Autoscaling {
+    /// Checks that a topic of `view` can have this maximum.
+    pub fn check_max_partitions(
+        &self,
+        view: &View,
+        topic: &TopicName,
+        max_partitions: Option<u32>,
+    ) -> Result<(), ClusterError> {
+        refuse_internal(topic)?;
+        let Some((entry, max)) = view.topic(topic).zip(max_partitions) else {
+            return Ok(());
+        };
+        if view.cleanup_of(entry.id).compacts() {
+            return refuse(format!("topic {topic} is compacted and cannot grow"));
+        }
+        let (least, most) = (entry.settings.partitions, limits::PARTITIONS_PER_TOPIC);
+        if !(least..=most).contains(&max) {
+            return refuse(format!(
+                "max_partitions must be between {least} (the partitions of {topic}) and {most}, not {max}"
+            ));
+        }
+        Ok(())
+    }
+
     /// The number of partitions up to which the autoscaler may grow a topic; none if it may not.
     pub async fn max_partitions(&self, topic: &TopicName) -> Result<Option<u32>, ClusterError> {
         let id = self.admin.topic_to_change(topic).await?.entry.id;
@@ -29,21 +63,9 @@ impl Autoscaling {
         topic: &TopicName,
         max_partitions: Option<u32>,
     ) -> Result<(), ClusterError> {
-        let invalid = |text| Err(ClusterError::Refused(text, Code::InvalidRequest));
-        if topic.is_internal() {
-            return invalid(format!("topic {topic} is internal and cannot grow"));
-        }
-        let found = self.admin.topic_to_change(topic).await?;
-        if found.cleanup.compacts() && max_partitions.is_some() {
-            return invalid(format!("topic {topic} is compacted and cannot grow"));
-        }
-        let entry = found.entry.clone();
-        let (least, most) = (entry.settings.partitions, limits::PARTITIONS_PER_TOPIC);
-        if let Some(max) = max_partitions.filter(|max| !(least..=most).contains(max)) {
-            return invalid(format!(
-                "max_partitions must be between {least} (the partitions of {topic}) and {most}, not {max}"
-            ));
-        }
+        refuse_internal(topic)?;
+        let entry = self.admin.topic_to_change(topic).await?.entry.clone();
+        self.check_max_partitions(&self.node.view(), topic, max_partitions)?;
         let key = key(entry.id);
         let decide = |catalog: std::sync::Arc<Catalog>| {
             let write = (key.clone(), max_partitions.map(|n| n.to_string().into()));

@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 use super::NewRecord;
 use crate::fields::{Fields, macro_rules_derive};
-use pilgrimage_core::types::Code;
+use pilgrimage_core::types::{Code, cron, time_zone};
 
 /// Header of a schedule's record: the schedule's name.
 pub const SCHEDULE_NAME: &str = "schedule-name";
@@ -52,6 +52,22 @@ impl ScheduleSettings {
             every: None,
             missed: None,
             encode: None,
+        }
+    }
+
+    /// Spells `cron` and `timezone` as a node stores them. What a node would refuse is left for it to refuse.
+    #[doc(hidden)]
+    pub fn normalize_timing(&mut self) {
+        let given = self.cron.clone();
+        if let Some(Ok((expression, named))) = given.as_deref().map(cron::translate) {
+            let zones = named.zip(self.timezone.as_deref());
+            if zones.is_none_or(|(named, stated)| named.eq_ignore_ascii_case(stated)) {
+                self.cron = Some(expression);
+                self.timezone = self.timezone.take().or(named.map(str::to_owned));
+            }
+        }
+        if let Some((name, _)) = self.timezone.as_deref().and_then(time_zone) {
+            self.timezone = Some(name.to_owned());
         }
     }
 }

@@ -55,7 +55,7 @@ impl Patch for AclRule {
 }
 
 /// The broker, if it knows who changes its users. What an anonymous caller added would be trusted later.
-fn secured(app: &AdmittedApp) -> Result<&Access, ApiError> {
+pub(crate) fn secured(app: &AdmittedApp) -> Result<&Access, ApiError> {
     app.access
         .requires_auth()
         .then_some(&*app.access)

@@ -236,7 +236,7 @@ pub(crate) fn schedule(body: &[u8]) -> Result<(ScheduleSettings, String), ApiErr
     ))
 }
 
-fn patch<T: Patch>(body: &[u8]) -> Result<T, ApiError> {
+pub(crate) fn patch<T: Patch>(body: &[u8]) -> Result<T, ApiError> {
     let strict_error = match parse(body) {
         Ok(patch) => return Ok(patch),
         Err(error) => error,

@@ -22,7 +22,7 @@ use crate::auth::caller::Caller;
 use crate::codec::decoded::{DecodeParams, decoded_list};
 use crate::codec::{query, settings};
 use crate::conn::response_budget::Desk;
-use crate::error::ApiError;
+use crate::error::{ApiError, in_field};
 use crate::extract::{
     DeleteParams, Group, Json, OptionalJson, Params, duration, json_body, wait, within,
 };
@@ -50,7 +50,8 @@ pub(crate) const REDRIVEN: usize = 1_000;
 pub(crate) const ROOM: usize = 1024 * 1024;
 
 pub(super) fn millis(name: &str, text: &str) -> Result<u32, ApiError> {
-    Ok(duration(name, text, LOCK_MAX)?.as_millis() as u32)
+    let span = duration(name, text, LOCK_MAX).map_err(|it| it.with_field(Some(name)))?;
+    Ok(span.as_millis() as u32)
 }
 
 /// What a queue of that name does unless it is told otherwise.
@@ -66,7 +67,7 @@ fn names(topics: &[String]) -> Result<BTreeSet<TopicName>, ApiError> {
 
 fn patched(mut settings: Settings, patch: &QueuePatch) -> Result<Settings, ApiError> {
     if let Some(topics) = &patch.topics {
-        settings.topics = names(topics)?;
+        settings.topics = names(topics).map_err(in_field("topics"))?;
     }
     if let Some(lock) = &patch.lock {
         settings.lock_ms = millis("lock", lock)?;
@@ -80,7 +81,7 @@ fn patched(mut settings: Settings, patch: &QueuePatch) -> Result<Settings, ApiEr
     if let Some(topic) = &patch.dead_letter {
         settings.dead_letter = match topic.as_str() {
             "" => None,
-            name => Some(TopicName::try_from(name)?),
+            name => Some(TopicName::try_from(name).map_err(in_field("dead_letter"))?),
         };
     }
     settings.max_deliveries = patch.max_deliveries.unwrap_or(settings.max_deliveries);
@@ -129,14 +130,14 @@ pub(crate) async fn put_queue(
 /// How often a patch is applied to settings that another request then changes first.
 const PUT_ATTEMPTS: usize = 16;
 
-/// Applies a patch to the present settings, and returns whether the queue is new. None if they changed meanwhile.
-async fn try_put(
+/// The present settings and those that a patch leads to, if the caller may make that change.
+pub(crate) async fn authorized_settings(
     app: &AdmittedApp,
     queue: &GroupName,
     caller: &Caller,
     patch: &QueuePatch,
     latest_per_key: Option<bool>,
-) -> Result<Option<bool>, ApiError> {
+) -> Result<(Option<Settings>, Settings, ReminderTopics), ApiError> {
     let (stored, was_latest) = match app.queues.queue_settings(queue).await {
         Ok(settings) => {
             caller
@@ -165,6 +166,19 @@ async fn try_put(
     }
     let topics = settings.topics.clone();
     let reminders = ReminderTopics::authorize(caller, known, topics, latest_per_key).await?;
+    Ok((stored, settings, reminders))
+}
+
+/// Applies a patch to the present settings, and returns whether the queue is new. None if they changed meanwhile.
+async fn try_put(
+    app: &AdmittedApp,
+    queue: &GroupName,
+    caller: &Caller,
+    patch: &QueuePatch,
+    latest_per_key: Option<bool>,
+) -> Result<Option<bool>, ApiError> {
+    let (stored, settings, reminders) =
+        authorized_settings(app, queue, caller, patch, latest_per_key).await?;
     let start = start(patch.start.as_deref(), app)?;
     let put = app
         .queues

@@ -139,9 +139,8 @@ impl Access {
             .await
     }
 
-    /// Adds an ACL.
-    #[boxed]
-    pub async fn create_acl(&self, rule: AclRule) -> Result<(bool, Acl), AuthError> {
+    /// The rule as it is stored, if it is valid and all nodes would enforce it.
+    pub(super) async fn storable_acl(&self, rule: AclRule) -> Result<AclRule, AuthError> {
         let rule = rule.normalized()?;
         let principal = &rule.principal;
         if self.node.latest_catalog().await.level() < rule.cluster_level() {
@@ -150,6 +149,14 @@ impl Access {
             );
             return Err(AuthError::Failed(Code::Conflict, detail));
         }
+        Ok(rule)
+    }
+
+    /// Adds an ACL.
+    #[boxed]
+    pub async fn create_acl(&self, rule: AclRule) -> Result<(bool, Acl), AuthError> {
+        let rule = self.storable_acl(rule).await?;
+        let principal = &rule.principal;
         let edit = self.edit_directory(|directory| {
             let (write, id) = directory.add_acl(&rule)?;
             let is_new = write.is_some();

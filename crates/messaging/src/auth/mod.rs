@@ -7,6 +7,7 @@ mod authenticate;
 mod authenticated;
 mod browser_tokens;
 mod consuming;
+mod dry_run;
 pub mod gate;
 mod kafka_quotas;
 mod limiter;

@@ -133,6 +133,29 @@ impl Passwords {
         }
     }
 
+    /// Whether `password` has this hash, for an admin. Wrong guesses are limited for each account, but not in sum,
+    /// because one command may change many passwords.
+    pub(super) async fn compare(
+        &self,
+        attempt: &Attempt,
+        password: &Secret,
+        hash: Secret,
+    ) -> Result<bool, AuthError> {
+        let hasher = self.hasher().await?;
+        self.admit(attempt)?;
+        let password = password.clone();
+        let verify = move || {
+            let (argon2, password) = (Argon2::default(), password.expose().as_bytes());
+            PasswordHash::new(hash.expose())
+                .is_ok_and(|it| argon2.verify_password(password, &it).is_ok())
+        };
+        let is_right = blocking(hasher, verify).await?;
+        if !is_right {
+            self.count_guess(attempt);
+        }
+        Ok(is_right)
+    }
+
     /// Whether `password` has this hash. Without a hash it takes as long, and fails.
     pub(super) async fn verify(
         &self,

@@ -185,6 +185,15 @@ pub enum GroupError {
 }
 
 impl GroupError {
+    /// The setting of a queue that was refused, if that is the cause.
+    pub fn setting(&self) -> Option<&str> {
+        match self {
+            Self::Denied(Denial::Queue(queue::Refusal::Settings(it))) => Some(&*it.setting),
+            Self::Denied(Denial::LatestPerKey(_)) => Some("latest_per_key"),
+            _ => None,
+        }
+    }
+
     /// The code on the wire.
     pub fn code(&self) -> Code {
         match self {

@@ -12,7 +12,7 @@ use crate::schemas::{REVISION, Stored, TOPIC_SCHEMA};
 use crate::topics::reminders::{mark_writes, misplaced_at};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code, Timestamp, TopicId, TopicName};
-use pilgrimage_metadata::{Catalog, CatalogEntry};
+use pilgrimage_metadata::{Catalog, CatalogEntry, View};
 use pilgrimage_node::node::{CatalogError, TopicError};
 use pilgrimage_schema::Registry;
 use pilgrimage_schema::{SubjectName, TopicSchema};
@@ -151,6 +151,19 @@ impl Enforcement {
     /// Stops checking the records of a topic.
     pub async fn delete_topic_schema(&self, topic: &TopicName) -> Result<(), TopicSchemaError> {
         self.bind(topic, None, None).await
+    }
+
+    /// Binds or unbinds a topic in the draft of a dry run.
+    pub fn try_bind(
+        &self,
+        draft: &mut View,
+        topic: TopicId,
+        schema: Option<&TopicSchema>,
+    ) -> Result<(), TopicSchemaError> {
+        let value = schema.map(|it| entry(&draft.catalog, it)).transpose()?;
+        let write = (Catalog::topic_key(topic, TOPIC_SCHEMA), value);
+        draft.catalog = draft.catalog.with_writes(vec![write]);
+        Ok(())
     }
 
     async fn bind(

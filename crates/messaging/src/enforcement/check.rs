@@ -10,7 +10,7 @@ use super::key_forms::{Key, Keys, TopicKeys, has_one_form};
 use super::keys::{BatchPartition, key_refusal, missing_key};
 use super::lookup::{Resolver, Schemas};
 use super::{Enforcement, Part, headers_of};
-use crate::schemas::Stored;
+use crate::schemas::{SchemaCache, Stored};
 use crate::{ProduceError, RecordRefusal};
 use pilgrimage_api::v1::Addressed;
 use pilgrimage_core::record::{
@@ -18,7 +18,7 @@ use pilgrimage_core::record::{
 };
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Partition, TopicName, TopicPartition, limits};
-use pilgrimage_metadata::TopicEntry;
+use pilgrimage_metadata::{Catalog, TopicEntry};
 use pilgrimage_node::node::{Topic, TopicError};
 use pilgrimage_schema::Registry;
 use pilgrimage_schema::wire::{self, Framed, SchemaKey};
@@ -337,6 +337,27 @@ impl Enforcement {
                 ..Checked::exempt(records)
             }),
         }
+    }
+
+    /// Checks records against a topic and a catalog that exist only in a dry run.
+    #[boxed]
+    pub(crate) async fn check_in_draft(
+        &self,
+        catalog: Arc<Catalog>,
+        topic: &Topic,
+        records: Vec<Addressed>,
+        encode: bool,
+    ) -> Result<(), ProduceError> {
+        if let Some(refusal) = missing_key(topic, &records) {
+            return Err(refusal);
+        }
+        let entry = topic.entry.clone();
+        let pass = move |schemas: &mut Schemas| check_parts(schemas, &entry, &records, encode);
+        // A draft's schemas must stay out of the node's cache.
+        let cache = Arc::new(SchemaCache::new(self.node.memory()));
+        let passed = self.run_pass(catalog, &cache, false, pass).await;
+        let (_, [keys, values], _) = passed.ok_or(TopicError::Closing)?;
+        keys.and(values).map(drop)
     }
 
     #[boxed]

@@ -163,7 +163,8 @@ impl Enforcement {
         P: Fn(&mut Schemas) -> T + Send + 'static,
     {
         let catalog = self.node.store().catalog();
-        let first = self.run_pass(catalog, is_small, pass).await;
+        let cache = self.schemas.schema_cache();
+        let first = self.run_pass(catalog, cache, is_small, pass).await;
         let (pass, result, schemas) = first.ok_or(TopicError::Closing)?;
         if !schemas.may_be_stale {
             return Ok(result);
@@ -175,13 +176,14 @@ impl Enforcement {
             return Ok(result);
         }
         drop(result);
-        let second = self.run_pass(latest, is_small, pass).await;
+        let second = self.run_pass(latest, cache, is_small, pass).await;
         Ok(second.ok_or(TopicError::Closing)?.1)
     }
 
-    async fn run_pass<T, P>(
+    pub(super) async fn run_pass<T, P>(
         &self,
         catalog: Arc<Catalog>,
+        cache: &Arc<SchemaCache>,
         is_small: bool,
         pass: P,
     ) -> Option<(P, T, Schemas)>
@@ -191,7 +193,7 @@ impl Enforcement {
     {
         let mut schemas = Schemas {
             catalog,
-            cache: self.schemas.schema_cache().clone(),
+            cache: cache.clone(),
             turn: None,
             missed_cache: false,
             may_be_stale: false,

@@ -7,6 +7,7 @@ pub(super) mod background_scans;
 pub(super) mod backlog;
 pub(super) mod detached;
 mod disconnects;
+mod dry_run;
 mod due_summaries;
 pub(super) mod exits;
 pub mod feed;

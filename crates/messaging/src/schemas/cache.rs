@@ -29,7 +29,7 @@ impl Weighter<String, Entry> for EstimatedBytes {
 pub(crate) struct SchemaCache(Cache<String, Entry, EstimatedBytes>);
 
 impl SchemaCache {
-    pub(super) fn new(memory: MemoryPlan) -> Self {
+    pub(crate) fn new(memory: MemoryPlan) -> Self {
         let capacity = memory.cache(CAPACITY as usize) as u64;
         let weighter = EstimatedBytes(capacity);
         // One shard, because each takes only entries that fit its share of the capacity.

@@ -6,6 +6,7 @@ use crate::ProduceError;
 use pilgrimage_api::v1::Addressed;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Acks, Offset, Partition, TopicName, TopicPartition};
+use pilgrimage_metadata::View;
 use pilgrimage_node::node::{Topic, TopicError};
 use pilgrimage_node::partition::AppendError;
 
@@ -55,6 +56,25 @@ pub(super) fn check_expects_empty(
 }
 
 impl Writer {
+    /// Checks that a topic would take these records, as it is in the draft of a dry run.
+    #[boxed]
+    pub async fn try_write(
+        &self,
+        draft: &View,
+        name: &TopicName,
+        records: Vec<Addressed>,
+        encode: bool,
+    ) -> Result<(), ProduceError> {
+        let topic =
+            Topic::planned(draft, name).ok_or_else(|| TopicError::NotFound(name.clone()))?;
+        let (catalog, now) = (draft.catalog.clone(), self.node.now());
+        self.enforcement
+            .check_in_draft(catalog, &topic, records.clone(), encode)
+            .await?;
+        let marking = Once::No.marking(&records, now, Spread::of(&topic));
+        batching::batches(&topic, &records, now, &marking).map(drop)
+    }
+
     /// Checks a write to a missing topic, so that a refused one does not create it.
     #[boxed]
     pub(super) async fn check_first_write(

@@ -1,0 +1,110 @@
+//! Trying a change without making it.
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use utoipa::ToSchema;
+
+use crate::fields::{Fields, macro_rules_derive};
+use pilgrimage_core::types::Code;
+
+/// The body of `POST /v1/dry-run`.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct DryRun {
+    /// The step to try.
+    pub step: DryRunStep,
+    /// Up to 1,000 changes of schemas, topics and users that would be made first, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub after: Vec<DryRunStep>,
+}
+
+impl DryRun {
+    /// Tries one step on the cluster as it is.
+    pub fn new(step: DryRunStep) -> Self {
+        let after = Vec::new();
+        Self { step, after }
+    }
+}
+
+/// What a dry run tries. `put` creates or changes, and `compare` checks the values that no description shows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum DryRunAction {
+    /// Creates the object, or changes it.
+    Put,
+    /// Deletes the object.
+    Delete,
+    /// Compares the values that no description shows.
+    Compare,
+}
+
+/// An action on one object.
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct DryRunStep {
+    /// What to try.
+    pub action: DryRunAction,
+    /// One of `schema`, `topic`, `user`, `acl`, `queue`, `subscription` and `schedule`.
+    pub kind: String,
+    /// The object's name. An ACL is deleted by its id, and a new one may have any name.
+    pub name: String,
+    /// The body that the object's own route takes. A topic may also have `schema` and `autoscaling`. A schema has
+    /// the subject's `config`, the numbers of its `delete_versions`, and the `versions` to register.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<serde_json::Value>)]
+    pub settings: Option<Box<RawValue>>,
+}
+
+impl DryRunStep {
+    /// A step without settings.
+    pub fn new(action: DryRunAction, kind: impl Into<String>, name: impl Into<String>) -> Self {
+        Self {
+            action,
+            kind: kind.into(),
+            name: name.into(),
+            settings: None,
+        }
+    }
+}
+
+// The settings may hold secrets.
+impl std::fmt::Debug for DryRunStep {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:?} {} {}", self.action, self.kind, self.name)
+    }
+}
+
+/// What a dry run has found.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct DryRunResult {
+    /// Present if the cluster would refuse the step.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<DryRunRefusal>,
+    /// For `put`: the missing topics that would be created with default settings.
+    pub creates_topics: Vec<String>,
+    /// For `compare`: those of `url`, `headers`, `password` and `tiered` that were given and are not as stored.
+    pub differs: Vec<String>,
+    /// For `compare`: what the object has that its settings cannot state, such as SQS attributes.
+    pub omitted: Vec<String>,
+    /// For `compare`: why the subscription's owner can no longer run it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stopped: Option<String>,
+}
+
+/// Why the cluster would refuse a step.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
+#[non_exhaustive]
+pub struct DryRunRefusal {
+    /// The kind of error.
+    pub code: Code,
+    /// The cause.
+    pub detail: String,
+    /// The field of `settings` that is refused, if the cause is a single one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub field: Option<String>,
+}

@@ -1,0 +1,88 @@
+//! Dry runs for the subjects of the schema registry.
+
+use serde::Deserialize;
+
+use super::{Trial, Tried};
+use crate::error::ApiError;
+use crate::extract::parse;
+use pilgrimage_api::v1::{RegistryConfig, RegistryError, SchemaDefinition};
+use pilgrimage_core::auth::Operation;
+use pilgrimage_core::types::Code;
+use pilgrimage_schema::registry::Requested;
+use pilgrimage_schema::{SubjectName, limits};
+
+/// The changes of a subject, in the order in which they are tried.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct SubjectChange {
+    config: RegistryConfig,
+    delete_versions: Vec<u32>,
+    versions: Vec<SchemaDefinition>,
+}
+
+fn refusal(error: RegistryError) -> ApiError {
+    match error.status() {
+        500.. => ApiError::new(Code::NotReady, error.message),
+        409 => ApiError::invalid(format!("a new version is not compatible: {error}")),
+        _ => ApiError::invalid(error.message),
+    }
+}
+
+fn of_versions(error: RegistryError) -> ApiError {
+    refusal(error).with_field(Some("versions"))
+}
+
+impl Trial {
+    pub(super) async fn require_on_subject(&self, operation: Operation, subject: &str) -> Tried {
+        if let Some(user) = self.caller.user() {
+            user.authorize_subject(operation, subject).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn put_subject(&mut self, name: &str, body: &[u8]) -> Tried {
+        let subject = SubjectName::parse(name).map_err(refusal)?;
+        let change: SubjectChange = parse(body)?;
+        let schemas = self.app.schemas.clone();
+        if change.config != RegistryConfig::default() {
+            self.require_on_subject(Operation::Alter, name).await?;
+            let tried = schemas.try_config(&mut self.draft, subject.clone(), change.config);
+            tried.await.map_err(refusal)?;
+        }
+        for number in change.delete_versions {
+            self.require_on_subject(Operation::Delete, name).await?;
+            let tried = schemas.try_delete(&mut self.draft, subject.clone(), Some(number));
+            tried.await.map_err(of_versions)?;
+        }
+        for definition in change.versions {
+            self.require_on_subject(Operation::Write, name).await?;
+            // The registry refuses more than these, and invalid names.
+            for reference in definition.references.iter().take(limits::IMPORTS) {
+                if let Ok(target) = SubjectName::parse_in(subject.context(), &reference.subject) {
+                    self.require_on_subject(Operation::Read, target.as_str())
+                        .await?;
+                }
+            }
+            let request = Requested {
+                subject: subject.clone(),
+                definition,
+                normalize: false,
+                id: None,
+                version: None,
+                guid: None,
+            };
+            schemas
+                .try_register(&mut self.draft, request)
+                .await
+                .map_err(of_versions)?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn delete_subject(&mut self, name: &str) -> Tried {
+        let subject = SubjectName::parse(name).map_err(refusal)?;
+        self.require_on_subject(Operation::Delete, name).await?;
+        let tried = self.app.schemas.try_delete(&mut self.draft, subject, None);
+        tried.await.map_err(refusal)
+    }
+}

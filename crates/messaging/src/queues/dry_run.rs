@@ -1,0 +1,51 @@
+//! Checks a queue's settings without storing them.
+
+use super::{Queues, refuse};
+use crate::{From, GroupError};
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{Capability, Code, GroupName};
+use pilgrimage_engine::queue::{Refusal, Settings};
+
+impl Queues {
+    /// Refuses what [`put_queue`](Self::put_queue) would refuse now, apart from missing topics.
+    #[boxed]
+    pub async fn check_put(
+        &self,
+        queue: &GroupName,
+        settings: &Settings,
+        start: From,
+        latest_per_key: Option<bool>,
+    ) -> Result<(), GroupError> {
+        let valid = settings.check().and_then(|()| Settings::check_name(queue));
+        valid.map_err(|error| GroupError::Denied(Refusal::Settings(error).into()))?;
+        if latest_per_key == Some(true) && !self.node.allows_by_now(Capability::LatestPerKey).await
+        {
+            let why = "needs cluster level 4: run `pilgrimage cluster finalize`";
+            return Err(GroupError::Denied(refuse("latest_per_key", why)));
+        }
+        self.check_topic_change(queue, &settings.topics, start)
+            .await?;
+        self.check_reminder_settings(queue, settings, start, latest_per_key)
+            .await?;
+        let (before, standings) = match self.coordinated_state(queue).await {
+            Err(error) if error.code() == Code::GroupNotFound => return Ok(()),
+            state => state?,
+        };
+        let was_latest = self.queue_details(queue).await?.0;
+        let is_busy = standings.iter().any(|it| it.counts.known() != 0);
+        for (mode, was_on, is_on) in [
+            ("key_ordered", before.key_ordered, settings.key_ordered),
+            (
+                "latest_per_key",
+                was_latest,
+                latest_per_key.unwrap_or(was_latest),
+            ),
+        ] {
+            if was_on != is_on && (was_on || is_busy) {
+                let why = "cannot be turned off, and can be turned on only while no message is unfinished";
+                return Err(GroupError::Denied(refuse(mode, why)));
+            }
+        }
+        Ok(())
+    }
+}

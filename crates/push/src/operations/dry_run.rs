@@ -1,0 +1,144 @@
+//! Checks changes of subscriptions without storing them, and compares secrets without returning them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ring::digest::{SHA256, digest};
+use serde_json::{Value, json};
+
+use super::{PutSubscription, Result, check_managing, patch_secrets};
+use crate::filter_changes::FilterChange;
+use crate::webhook::secrets::Secrets;
+use crate::webhook::sender::parse_url;
+use crate::{Settings, SubscriptionError, Subscriptions, store};
+use pilgrimage_api::v1::{DryRunResult, SubscriptionPatch};
+use pilgrimage_core::auth::Operation;
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{GroupName, Secret};
+use pilgrimage_messaging::auth::Authenticated;
+
+/// Compares digests, so that the time taken says nothing about a common prefix.
+fn is_same(given: &str, stored: &str) -> bool {
+    digest(&SHA256, given.as_bytes()).as_ref() == digest(&SHA256, stored.as_bytes()).as_ref()
+}
+
+/// A text that is equal for headers that are sent alike.
+fn as_sent(headers: &BTreeMap<String, Secret>) -> String {
+    let all = headers.iter();
+    let all = all.map(|(name, value)| (name.trim().to_ascii_lowercase(), value.expose().trim()));
+    format!("{:?}", BTreeSet::from_iter(all))
+}
+
+impl Subscriptions {
+    /// Refuses what `put_subscription` would refuse now, apart from missing topics. Returns the present settings.
+    #[boxed]
+    pub async fn check_put(
+        &self,
+        user: Option<&Authenticated>,
+        request: &PutSubscription,
+    ) -> Result<Option<Settings>> {
+        let (before, draft, _) = self.validated(user, request).await?;
+        let before = before.map(|it| it.settings);
+        for topic in &draft.settings.topics {
+            let is_known = before.as_ref().is_some_and(|it| it.topics.contains(topic));
+            if draft.settings.latest_per_key && !is_known && self.node.find_topic(topic).is_some() {
+                let start = draft.start_at(self.node.now());
+                self.queues
+                    .reminder_topics
+                    .check_start(topic, start)
+                    .await?;
+            }
+        }
+        Ok(before)
+    }
+
+    /// The field of a refused request that gets the same refusal on its own. A new setting needs no change here.
+    #[boxed]
+    pub async fn refused_field(
+        &self,
+        user: Option<&Authenticated>,
+        request: &PutSubscription,
+        refusal: &SubscriptionError,
+    ) -> Option<String> {
+        if !matches!(refusal, SubscriptionError::Failed(..)) {
+            return None;
+        }
+        let Ok(Value::Object(fields)) = serde_json::to_value(&request.patch) else {
+            return None;
+        };
+        for (field, value) in fields {
+            let alone = PutSubscription {
+                name: request.name.clone(),
+                patch: serde_json::from_value(json!({ field.as_str(): value })).ok()?,
+                start: None,
+                only_create: false,
+            };
+            let checked = self.check_alone(user, &alone).await;
+            if checked.is_err_and(|it| it.to_string() == refusal.to_string()) {
+                return Some(field);
+            }
+        }
+        None
+    }
+
+    /// Checks a request that may lack the fields which a new subscription needs.
+    async fn check_alone(
+        &self,
+        user: Option<&Authenticated>,
+        request: &PutSubscription,
+    ) -> Result<()> {
+        let (catalog, patch) = (self.node.store().catalog(), &request.patch);
+        if let Some(url) = &patch.url {
+            let url = parse_url(url)?;
+            self.sender.check(&url).await?;
+        }
+        if store::find(&catalog, &request.name)?.is_some() {
+            return self
+                .patched(user, request, &catalog, &FilterChange::default())
+                .map(drop);
+        }
+        let mut defaults = Settings::default();
+        defaults.topics.insert("any".parse()?);
+        defaults.with(patch)?;
+        patch_secrets(&mut Secrets::new("".into()), patch)
+    }
+
+    pub async fn check_delete(&self, user: Option<&Authenticated>, name: &GroupName) -> Result<()> {
+        let definition = self.definition(user, Operation::Describe, name).await?;
+        check_managing(user, Operation::Delete, &definition)
+    }
+
+    /// Compares the `url` and `headers` of `patch` with the stored ones, only for a caller who may replace them.
+    #[boxed]
+    pub async fn compare_secrets(
+        &self,
+        user: Option<&Authenticated>,
+        name: &GroupName,
+        patch: &SubscriptionPatch,
+    ) -> Result<DryRunResult> {
+        let of = self.definition(user, Operation::Describe, name).await?;
+        check_managing(user, Operation::Alter, &of)?;
+        if let Some(user) = user {
+            user.check_reads(&of.settings.topics)?;
+            if patch.url.is_some() {
+                user.to_owner(name, of.dead_letter_topic().as_ref())?;
+            }
+        }
+        let stored = self.load_secrets(&self.node.store().catalog(), &of)?;
+        let mut result = DryRunResult::default();
+        if let Some(url) = &patch.url
+            && !parse_url(url).is_ok_and(|it| is_same(it.as_str(), stored.url.expose()))
+        {
+            result.differs.push("url".into());
+        }
+        if let Some(headers) = &patch.headers
+            && !is_same(&as_sent(headers), &as_sent(&stored.headers))
+        {
+            result.differs.push("headers".into());
+        }
+        // Another owner would not help against an excluded host.
+        if self.check_host_of(&of).is_ok() {
+            result.stopped = self.check_permitted(&of).err();
+        }
+        Ok(result)
+    }
+}
