@@ -36,7 +36,7 @@ const AFTER_HELP: &str = "\
 Each setting can also be given in a TOML file (--config) under its name with underscores, or in the
 environment as PILGRIMAGE_ and its name in capitals. The command line takes precedence, then the
 environment, then the file, then the default. The admin password has no flag: set
-PILGRIMAGE_ADMIN_PASSWORD or --admin-password-file. The file cannot have --apply and --secrets-out.
+PILGRIMAGE_ADMIN_PASSWORD or --admin-password-file. The file cannot have --apply and its options.
 SIGTERM and Ctrl-C shut down gracefully: requests finish, logs are synced. Logs go to stderr.";
 
 /// Start a node: console, API and documentation on one port, data in one directory.

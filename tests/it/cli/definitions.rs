@@ -309,6 +309,7 @@ async fn a_secured_node_starts_with_its_definitions_and_a_restart_undoes_no_chan
         &SHOP.replace("  reports:", "  reports:\n  later:"),
     );
     let node = shop.start(&flags).await;
+    assert!(node.output().contains("queue packing: lock is 2m, not 1m"));
     let at = shop.log_in(&node, PASSWORD, "--ca-file tls/ca.pem");
     let diff = shop.run(&format!("diff -f shop.yaml {at}"));
     let diff = diff.text();

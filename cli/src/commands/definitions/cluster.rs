@@ -14,58 +14,84 @@ use super::model::{Definitions, Found, Id, Kind, State, field, items, typed, ver
 use super::plan::{Step, topic_patch};
 use crate::failure::{Exit, Failure, is_absent};
 
-const REQUESTS_AT_ONCE: usize = 8;
+pub(super) const REQUESTS_AT_ONCE: usize = 8;
 
-/// Whether the node has no authentication, and so no users or ACLs.
-pub(super) async fn is_open(client: &Client) -> Result<bool, Failure> {
-    let is_anonymous = to_value(client.whoami().await?.method)? == "anonymous";
-    // A node with authentication may admit anonymous callers too, but not to its users.
-    if is_anonymous {
-        client.users().await?;
+/// The caller's name. None if the node has no authentication, and so no users or ACLs.
+pub(super) async fn caller(client: &Client) -> Result<Option<String>, Failure> {
+    let identity = client.whoami().await?;
+    if to_value(identity.method)? != "anonymous" {
+        return Ok(Some(identity.name));
     }
-    Ok(is_anonymous)
+    // A node with authentication may admit anonymous callers too, but not to its users.
+    client.users().await?;
+    Ok(None)
 }
 
-/// All objects of the cluster.
-pub(super) async fn list(client: &Client) -> Result<BTreeSet<Id>, Failure> {
+/// All objects of these kinds.
+pub(super) async fn list(client: &Client, kinds: &[Kind]) -> Result<BTreeSet<Id>, Failure> {
     let mut ids = BTreeSet::new();
-    let mut add = |kind, name: String| ids.insert((kind, name));
-    for subject in client.subjects().await? {
-        add(Kind::Schema, subject);
-    }
-    for summary in client.all_topics(None).await? {
-        if !summary.topic.name.is_internal() {
-            add(Kind::Topic, summary.topic.name.to_string());
-        }
-    }
-    for user in client.users().await?.users {
-        add(Kind::User, user.name);
-    }
-    for (name, _) in acls(client).await? {
-        add(Kind::Acl, name);
-    }
-    let queues = client.queues().await?;
-    if let Some(why) = queues.missing {
-        let why = format!("the list of queues is incomplete: {why}");
-        return Err(Failure::new(Exit::Unavailable, why));
-    }
-    for summary in queues.queues {
-        add(Kind::Queue, summary.queue);
-    }
-    for subscription in client.subscriptions().await?.subscriptions {
-        add(Kind::Subscription, subscription.name);
-    }
-    for schedule in client.schedules().await?.schedules {
-        add(Kind::Schedule, schedule.name);
+    for &kind in kinds {
+        let names = names(client, kind).await?;
+        ids.extend(names.into_iter().map(|name| (kind, name)));
     }
     Ok(ids)
 }
 
+async fn names(client: &Client, kind: Kind) -> Result<Vec<String>, Failure> {
+    Ok(match kind {
+        Kind::Schema => client.subjects().await?,
+        Kind::Topic => {
+            let mut all = client.all_topics(None).await?;
+            all.retain(|it| !it.topic.name.is_internal());
+            all.iter().map(|it| it.topic.name.to_string()).collect()
+        }
+        Kind::User => {
+            let all = client.users().await?.users;
+            all.into_iter().map(|it| it.name).collect()
+        }
+        Kind::Acl => acls(client).await?.into_iter().map(|it| it.0).collect(),
+        Kind::Queue => {
+            let list = client.queues().await?;
+            if let Some(why) = list.missing {
+                let why = format!("the list of queues is incomplete: {why}");
+                return Err(Failure::new(Exit::Unavailable, why));
+            }
+            list.queues.into_iter().map(|it| it.queue).collect()
+        }
+        Kind::Subscription => {
+            let all = client.subscriptions().await?.subscriptions;
+            all.into_iter().map(|it| it.name).collect()
+        }
+        Kind::Schedule => {
+            let all = client.schedules().await?.schedules;
+            all.into_iter().map(|it| it.name).collect()
+        }
+    })
+}
+
 async fn acls(client: &Client) -> Result<Vec<(String, Value)>, Failure> {
-    let list = client.acls().await?;
-    let all = list.acls.into_iter().chain(list.transaction_acls);
-    all.map(|acl| Ok((acl.rule.to_string(), to_value(&acl.rule)?)))
-        .collect()
+    let (list, mut all) = (client.acls().await?, Vec::new());
+    for acl in list.acls.into_iter().chain(list.transaction_acls) {
+        let mut description = to_value(&acl.rule)?;
+        description["id"] = acl.id.into();
+        all.push((acl.rule.to_string(), description));
+    }
+    Ok(all)
+}
+
+/// Fails if the caller is shown only a part of an object that is needed whole.
+pub(super) fn require_whole(state: &State, is_needed: impl Fn(&Id) -> bool) -> Result<(), Failure> {
+    for (id, found) in state {
+        if found.description["redacted"] == true && is_needed(id) {
+            let why =
+                "some of its settings are shown only to its owner, or with `alter` on its name";
+            return Err(Failure::new(
+                Exit::Refused,
+                format!("{} {}: {why}", id.0, id.1),
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Those of these objects that exist.
@@ -96,6 +122,7 @@ pub(super) async fn observe(
         let found = Found {
             settings,
             description,
+            ..Found::default()
         };
         Some((id, found))
     });
@@ -114,26 +141,20 @@ fn described(response: Result<impl Serialize, ClientError>) -> Result<Option<Val
 }
 
 async fn description(client: &Client, (kind, name): &Id) -> Result<Option<Value>, Failure> {
-    let redacted = || {
-        let why = "some of its settings are shown only to its owner, or with `alter` on its name";
-        Failure::new(Exit::Refused, why)
-    };
     match kind {
         Kind::Schema => subject(client, name).await,
         Kind::Topic => topic(client, &name.parse()?).await,
         Kind::User => described(client.user(name).await),
         Kind::Acl => Ok(None),
         Kind::Queue => described(client.queue_details(&name.parse()?).await),
-        Kind::Subscription => match described(client.subscription(&name.parse()?).await)? {
-            Some(found) if found["redacted"] == true => Err(redacted()),
-            found => Ok(found),
-        },
+        Kind::Subscription => described(client.subscription(&name.parse()?).await),
         Kind::Schedule => {
             let Some(mut schedule) = if_present(client.schedule(&name.parse()?).await)? else {
                 return Ok(None);
             };
-            let value = schedule.record.as_mut().ok_or_else(redacted)?.value.take();
-            let mut description = to_value(schedule)?;
+            let value = schedule.record.as_mut().and_then(|it| it.value.take());
+            let mut description = to_value(&schedule)?;
+            description["redacted"] = schedule.record.is_none().into();
             if let Some(value) = value {
                 description["record"]["value"] = verbatim(value.get());
             }
@@ -162,47 +183,73 @@ async fn subject(client: &Client, name: &str) -> Result<Option<Value>, Failure> 
         other => other?,
     };
     let mut versions = Vec::new();
-    for number in numbers {
+    for &number in &numbers {
         let version = client.schema_version(name, number.into()).await?;
         versions.push(to_value(version.definition)?);
     }
     let mut description = to_value(client.registry_config(Some(name)).await?)?;
     description["compatibility"] = description["compatibilityLevel"].take();
+    description["numbers"] = numbers.into();
     description["versions"] = versions.into();
     Ok(Some(description))
 }
 
-/// Adds to each subject the file's spelling of the versions that it has. Only the registry can compare schemas.
+/// Finds the number of each of the file's versions. Only the registry can compare schemas.
 pub(super) async fn recognize_versions(
     client: &Client,
     definitions: &Definitions,
     state: &mut State,
 ) -> Result<(), Failure> {
     for (id, wanted) in definitions {
-        let known = state.get_mut(id);
-        let Some(Value::Array(known)) = known.and_then(|it| it.settings.get_mut("versions")) else {
+        let Some(found) = state.get_mut(id).filter(|_| id.0 == Kind::Schema) else {
             continue;
         };
+        let (known, numbers) = (
+            items(field(&found.settings, "versions")),
+            found.version_numbers(),
+        );
         for version in items(field(&wanted.settings, "versions")) {
-            if known.contains(version) {
-                continue;
-            }
-            match client.find_schema(&id.1, &typed(version)?).await {
-                Ok(_) => known.push(version.clone()),
-                // What is wrong with a schema is said when it is checked.
-                Err(error) if matches!(error.status(), Some(404 | 422)) => {}
-                Err(error) => return Err(error.into()),
-            }
+            let number = match known.iter().rposition(|it| it == version) {
+                Some(at) => numbers.get(at).copied(),
+                None => match client.find_schema(&id.1, &typed(version)?).await {
+                    Ok(registered) => Some(registered.version),
+                    // What is wrong with a schema is said when it is checked.
+                    Err(error) if matches!(error.status(), Some(404 | 422)) => None,
+                    Err(error) => return Err(error.into()),
+                },
+            };
+            found.registered.push(number);
         }
     }
     Ok(())
 }
 
+/// Deletes an object, unless it is gone already.
+async fn delete(client: &Client, kind: Kind, name: &str) -> Result<(), Failure> {
+    let deleted = match kind {
+        Kind::Schema => match client.delete_subject(name, false).await {
+            Err(error) if error.status() != Some(404) => return Err(error.into()),
+            _ => Ok(()),
+        },
+        Kind::Topic => client.delete_topic(&name.parse()?).await,
+        Kind::User => client.delete_user(name).await,
+        Kind::Acl => client.delete_acl(name).await,
+        Kind::Queue => client.delete_queue(&name.parse()?).await,
+        Kind::Subscription => client.delete_subscription(&name.parse()?).await,
+        Kind::Schedule => client.delete_schedule(&name.parse()?).await,
+    };
+    if_present(deleted).map(|_| ())
+}
+
 /// Carries out a step, and returns the signing secret of a new subscription.
 pub(super) async fn send(client: &Client, step: &Step) -> Result<Option<Secret>, Failure> {
+    if step.delete {
+        delete(client, step.kind, step.name_in_path()).await?;
+        return Ok(None);
+    }
     let (name, body) = (&step.name, Value::from(step.body.clone()));
     match step.kind {
-        Kind::Schema => send_subject(client, step, body).await?,
+        Kind::Schema => send_subject(client, step).await?,
         Kind::Topic => {
             let (name, patch) = (name.parse()?, topic_patch(&step.body));
             if step.create {
@@ -237,7 +284,10 @@ pub(super) async fn send(client: &Client, step: &Step) -> Result<Option<Secret>,
             if step.create {
                 return Ok(client.create_subscription(&name, &patch).await?.secret);
             }
-            client.put_subscription(&name, &patch).await?;
+            let stored = client.put_subscription(&name, &patch).await?;
+            if step.resumes.is_some() && stored.paused_reason == step.resumes {
+                client.resume_subscription(&name).await?;
+            }
         }
         Kind::Schedule => {
             client.put_schedule(&name.parse()?, &typed(&body)?).await?;
@@ -246,31 +296,40 @@ pub(super) async fn send(client: &Client, step: &Step) -> Result<Option<Secret>,
     Ok(None)
 }
 
-async fn send_subject(client: &Client, step: &Step, body: Value) -> Result<(), Failure> {
-    let versions = body.get("versions").map(typed).transpose()?;
-    let versions: Vec<SchemaDefinition> = versions.unwrap_or_default();
-    let configure = async |mut config: Value| {
-        if let Some(fields) = config.as_object_mut() {
-            fields.remove("versions");
-        }
-        if config != json!({}) {
-            let config: RegistryConfig = typed(&config)?;
-            client.set_registry_config(Some(&step.name), config).await?;
-        }
-        Ok::<_, Failure>(())
-    };
-    // An exported history may have been registered under another rule than the present one.
-    let is_history = step.create && 1 < versions.len() && body.get("compatibility").is_some();
-    let mut first = body.clone();
-    if is_history {
-        first["compatibility"] = "NONE".into();
+fn subject_config(step: &Step) -> Value {
+    let mut config = step.body.clone();
+    config.remove("versions");
+    config.into()
+}
+
+/// An exported history may have been registered under another rule than the present one.
+pub(super) fn config_while_registering(step: &Step) -> Value {
+    let mut config = subject_config(step);
+    let is_history = step.create && 1 < items(field(&step.body, "versions")).len();
+    if let Some(level) = config.get_mut("compatibility").filter(|_| is_history) {
+        *level = "NONE".into();
     }
-    configure(first).await?;
-    for version in &versions {
-        client.register_schema(&step.name, version).await?;
+    config
+}
+
+async fn send_subject(client: &Client, step: &Step) -> Result<(), Failure> {
+    let name = step.name.as_str();
+    let first: RegistryConfig = typed(&config_while_registering(step))?;
+    let last: RegistryConfig = typed(&subject_config(step))?;
+    if first != RegistryConfig::default() {
+        client.set_registry_config(Some(name), first).await?;
     }
-    if is_history {
-        configure(body).await?;
+    for &number in &step.delete_versions {
+        client
+            .delete_schema_version(name, number.into(), false)
+            .await?;
+    }
+    for version in items(field(&step.body, "versions")) {
+        let version: SchemaDefinition = typed(version)?;
+        client.register_schema(name, &version).await?;
+    }
+    if last != first {
+        client.set_registry_config(Some(name), last).await?;
     }
     Ok(())
 }

@@ -2,10 +2,56 @@
 
 use std::collections::BTreeSet;
 
+use pilgrimage::api::v1::{CompatibilityLevel, RegistryConfig};
 use serde_json::{Value, json};
 
 use super::format::readable;
 use super::model::{Kind, State, field};
+
+pub(super) const NEVER_EXPORTED: &str = "An export has no records, offsets, API keys, signing secrets, schema ids, \
+    registry modes, autoscaler policy, or configs that only Kafka clients see.";
+
+/// Names what this cluster has and its file cannot state. `registry` is the registry's default configuration.
+pub(super) fn omissions(state: &State, registry: RegistryConfig) -> Vec<String> {
+    let (mut lines, mut unknown) = (Vec::new(), BTreeSet::new());
+    if registry != RegistryConfig::from(CompatibilityLevel::default()) {
+        lines.push(format!(
+            "the export leaves out the registry's defaults: {}",
+            json!(registry)
+        ));
+    }
+    for ((kind, name), found) in state {
+        let mut parts = found
+            .compared()
+            .map(|it| it.omitted.clone())
+            .unwrap_or_default();
+        if let Some(Err(why)) = &found.comparison {
+            unknown.insert(why);
+        }
+        if found.description["state"] == "paused" {
+            parts.push("pause".into());
+        }
+        let numbers = found.version_numbers();
+        if numbers
+            .last()
+            .is_some_and(|it| *it as usize != numbers.len())
+        {
+            parts.push(format!("version numbers {numbers:?}"));
+        }
+        if !parts.is_empty() {
+            lines.push(format!(
+                "the export leaves out the {} of {kind} {name}",
+                parts.join(" and ")
+            ));
+        }
+    }
+    for why in unknown {
+        lines.push(format!(
+            "the export may leave out SQS attributes and `tiered: false`: {why}"
+        ));
+    }
+    lines
+}
 
 /// The file that describes `state`. `has_store` says whether the cluster has an object store.
 pub(super) fn file(state: &State, has_store: bool) -> Value {
@@ -17,7 +63,8 @@ pub(super) fn file(state: &State, has_store: bool) -> Value {
             // These follow from the cluster, and must not bind another one.
             let follows = match setting.as_str() {
                 "replication_factor" | "min_insync_replicas" => is_automatic,
-                "tiered" | "local_retention_ms" | "local_retention_bytes" => !has_store,
+                "tiered" => !has_store && found.differs("tiered") != Some(false),
+                "local_retention_ms" | "local_retention_bytes" => !has_store,
                 _ => false,
             };
             if !follows {

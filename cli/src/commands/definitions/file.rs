@@ -4,19 +4,50 @@ use pilgrimage::auth::AclRule;
 use pilgrimage::types::{GroupName, TopicName};
 use serde_json::{Value, json};
 
-use super::format::{self, BYTES, DURATION, DURATION_OR_NEVER, Format, MILLISECONDS, READ_AS};
-use super::model::{Definitions, Kind, Mistake, Settings, Wanted, items, typed, verbatim};
+use super::format::{BYTES, DURATION, DURATION_OR_NEVER, Format, MILLISECONDS, READ_AS};
+use super::model::{Definitions, Id, Kind, Mistake, Settings, Wanted, items, typed, verbatim};
+use super::spelling;
 use super::yaml::{self, Node, Shape};
 use crate::{input, output};
 
-pub(super) fn read(format: &Format, text: &str) -> Result<Definitions, Vec<Mistake>> {
-    let root = yaml::parse(text).map_err(|mistake| vec![mistake])?;
+/// The objects of all documents in `text`. Messages call it `file`.
+pub(super) fn read(format: &Format, file: &str, text: &str) -> Result<Definitions, Vec<Mistake>> {
+    let (mut definitions, mut mistakes) = (Definitions::new(), Vec::new());
+    for root in yaml::parse(text).map_err(|mistake| vec![mistake.in_file(file)])? {
+        let more = document(format, file, root, &mut definitions);
+        mistakes.extend(more.into_iter().map(|it| it.in_file(file)));
+    }
+    match mistakes.is_empty() {
+        true => Ok(definitions),
+        false => Err(mistakes),
+    }
+}
+
+/// Adds an object, unless it is defined already. An ACL may be repeated, because its name is all of it.
+pub(super) fn add(definitions: &mut Definitions, id: Id, wanted: Wanted) -> Option<Mistake> {
+    if let Some(first) = definitions.get(&id).filter(|_| id.0 != Kind::Acl) {
+        let why = format!("it is also defined at {}:{}", first.file, first.line);
+        return Some(wanted.mistake(&id, "", &why));
+    }
+    definitions.insert(id, wanted);
+    None
+}
+
+fn document(
+    format: &Format,
+    file: &str,
+    mut root: Node,
+    definitions: &mut Definitions,
+) -> Vec<Mistake> {
+    // Only at the top: further down, such a key may be a misplaced header or condition.
+    if let Shape::Map(entries) = &mut root.shape {
+        entries.retain(|(name, _)| !name.starts_with("x-"));
+    }
     let mut mistakes = Vec::new();
     let values = value(&root, &format.0, "the file", &mut mistakes);
     if !mistakes.is_empty() {
-        return Err(mistakes);
+        return mistakes;
     }
-    let mut definitions = Definitions::new();
     for (section, objects) in root.entries() {
         let Some(kind) = Kind::ALL.into_iter().find(|it| it.section() == *section) else {
             continue;
@@ -28,16 +59,17 @@ pub(super) fn read(format: &Format, text: &str) -> Result<Definitions, Vec<Mista
         for (name, node, value) in named.chain(listed.map(|(node, value)| ("", node, value))) {
             match checked_name(kind, name, value) {
                 Ok(name) => {
-                    definitions.insert((kind, name), wanted(node, value));
+                    mistakes.extend(add(
+                        definitions,
+                        (kind, name),
+                        wanted(kind, file, node, value),
+                    ));
                 }
                 Err(why) => mistakes.push(Mistake::new(node.line, why)),
             }
         }
     }
-    match mistakes.is_empty() {
-        true => Ok(definitions),
-        false => Err(mistakes),
-    }
+    mistakes
 }
 
 fn checked_name(kind: Kind, name: &str, value: &Value) -> Result<String, String> {
@@ -56,18 +88,20 @@ fn checked_name(kind: Kind, name: &str, value: &Value) -> Result<String, String>
         Kind::Queue | Kind::Subscription | Kind::Schedule => {
             name.parse::<GroupName>().map_err(|it| it.to_string())?;
         }
-        Kind::Schema | Kind::User => {}
+        Kind::Schema => return Ok(spelling::subject(name).to_owned()),
+        Kind::User => {}
     }
     Ok(name.to_owned())
 }
 
-fn wanted(node: &Node, value: &Value) -> Wanted {
+fn wanted(kind: Kind, file: &str, node: &Node, value: &Value) -> Wanted {
     let mut wanted = Wanted {
+        file: file.to_owned(),
         line: node.line,
         settings: value.as_object().cloned().unwrap_or_default(),
         ..Wanted::default()
     };
-    format::sort_sets(&mut wanted.settings);
+    spelling::normalize(kind, &mut wanted.settings);
     for (name, field) in node.entries() {
         wanted.lines.insert(name.clone(), field.line);
         for (index, item) in field.items().iter().enumerate() {
@@ -169,7 +203,8 @@ fn scalar(text: &str, schema: &Value) -> Result<Value, String> {
         Some(MILLISECONDS) => i128::from(input::number_of_ms(text)?),
         Some(BYTES) => i128::from(input::size(text)?),
         _ if allows(schema, "integer") => {
-            let number = text.parse::<i64>();
+            // Some generators write every number with a point.
+            let number = text.strip_suffix(".0").unwrap_or(text).parse::<i64>();
             i128::from(number.map_err(|_| format!("{text:?} is not a whole number"))?)
         }
         _ if allows(schema, "boolean") => {

@@ -18,6 +18,7 @@ pub(super) const SECRETS: [&str; 3] = ["url", "headers", "password"];
 /// The lists whose order means nothing.
 const SETS: [&str; 2] = ["topics", "roles"];
 
+#[derive(Clone)]
 pub(super) struct Format(pub(super) Value);
 
 impl Format {
@@ -38,17 +39,23 @@ impl Format {
             "title": "Pilgrimage definitions",
             "type": "object",
             "properties": properties,
+            "patternProperties": {"^x-": {"description": "Ignored, so that it can hold anchors."}},
             "additionalProperties": false,
         })))
     }
 
-    /// The settings in a node's description of an object, spelled as those of a file are after reading.
-    pub(super) fn settings(&self, kind: Kind, description: &Value) -> Settings {
+    /// The name and the schema of each field of a kind.
+    pub(super) fn fields(&self, kind: Kind) -> impl Iterator<Item = (&String, &Value)> {
         let section = &self.0["properties"][kind.section()];
         let object = section.get("items");
         let object = object.unwrap_or(&section["additionalProperties"]);
+        object["properties"].as_object().into_iter().flatten()
+    }
+
+    /// The settings in a node's description of an object, spelled as those of a file are after reading.
+    pub(super) fn settings(&self, kind: Kind, description: &Value) -> Settings {
         let mut settings = Settings::new();
-        for (name, schema) in object["properties"].as_object().into_iter().flatten() {
+        for (name, schema) in self.fields(kind) {
             let millis = description[format!("{name}_ms")].as_u64();
             let value = match (schema[READ_AS].as_str(), millis) {
                 (Some(DURATION | DURATION_OR_NEVER), Some(ms)) => output::millis(ms).into(),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use pilgrimage::api::v1::DryRunResult;
 use serde::de::DeserializeOwned;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
@@ -9,6 +10,8 @@ use serde_json::{Map, Value, json};
 
 use crate::failure::Failure;
 use crate::output::json::Tree;
+
+const MISTAKES_SHOWN: usize = 20;
 
 /// The settings of one object, under the API's names and in one spelling.
 pub(super) type Settings = Map<String, Value>;
@@ -41,6 +44,21 @@ impl Kind {
     pub(super) fn section(self) -> String {
         format!("{self}s")
     }
+
+    /// Whether it exists only on a node with authentication.
+    pub(super) fn is_access(self) -> bool {
+        matches!(self, Self::User | Self::Acl)
+    }
+
+    /// The kinds that such an object needs in order to work. A user is needed as its owner.
+    pub(super) fn may_use(self) -> &'static [Self] {
+        match self {
+            Self::Schema | Self::Topic => &[Self::Schema],
+            Self::User | Self::Acl => &[],
+            Self::Queue => &[Self::Topic],
+            Self::Subscription | Self::Schedule => &[Self::Topic, Self::User],
+        }
+    }
 }
 
 impl std::fmt::Display for Kind {
@@ -55,27 +73,19 @@ pub(super) type Id = (Kind, String);
 /// An object of the file.
 #[derive(Clone, Default)]
 pub(super) struct Wanted {
+    pub(super) file: String,
     pub(super) line: usize,
     /// The line of each field, and of each item of a list as `FIELD.INDEX`.
     pub(super) lines: BTreeMap<String, usize>,
     pub(super) settings: Settings,
-    /// The value of each secret field, or why it cannot be read. That matters only if it is to be sent.
+    /// The value of each secret field, or why it cannot be read. That is a mistake only if it is to be sent.
     pub(super) secrets: BTreeMap<String, Result<Value, String>>,
 }
 
 impl Wanted {
     pub(super) fn mistake(&self, (kind, name): &Id, field: &str, why: &str) -> Mistake {
         let line = self.lines.get(field).copied().unwrap_or(self.line);
-        Mistake::new(line, format!("{kind} {name}: {why}"))
-    }
-
-    /// A node's refusal, at the line of the first field that it names.
-    pub(super) fn refusal(&self, id: &Id, why: &str) -> Mistake {
-        let named = self.settings.keys().filter_map(|field| {
-            let at = why.find(field.as_str())?;
-            Some((at, std::cmp::Reverse(field.len()), field.as_str()))
-        });
-        self.mistake(id, named.min().map_or("", |it| it.2), why)
+        Mistake::new(line, format!("{kind} {name}: {why}")).in_file(&self.file)
     }
 }
 
@@ -87,22 +97,95 @@ pub(super) struct Found {
     pub(super) settings: Settings,
     /// The node's whole description, which also has the owner and traces of the secrets.
     pub(super) description: Value,
+    /// The node's comparison of the values that it does not show, or why it made none. None if it was not requested.
+    pub(super) comparison: Option<Result<DryRunResult, String>>,
+    /// Of a subject: for each of the file's versions, its number if it is registered.
+    pub(super) registered: Vec<Option<u32>>,
+}
+
+impl Found {
+    pub(super) fn compared(&self) -> Option<&DryRunResult> {
+        self.comparison.as_ref()?.as_ref().ok()
+    }
+
+    /// Whether the node has found a value different from the one that it was given. None if it cannot tell.
+    pub(super) fn differs(&self, name: &str) -> Option<bool> {
+        Some(self.compared()?.differs.iter().any(|it| it == name))
+    }
+
+    /// Why its owner can no longer run it.
+    pub(super) fn stopped(&self) -> Option<&str> {
+        let error = &self.description["error"];
+        let of_schedule = error["detail"]
+            .as_str()
+            .filter(|_| error["code"] == "forbidden");
+        of_schedule.or_else(|| self.compared()?.stopped.as_deref())
+    }
+
+    /// The numbers of a subject's versions, in ascending order.
+    pub(super) fn version_numbers(&self) -> Vec<u32> {
+        typed(&self.description["numbers"]).unwrap_or_default()
+    }
+
+    /// Those that are later than the file's last version.
+    pub(super) fn later_versions(&self) -> Vec<u32> {
+        let Some(Some(last)) = self.registered.last() else {
+            return Vec::new();
+        };
+        self.version_numbers()
+            .into_iter()
+            .filter(|it| last < it)
+            .collect()
+    }
 }
 
 pub(super) type State = BTreeMap<Id, Found>;
 
-/// Something that is wrong in the file.
+/// Something that is wrong in a file, or with an object.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Mistake {
+    /// None for an object that no file has.
+    file: Option<String>,
     pub(super) line: usize,
     pub(super) why: String,
 }
 
 impl Mistake {
     pub(super) fn new(line: usize, why: impl Into<String>) -> Self {
-        let why = why.into();
-        Self { line, why }
+        let (file, why) = (None, why.into());
+        Self { file, line, why }
     }
+
+    pub(super) fn in_file(self, file: &str) -> Self {
+        let file = Some(file.to_owned());
+        Self { file, ..self }
+    }
+}
+
+impl std::fmt::Display for Mistake {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if let Some(file) = &self.file {
+            write!(f, "{file}:{}: ", self.line)?;
+        }
+        f.write_str(&self.why)
+    }
+}
+
+/// A mistake at the line of an object's field, if a file has that object.
+pub(super) fn mistake(definitions: &Definitions, id: &Id, field: &str, why: &str) -> Mistake {
+    match definitions.get(id) {
+        Some(wanted) => wanted.mistake(id, field, why),
+        None => Mistake::new(0, format!("{} {}: {why}", id.0, id.1)),
+    }
+}
+
+pub(super) fn refusal(mut mistakes: Vec<Mistake>) -> Failure {
+    mistakes.sort();
+    let mut lines = Vec::from_iter(mistakes.iter().take(MISTAKES_SHOWN).map(Mistake::to_string));
+    if MISTAKES_SHOWN < mistakes.len() {
+        lines.push(format!("and {} more", mistakes.len() - MISTAKES_SHOWN));
+    }
+    Failure::usage(lines.join("\n       "))
 }
 
 /// The only key of an object that stands for JSON text. No field or header can have this name.

@@ -1,28 +1,39 @@
 //! Decides what turns the cluster's objects into those of the file. It does no I/O.
 
-use pilgrimage::types::{TopicConfig, TopicConfigPatch, limits};
+use pilgrimage::types::{InvalidSettings, TopicConfig, TopicConfigPatch, TopicSettings, limits};
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::format::{SECRETS, readable};
 use super::model::{
     Definitions, Found, Id, Kind, Mistake, Settings, State, Wanted, field, items, json_text, same,
     typed,
 };
-use super::secrets::public_part;
-use crate::input;
-
-/// The most replicas that `auto_replication` gives a partition.
-const AUTOMATIC_REPLICAS: u64 = 3;
+use super::prune::Scope;
+use super::secrets::{masked, public_part};
+use super::uses::{bound_subjects, put_referenced_subjects_first};
+use super::{loss, rights};
 
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Options {
+pub(super) struct Options<'a> {
     /// Leave existing objects as they are, except that subjects get their missing versions.
     pub(super) only_missing: bool,
     pub(super) update_secrets: bool,
+    pub(super) take_over: bool,
+    pub(super) prune: bool,
+    pub(super) scopes: &'a [Scope],
 }
 
-/// The creation or change of one object.
+impl Options<'_> {
+    pub(super) fn only_missing() -> Self {
+        Self {
+            only_missing: true,
+            ..Self::default()
+        }
+    }
+}
+
+/// The creation, change or deletion of one object.
 #[derive(Serialize)]
 pub(super) struct Step {
     pub(super) kind: Kind,
@@ -32,12 +43,66 @@ pub(super) struct Step {
     /// The user from whom the caller takes the object over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) previous_owner: Option<String>,
-    /// The fields to send, with their secrets.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) delete: bool,
+    /// What a deletion loses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) loss: Option<&'static str>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) widens_access: bool,
+    /// The topics that it creates although the file does not define them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) creates_topics: Vec<String>,
+    /// The fields to send, with their secrets. For the deletion of an ACL, its rule and its id.
     #[serde(skip)]
     pub(super) body: Settings,
+    /// The versions of a subject to soft-delete.
+    #[serde(skip)]
+    pub(super) delete_versions: Vec<u32>,
+    /// The subscription is resumed if it is paused for exactly this reason, which the step removes.
+    #[serde(skip)]
+    pub(super) resumes: Option<String>,
 }
 
 impl Step {
+    /// A step that does nothing yet.
+    pub(super) fn new((kind, name): &Id) -> Self {
+        Self {
+            kind: *kind,
+            name: name.clone(),
+            create: false,
+            changes: Vec::new(),
+            previous_owner: None,
+            delete: false,
+            loss: None,
+            widens_access: false,
+            creates_topics: Vec::new(),
+            body: Settings::new(),
+            delete_versions: Vec::new(),
+            resumes: None,
+        }
+    }
+
+    /// The name by which the API deletes the object.
+    pub(super) fn name_in_path(&self) -> &str {
+        field(&self.body, "id").as_str().unwrap_or(&self.name)
+    }
+
+    /// Shows and sends a new value. `old` are the settings of the existing object.
+    fn set(&mut self, name: &str, old: Option<&Settings>, new: Value) {
+        self.changes.push(change(self.kind, name, old, &new));
+        self.body.insert(name.to_owned(), new);
+    }
+
+    /// Also sends the stated values that do not change, because a node derives some omitted settings from the others.
+    fn restate(&mut self, wanted: &Wanted, except: &[&str]) {
+        for (name, value) in &wanted.settings {
+            if !except.contains(&name.as_str()) && !wanted.secrets.contains_key(name) {
+                self.body.insert(name.clone(), value.clone());
+            }
+        }
+    }
+
     pub(super) fn id(&self) -> Id {
         (self.kind, self.name.clone())
     }
@@ -56,7 +121,7 @@ pub(super) struct Change {
 pub(super) fn plan(
     definitions: &Definitions,
     state: &State,
-    options: Options,
+    options: Options<'_>,
 ) -> Result<Vec<Step>, Vec<Mistake>> {
     let (mut steps, mut mistakes) = (Vec::new(), Vec::new());
     for (id, wanted) in definitions {
@@ -86,74 +151,172 @@ pub(super) fn plan(
     }
 }
 
-/// The subjects to which these settings bind a topic.
-pub(super) fn bound_subjects(settings: &Settings) -> impl Iterator<Item = Id> + '_ {
-    let bindings = field(settings, "schema").as_object().into_iter().flatten();
-    bindings.filter_map(|(_, it)| Some((Kind::Schema, it["subject"].as_str()?.to_owned())))
+/// Whether `tiered: false` only seems to hold. Without an object store, every topic is described so.
+pub(super) fn may_hide_tiering(wanted: &Wanted, found: &Found) -> bool {
+    *field(&wanted.settings, "tiered") == false && *field(&found.settings, "tiered") == false
+}
+
+/// The stated values of existing objects that only a node can compare.
+pub(super) fn hidden_values(definitions: &Definitions, state: &State) -> Vec<(Id, Settings)> {
+    let mut all = Vec::new();
+    for (id, wanted) in definitions {
+        let Some(found) = state.get(id) else { continue };
+        let secrets = wanted.secrets.clone().into_iter();
+        let mut values =
+            Settings::from_iter(secrets.filter_map(|(name, it)| Some((name, it.ok()?))));
+        if may_hide_tiering(wanted, found) {
+            values.insert("tiered".into(), false.into());
+        }
+        if !values.is_empty() {
+            all.push((id.clone(), values));
+        }
+    }
+    all
 }
 
 /// A field, and what is wrong with it.
 type Refusal = (String, String);
 
+fn refuse(name: &str, why: &str) -> Result<(), Refusal> {
+    Err((name.to_owned(), format!("{name} {why}")))
+}
+
 fn step(
     id: &Id,
     wanted: &Wanted,
     found: Option<&Found>,
-    options: Options,
+    options: Options<'_>,
 ) -> Result<Step, Refusal> {
-    let (kind, none) = (id.0, Settings::new());
-    let old = found.map_or(&none, |it| &it.settings);
-    let (mut body, mut changes) = (Settings::new(), Vec::new());
+    let (mut step, old) = (Step::new(id), found.map(|it| &it.settings));
+    step.create = found.is_none();
+    if let Some(Ok(Value::String(url))) = wanted.secrets.get("url") {
+        public_part(url).map_err(|why| ("url".to_owned(), format!("url: {why}")))?;
+    }
     for (name, new) in &wanted.settings {
-        let before = field(old, name);
-        let mut new = new.clone();
-        if name == "versions" {
-            let missing = items(&new).iter().filter(|it| !items(before).contains(it));
-            new = missing.cloned().collect();
-        }
-        let differs = match (name.as_str(), found) {
-            (_, None) => true,
-            ("versions", _) => !items(&new).is_empty(),
-            _ if options.only_missing => false,
-            // No node returns where a consumer started.
-            ("start", _) => false,
-            ("partitions", _) if old.contains_key("autoscaling") => before.as_u64() < new.as_u64(),
-            (_, Some(found)) => match wanted.secrets.get(name) {
-                Some(secret) => options.update_secrets || secret_differs(name, secret, found),
-                None => !same(before, &new),
-            },
-        };
-        if differs {
-            changes.push(change(name, found.map(|_| old), &new));
-            body.insert(name.clone(), new);
+        if found.is_none_or(|found| differs(name, wanted, found, options)) {
+            step.set(name, old, new.clone());
         }
     }
-    match (kind, found) {
-        (Kind::Topic, _) => check_topic(found.map(|it| &it.settings), &body)?,
-        (Kind::Queue | Kind::Subscription, _) => complete_consumer(kind, wanted, found, &mut body)?,
-        (Kind::Schema, None) if items(field(&body, "versions")).is_empty() => {
-            return Err(("versions".into(), "versions needs a schema".into()));
+    if let Some(found) = found.filter(|_| id.0.may_use().contains(&Kind::User)) {
+        take_over(&mut step, wanted, found, options)?;
+    }
+    match id.0 {
+        Kind::Schema => complete_subject(&mut step, wanted, found, options)?,
+        Kind::Topic => complete_topic(&mut step, wanted, old)?,
+        Kind::User
+            if options.prune
+                && found.is_some_and(|it| rights::has_unstated_roles(id, wanted, it)) =>
+        {
+            step.set("roles", old, json!([]));
         }
+        Kind::User | Kind::Acl => {}
+        Kind::Queue | Kind::Subscription => complete_consumer(&mut step, wanted, found)?,
         // A schedule is replaced as a whole.
-        (Kind::Schedule, Some(_)) => body = merged(old, &wanted.settings),
-        _ => {}
+        Kind::Schedule => step.body = merged(old.unwrap_or(&Settings::new()), &wanted.settings),
     }
     for (name, secret) in &wanted.secrets {
-        if let Some(value) = body.get_mut(name) {
+        if let Some(value) = step.body.get_mut(name) {
             let secret = secret.clone();
             *value = secret.map_err(|why| (name.clone(), format!("{name}: {why}")))?;
         }
     }
-    let takes_over = kind == Kind::Schedule || body.contains_key("url");
+    let takes_over = id.0 == Kind::Schedule || step.body.contains_key("url");
     let owner = found.and_then(|it| it.description["owner"].as_str());
-    Ok(Step {
-        kind,
-        name: id.1.clone(),
-        create: found.is_none(),
-        changes,
-        previous_owner: owner.filter(|_| takes_over).map(str::to_owned),
-        body,
-    })
+    step.previous_owner = owner.filter(|_| takes_over).map(str::to_owned);
+    Ok(step)
+}
+
+/// Whether a stated value is known not to hold. `report::doubts` names those of which that is not known.
+fn differs(name: &str, wanted: &Wanted, found: &Found, options: Options<'_>) -> bool {
+    let (old, new) = (field(&found.settings, name), field(&wanted.settings, name));
+    match (name, wanted.secrets.get(name)) {
+        _ if options.only_missing => false,
+        // `start` applies only to a new topic, and `complete_subject` compares the versions.
+        ("start" | "versions", _) => false,
+        _ if found.differs(name) == Some(true) => true,
+        ("partitions", _) if found.settings.contains_key("autoscaling") => {
+            old.as_u64() < new.as_u64()
+        }
+        (_, Some(secret)) => options.update_secrets || secret_differs(name, secret, found),
+        (_, None) => !same(old, new),
+    }
+}
+
+/// Saves an object with the caller's credential, if that is requested or its owner can no longer run it.
+fn take_over(
+    step: &mut Step,
+    wanted: &Wanted,
+    found: &Found,
+    options: Options<'_>,
+) -> Result<(), Refusal> {
+    let stopped = found.stopped();
+    if stopped.is_none() && !options.take_over {
+        return Ok(());
+    }
+    if step.kind == Kind::Subscription {
+        if !options.take_over && !matches!(wanted.secrets.get("url"), Some(Ok(_))) {
+            return Ok(());
+        }
+        let Some(url) = wanted.settings.get("url") else {
+            return refuse("url", "is needed for --take-over");
+        };
+        step.body.insert("url".into(), url.clone());
+        step.resumes = stopped.map(str::to_owned);
+    }
+    step.changes.push(Change {
+        field: "credential".into(),
+        old: stopped.map(|why| format!("({why})")),
+        new: "yours".into(),
+        loss: None,
+    });
+    Ok(())
+}
+
+/// Makes the file's last version the subject's latest, which is the one that topics check JSON against.
+fn complete_subject(
+    step: &mut Step,
+    wanted: &Wanted,
+    found: Option<&Found>,
+    options: Options<'_>,
+) -> Result<(), Refusal> {
+    let versions = items(field(&wanted.settings, "versions"));
+    let Some(found) = found else {
+        return match versions {
+            [] => refuse("versions", "needs a schema"),
+            _ => Ok(()),
+        };
+    };
+    if let Some(Some(last)) = found.registered.last().copied()
+        && !options.only_missing
+        && found
+            .registered
+            .iter()
+            .any(|it| it.is_none_or(|number| last < number))
+    {
+        let why = format!(
+            "must be oldest first, but the last one is version {last} and another is newer: to go back, remove the newer ones"
+        );
+        return refuse("versions", &why);
+    }
+    let missing = versions
+        .iter()
+        .zip(&found.registered)
+        .filter(|(_, number)| number.is_none());
+    let missing = Vec::from_iter(missing.map(|(version, _)| version.clone()));
+    if !missing.is_empty() {
+        step.set("versions", Some(&found.settings), missing.into());
+    }
+    let later = found.later_versions();
+    if options.prune && !later.is_empty() {
+        step.changes.push(Change {
+            field: "versions".into(),
+            old: None,
+            new: format!("without {later:?}"),
+            loss: Some("deletes versions that producers may use"),
+        });
+        step.delete_versions = later.into_iter().rev().collect();
+    }
+    Ok(())
 }
 
 /// An object's settings after a change.
@@ -168,7 +331,7 @@ pub(super) fn merged(old: &Settings, new: &Settings) -> Settings {
     merged
 }
 
-/// Whether the little that a node tells about a secret shows that it is another one.
+/// Whether the little that a description has of a secret shows that it is another one.
 fn secret_differs(name: &str, secret: &Result<Value, String>, found: &Found) -> bool {
     let description = &found.description;
     match (name, secret) {
@@ -182,26 +345,16 @@ fn secret_differs(name: &str, secret: &Result<Value, String>, found: &Found) -> 
     }
 }
 
-/// A secret field without what the file spells out of it.
-fn masked(name: &str, given: &Value) -> Value {
-    let is_reference = given["env"].is_string() || given["file"].is_string();
-    match given {
-        Value::Object(all) if is_reference && all.len() == 1 => given.clone(),
-        Value::Object(all) => all.iter().map(|(at, it)| (at, masked("", it))).collect(),
-        Value::String(url) if name == "url" => public_part(url).unwrap_or_default().into(),
-        _ => "(secret)".into(),
-    }
-}
-
 /// `settings` are those of the existing object.
-fn change(name: &str, settings: Option<&Settings>, new: &Value) -> Change {
+fn change(kind: Kind, name: &str, settings: Option<&Settings>, new: &Value) -> Change {
     let old = settings.map(|it| field(it, name));
     let shown = |value: &Value| match readable(name, value) {
         Value::Array(all) if name == "versions" => all.len().to_string(),
         Value::String(text) if !text.is_empty() => text,
         other => json_text(&other),
     };
-    let (old_text, new_text) = match (name, old) {
+    let (old_text, new_text): (Option<String>, String) = match (name, old) {
+        ("tiered", Some(old)) if old == new => (Some("unset".into()), shown(new)),
         ("versions", _) => (None, format!("{} more", shown(new))),
         _ if SECRETS.contains(&name) => (old.map(|_| "(secret)".into()), shown(&masked(name, new))),
         _ => (old.map(shown), shown(new)),
@@ -210,63 +363,8 @@ fn change(name: &str, settings: Option<&Settings>, new: &Value) -> Change {
         field: name.to_owned(),
         old: old_text,
         new: new_text,
-        loss: settings.and_then(|it| loss(name, it, new)),
+        loss: settings.and_then(|it| loss::of_change(kind, name, it, new)),
     }
-}
-
-/// How a change of this setting can lose or reorder data.
-fn loss(name: &str, settings: &Settings, new: &Value) -> Option<&'static str> {
-    let old = field(settings, name);
-    // `null` and `never` are no limit.
-    let size = |value: &Value| {
-        let span = || input::span_ms(value.as_str()?).ok();
-        value.as_u64().or_else(span).unwrap_or(u64::MAX)
-    };
-    let shrinks = size(new) < size(old);
-    let gains = |word: &str| new.to_string().contains(word) && !old.to_string().contains(word);
-    let (applies, how) = match name {
-        "retention_ms" | "retention_bytes" | "tombstone_retention_ms" | "min_compaction_lag_ms" => {
-            (shrinks, "removes records sooner")
-        }
-        "cleanup" => (gains("compact") || gains("delete"), "removes more records"),
-        "partitions" => (!shrinks, "moves keys to other partitions"),
-        "autoscaling" => (
-            old["max_partitions"].as_u64() < new["max_partitions"].as_u64(),
-            "lets keys move to other partitions",
-        ),
-        "replication_factor" | "min_insync_replicas" => (shrinks, "keeps fewer copies"),
-        "auto_replication" => (
-            *new == true
-                && Some(AUTOMATIC_REPLICAS) < field(settings, "replication_factor").as_u64(),
-            "keeps fewer copies",
-        ),
-        "tiered" => (*new == false, "keeps no copy in the object store"),
-        "durability" => (
-            *new != "fsync",
-            "acknowledges records before they are flushed",
-        ),
-        "unclean_election" => (
-            *old == "manual" || *new == "aggressive",
-            "elects leaders that may lack records",
-        ),
-        "topics" => (
-            items(old).iter().any(|it| !items(new).contains(it)),
-            "gives up a topic's unfinished messages",
-        ),
-        "keep_unfinished" => (*new == false, "lets retention delete unfinished messages"),
-        "dead_letter" => (*new == "", "discards failed messages"),
-        "latest_per_key" => (true, "skips replaced messages"),
-        "give_up_after" | "max_deliveries" => (shrinks, "gives up on records sooner"),
-        // Retention waits for an outage of any length, but for a pause only for a week.
-        "pause_after" => (shrinks, "lets retention delete records after a long pause"),
-        "missed" => (*old == "all" || *new == "skip", "skips more missed times"),
-        "filter" => (
-            new.as_object().is_some_and(|it| !it.is_empty()),
-            "may skip records that were delivered until now",
-        ),
-        _ => (false, ""),
-    };
-    applies.then_some(how)
 }
 
 /// The part of a topic's settings that its own route takes.
@@ -276,46 +374,64 @@ pub(super) fn topic_patch(settings: &Settings) -> Value {
     patch.into()
 }
 
-/// Checks a topic's changes with the node's own rules.
-fn check_topic(old: Option<&Settings>, body: &Settings) -> Result<(), Refusal> {
+/// The settings of a topic that a node changes along with others.
+fn dependent(of: &TopicSettings) -> [(&'static str, Value); 4] {
+    [
+        ("auto_replication", of.auto_replication.into()),
+        ("min_insync_replicas", of.min_insync_replicas.into()),
+        ("retention_bytes", of.retention_bytes.into()),
+        ("retention_ms", of.retention_ms.into()),
+    ]
+}
+
+/// Applies the node's own rules to a topic's stated settings, and adds the changes that follow from them.
+fn complete_topic(step: &mut Step, wanted: &Wanted, old: Option<&Settings>) -> Result<(), Refusal> {
     let patch = |settings: &Settings| {
         typed::<TopicConfigPatch>(&topic_patch(settings)).map_err(|it| (String::new(), it.message))
     };
+    let refusal = |error: InvalidSettings| (error.setting.to_string(), error.to_string());
     let mut defaults = TopicConfig::default();
     // The cluster's default is not known here.
     defaults.settings.replication_factor = limits::REPLICATION_FACTOR;
-    let new = patch(body)?;
-    let checked = match old.map(patch).transpose()? {
-        None => defaults.of_new_topic(&new),
-        Some(old) => {
-            if let (Some(now), Some(fewer)) = (old.settings.partitions, new.settings.partitions)
-                && fewer < now
-            {
-                let why = format!("partitions cannot shrink from {now} to {fewer}");
-                return Err(("partitions".into(), why));
-            }
-            defaults.of_new_topic(&old).and_then(|it| it.with(&new))
-        }
+    let Some(old) = old else {
+        return defaults
+            .of_new_topic(&patch(&step.body)?)
+            .map(|_| ())
+            .map_err(refusal);
     };
-    let checked = checked.map_err(|error| (error.setting.to_string(), error.to_string()));
-    checked.map(drop)
+    // These two decide whether the topic can grow as far as `autoscaling` says.
+    match step.body.contains_key("cleanup") || step.body.contains_key("partitions") {
+        true => step.restate(wanted, &["partitions", "schema"]),
+        false => step.restate(wanted, &["partitions", "schema", "autoscaling"]),
+    }
+    let before = defaults.of_new_topic(&patch(old)?).map_err(refusal)?;
+    let after = before.with(&patch(&step.body)?).map_err(refusal)?.settings;
+    let (now, then) = (before.settings.partitions, after.partitions);
+    if then < now {
+        return refuse("partitions", &format!("cannot shrink from {now} to {then}"));
+    }
+    for ((name, was), (_, new)) in dependent(&before.settings)
+        .into_iter()
+        .zip(dependent(&after))
+    {
+        if was != new && !wanted.settings.contains_key(name) {
+            step.changes
+                .push(change(Kind::Topic, name, Some(old), &new));
+        }
+    }
+    Ok(())
 }
 
 /// Checks the changes of a queue or subscription, and adds the fields that must be sent with them.
 fn complete_consumer(
-    kind: Kind,
+    step: &mut Step,
     wanted: &Wanted,
     found: Option<&Found>,
-    body: &mut Settings,
 ) -> Result<(), Refusal> {
-    let refuse = |name: &str, why: &str| Err((name.to_owned(), format!("{name} {why}")));
-    let is_push = kind == Kind::Subscription;
+    let is_push = step.kind == Kind::Subscription;
     let Some(found) = found else {
-        let needed = ["topics", "url", "start"];
-        return match needed
-            .into_iter()
-            .find(|it| is_push && !body.contains_key(*it))
-        {
+        let mut needed = ["topics", "url", "start"].into_iter();
+        return match needed.find(|it| is_push && !step.body.contains_key(*it)) {
             Some("start") => refuse(
                 "start",
                 "is needed: latest, or earliest to send the stored records too",
@@ -325,53 +441,36 @@ fn complete_consumer(
         };
     };
     for name in ["key_ordered", "latest_per_key"] {
-        match body.get(name) {
+        match step.body.get(name) {
             Some(_) if is_push => return refuse(name, "cannot be changed after creation"),
             Some(Value::Bool(false)) => return refuse(name, "cannot be turned off"),
             _ => {}
         }
     }
-    let has_headers = found.description["header_count"] != 0;
     let topics = items(field(&found.settings, "topics"));
-    let gains_topic = items(field(body, "topics"))
+    let gains_topic = items(field(&step.body, "topics"))
         .iter()
         .any(|it| !topics.contains(it));
-    for (changed, needed) in [("topics", "start"), ("url", "headers")] {
-        if !is_push || !body.contains_key(changed) {
-            continue;
+    if is_push && gains_topic && !wanted.settings.contains_key("start") {
+        return refuse(
+            "topics",
+            "has a new topic, so start is needed: latest, or earliest to send its stored records too",
+        );
+    }
+    // A node does not send the stored headers to another URL.
+    if step.body.contains_key("url") && found.differs("url") != Some(false) {
+        if let Some(headers) = wanted.settings.get("headers") {
+            step.body.insert("headers".into(), headers.clone());
+        } else if found.description["header_count"] != 0 {
+            return refuse(
+                "url",
+                "is sent only together with the headers: add them, or headers: {}",
+            );
         }
-        match wanted.settings.get(needed) {
-            Some(value) => drop(body.insert(needed.into(), value.clone())),
-            None if needed == "headers" && has_headers => {
-                return refuse(
-                    "url",
-                    "is sent only together with the headers: add them, or headers: {}",
-                );
-            }
-            None if needed == "start" && gains_topic => {
-                return refuse(
-                    "topics",
-                    "has a new topic, so start is needed: latest, or earliest to send its stored records too",
-                );
-            }
-            None => {}
-        }
+    }
+    match gains_topic {
+        true => step.restate(wanted, &[]),
+        false => step.restate(wanted, &["start"]),
     }
     Ok(())
-}
-
-/// A schema can refer only to one that is registered.
-fn put_referenced_subjects_first(steps: &mut [Step]) {
-    let count = steps.iter().filter(|it| it.kind == Kind::Schema).count();
-    for done in 0..count {
-        let rest = &mut steps[done..count];
-        let is_ready = |step: &Step| {
-            let versions = items(field(&step.body, "versions")).iter();
-            let mut references = versions.flat_map(|it| items(&it["references"]));
-            let is_later = |to: &Value| *to != step.name && rest.iter().any(|it| *to == it.name);
-            !references.any(|it| is_later(&it["subject"]))
-        };
-        let next = rest.iter().position(is_ready).unwrap_or(0);
-        rest[..=next].rotate_right(1);
-    }
 }

@@ -6,7 +6,7 @@ use reqwest::Url;
 use serde_json::Value;
 
 use super::format::SECRETS;
-use super::model::{Definitions, Kind, Mistake, Settings};
+use super::model::{Definitions, Kind, Mistake, Settings, field, items};
 
 /// Reads what the definitions refer to, with paths relative to `dir`. Only a missing schema is a mistake yet.
 pub(super) fn resolve(definitions: &mut Definitions, dir: &Path) -> Vec<Mistake> {
@@ -15,10 +15,6 @@ pub(super) fn resolve(definitions: &mut Definitions, dir: &Path) -> Vec<Mistake>
         for name in SECRETS {
             let secret = match (name, wanted.settings.get(name)) {
                 (_, None) => continue,
-                ("url", Some(given)) => line(given, dir).and_then(|url| {
-                    public_part(&url)?;
-                    Ok(url.into())
-                }),
                 ("headers", Some(given)) => headers(given, dir),
                 (_, Some(given)) => line(given, dir).map(Value::from),
             };
@@ -46,6 +42,40 @@ pub(super) fn public_part(text: &str) -> Result<String, String> {
     let url = url.filter(|url| matches!(url.scheme(), "http" | "https"));
     let url = url.ok_or("it is not an http or https URL")?;
     Ok(url.origin().ascii_serialization() + url.path())
+}
+
+/// A secret field without what the file spells out of it.
+pub(super) fn masked(name: &str, given: &Value) -> Value {
+    let is_reference = given["env"].is_string() || given["file"].is_string();
+    match given {
+        Value::Object(all) if is_reference && all.len() == 1 => given.clone(),
+        Value::Object(all) => all.iter().map(|(at, it)| (at, masked("", it))).collect(),
+        Value::String(url) if name == "url" => public_part(url).unwrap_or_default().into(),
+        _ => "(secret)".into(),
+    }
+}
+
+/// The paths of all `{file: PATH}`.
+pub(super) fn referenced_files(definitions: &Definitions) -> Vec<&str> {
+    let mut given = Vec::<&Value>::new();
+    for settings in definitions.values().map(|it| &it.settings) {
+        given.extend(SECRETS.map(|name| field(settings, name)));
+        given.extend(
+            field(settings, "headers")
+                .as_object()
+                .into_iter()
+                .flat_map(Settings::values),
+        );
+        given.extend(
+            items(field(settings, "versions"))
+                .iter()
+                .map(|it| &it["schema"]),
+        );
+    }
+    given
+        .into_iter()
+        .filter_map(|it| it["file"].as_str())
+        .collect()
 }
 
 fn text(given: &Value, dir: &Path) -> Result<String, String> {

@@ -1,23 +1,221 @@
 //! Reading and planning definitions, without a node.
 
+use std::sync::LazyLock;
+
 use serde_json::{Value, json};
 
 use super::format::Format;
-use super::model::{Found, Kind, Mistake, State, json_text};
+use super::model::{Definitions, Found, Kind, Mistake, Settings, State, json_text};
 use super::plan::{self, Options, Step};
-use super::{file, secrets};
+use super::prune::{self, Scope};
+use super::{file, loss, report, rights, secrets, sources};
+
+static FORMAT: LazyLock<Format> = LazyLock::new(|| Format::new().unwrap());
+
+fn read(text: &str) -> Definitions {
+    let mut definitions = file::read(&FORMAT, "f", text).unwrap();
+    assert_eq!(secrets::resolve(&mut definitions, ".".as_ref()), []);
+    definitions
+}
 
 /// The plan of `text` for a cluster with one object, `x`.
 fn plan(text: &str, kind: Kind, description: Value) -> Result<Vec<Step>, Vec<Mistake>> {
-    let format = Format::new().unwrap();
-    let mut definitions = file::read(&format, text)?;
-    assert_eq!(secrets::resolve(&mut definitions, ".".as_ref()), []);
     let found = Found {
-        settings: format.settings(kind, &description),
+        settings: FORMAT.settings(kind, &description),
         description,
+        ..Found::default()
     };
     let state = State::from([((kind, "x".into()), found)]);
-    plan::plan(&definitions, &state, Options::default())
+    plan::plan(&read(text), &state, Options::default())
+}
+
+/// A cluster that has exactly what `text` states.
+fn cluster(text: &str) -> State {
+    let found = |settings: Settings| Found {
+        description: settings.clone().into(),
+        settings,
+        ..Found::default()
+    };
+    read(text)
+        .into_iter()
+        .map(|(id, it)| (id, found(it.settings)))
+        .collect()
+}
+
+/// The lines of the plan with `--prune`, run by the user `me`.
+fn pruned(text: &str, state: &State, scopes: &[Scope]) -> Vec<String> {
+    let (definitions, options) = (
+        read(text),
+        Options {
+            prune: true,
+            ..Options::default()
+        },
+    );
+    let mut steps = plan::plan(&definitions, state, options).unwrap();
+    prune::add_deletions(&definitions, state, scopes, Some("me"), &mut steps);
+    rights::mark_widening(state, &mut steps);
+    report::lines(&steps, "to apply", 0)
+}
+
+#[test]
+fn every_setting_of_the_api_has_a_verdict_on_loss() {
+    let verdict =
+        |kind: Kind, name: &str| loss::verdict(kind, name, &Settings::new(), &Value::Null);
+    for kind in Kind::ALL {
+        assert_ne!(FORMAT.fields(kind).count(), 0);
+        assert_eq!(verdict(kind, "unheard_of"), None);
+        for (name, _) in FORMAT.fields(kind) {
+            assert!(
+                verdict(kind, name).is_some(),
+                "add {name} of a {kind} to loss.rs"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_change_is_sent_with_the_stated_values_that_depend_on_it() {
+    let topic = json!({"replication_factor": 3, "min_insync_replicas": 2});
+    let queue = json!({"topics": ["a"]});
+    for (kind, found, stated) in [
+        (
+            Kind::Topic,
+            topic,
+            json!({"replication_factor": 5, "min_insync_replicas": 2}),
+        ),
+        (
+            Kind::Queue,
+            queue,
+            json!({"topics": ["a", "b"], "start": "latest"}),
+        ),
+    ] {
+        let steps = plan(&format!("{kind}s: {{x: {stated}}}"), kind, found).unwrap();
+        assert_eq!(Value::from(steps[0].body.clone()), stated);
+    }
+}
+
+#[test]
+fn a_stated_replication_factor_stops_being_automatic() {
+    let state = cluster("topics: {x: {replication_factor: 1, auto_replication: true}}");
+    let lines = pruned("topics: {x: {replication_factor: 1}}", &state, &[]);
+    assert_eq!(lines[1], "  auto_replication: true -> false");
+}
+
+#[test]
+fn a_malformed_or_unreadable_url_of_an_existing_subscription_is_named() {
+    let state = cluster("subscriptions: {x: {}}");
+    let malformed = read("subscriptions: {x: {url: hook}}");
+    let mistakes = plan::plan(&malformed, &state, Options::default())
+        .err()
+        .unwrap();
+    assert_eq!(
+        mistakes[0].to_string(),
+        "f:1: subscription x: url: it is not an http or https URL"
+    );
+    let unset = read("subscriptions: {x: {url: {env: NEVER_SET}}}");
+    assert_eq!(
+        report::doubts(&unset, &state, &[]),
+        ["f:1: subscription x: the secret url is not compared: the variable NEVER_SET is not set"]
+    );
+}
+
+#[test]
+fn pruning_takes_rights_only_from_the_principals_of_the_file_and_lifts_denials_last() {
+    let base =
+        "x-rule: &r {principal: a, effect: allow, operations: [read], resource: topic, name: t}\n";
+    let state = cluster(&format!(
+        "{base}users: {{a: {{roles: [operator]}}}}\nacls: [*r, {{<<: *r, principal: b}}, {{<<: *r, effect: deny}}]"
+    ));
+    let wider = format!("{base}acls: [{{<<: *r, name: 't*'}}]");
+    assert_eq!(prune::surplus(&read(&wider), &state), [""; 0]);
+    assert_eq!(prune::surplus(&read("users: {a: {}}"), &state).len(), 2);
+    assert_eq!(
+        pruned("users: {a: {}}", &state, &[]),
+        [
+            "change user a",
+            r#"  roles: ["operator"] -> []"#,
+            "delete acl allow a to read topic t",
+            "2 changes to apply."
+        ]
+    );
+    assert_eq!(
+        pruned(&wider, &state, &["acls:a".parse().unwrap()]),
+        [
+            "create acl allow a to read topic t*",
+            "  (widens access)",
+            "delete acl allow a to read topic t",
+            "delete acl deny a to read topic t",
+            "  (widens access)",
+            "3 changes to apply."
+        ]
+    );
+}
+
+#[test]
+fn pruning_keeps_to_its_scope_and_spares_what_is_in_use() {
+    let state = cluster(
+        "topics: {a-old: {}, a-read: {}, a-letters: {}, b: {}}
+queues: {a-gone: {topics: [a-old]}, other: {topics: [a-read], dead_letter: a-letters}}
+users: {admin: {}, me: {}}",
+    );
+    assert_eq!(pruned("{}", &state, &[]), ["No changes."]);
+    let scopes: [Scope; 2] = ["all:a-*", "users"].map(|it| it.parse().unwrap());
+    assert_eq!(
+        pruned("{}", &state, &scopes),
+        [
+            "delete queue a-gone",
+            "  (--allow-loss: gives up its unfinished messages)",
+            "delete topic a-old",
+            "  (--allow-loss: removes its records)",
+            "2 changes to apply."
+        ]
+    );
+    for scope in ["", "topics:", "topics:*", "topics:a*b", "a-*"] {
+        assert!(scope.parse::<Scope>().is_err(), "{scope}");
+    }
+}
+
+#[test]
+fn a_directory_is_read_as_teams_keep_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| {
+        let path = dir.path().join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
+    };
+    let root = [dir.path().to_owned()];
+    let refusal = || sources::read(&FORMAT, &root).err().unwrap().message;
+    assert!(refusal().ends_with("has no .yaml, .yml or .json file"));
+
+    write(
+        "a.YML",
+        "\u{feff}topics: {a: {}}\r\n---\r\n\u{feff}topics: {b: {partitions: 3.0}}\r\n---\r\n",
+    );
+    write(
+        "team/c.yaml",
+        "schemas: {c: {versions: [{schema: {file: c.json}}]}}",
+    );
+    write("team/c.json", r#"{"type": "int"}"#);
+    write("..data/a.yml", "topics: {a: {}}");
+    write("README.md", "Our topics.");
+    let paths = [dir.path().to_owned(), dir.path().join("a.YML")];
+    let ids = sources::read(&FORMAT, &paths).unwrap().into_keys();
+    assert_eq!(Vec::from_iter(ids.map(|id| id.1)), ["c", "a", "b"]);
+
+    for (text, says) in [
+        (
+            "topics: {b: {}}",
+            "z.yaml:1: topic b: it is also defined at",
+        ),
+        ("# nothing\n", "the file is empty"),
+        (
+            "topics:\n  z:\n    partitions:\u{a0}3\n    cleanup: delete",
+            "line 3 has a no-break space",
+        ),
+    ] {
+        write("z.yaml", text);
+        assert!(refusal().contains(says), "{}", refusal());
+    }
 }
 
 #[test]

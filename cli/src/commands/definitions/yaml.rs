@@ -96,14 +96,39 @@ struct Open {
     children: Vec<Node>,
 }
 
-/// The one document of `text`.
-pub(super) fn parse(text: &str) -> Result<Node, Mistake> {
-    let (mut open, mut root) = (Vec::<Open>::new(), None);
+/// Names a common cause of a syntax error at or just before this line, which the parser's message would not.
+fn likely_cause(text: &str, line: usize) -> Option<String> {
+    let mut near = text
+        .lines()
+        .enumerate()
+        .take(line)
+        .skip(line.saturating_sub(2));
+    near.find_map(|(index, text)| {
+        let what = match text.trim_start() {
+            _ if text.contains('\u{a0}') => "a no-break space: type a plain one",
+            start if start.starts_with("//") => "a comment, which must start with #",
+            start if start.starts_with("```") => "a Markdown fence: remove it",
+            _ => return None,
+        };
+        Some(format!("line {} has {what}", index + 1))
+    })
+}
+
+/// The documents of `text` that are not empty. There is at least one.
+pub(super) fn parse(text: &str) -> Result<Vec<Node>, Mistake> {
+    // Files that were concatenated keep their byte order marks.
+    let text = text.replace("\n\u{feff}", "\n");
+    let text = text.as_str();
+    let (mut open, mut documents) = (Vec::<Open>::new(), Vec::new());
     let (mut anchors, mut bytes) = (BTreeMap::<usize, Node>::new(), 0);
     for event in Parser::new_from_str(text) {
         let (event, span) = event.map_err(|error| {
-            let why = format!("this is not valid YAML or JSON: {}", error.info());
-            Mistake::new(error.marker().line(), why)
+            let line = error.marker().line();
+            let cause = likely_cause(text, line)
+                .map(|it| format!("; {it}"))
+                .unwrap_or_default();
+            let why = format!("this is not valid YAML or JSON: {}{cause}", error.info());
+            Mistake::new(line, why)
         })?;
         let mut line = span.start.line();
         let is_map = matches!(event, Event::MappingEnd);
@@ -162,14 +187,17 @@ pub(super) fn parse(text: &str) -> Result<Node, Mistake> {
         match open.last_mut() {
             Some(parent) => parent.children.push(node),
             None if matches!(node.shape, Shape::Null) => {}
-            None if root.is_none() => root = Some(node),
-            None => {
-                let why = "a second document starts here: put all definitions into one";
-                return Err(Mistake::new(line, why));
-            }
+            None => documents.push(node),
         }
     }
-    root.ok_or_else(|| Mistake::new(1, "the file is empty"))
+    // A failed template leaves an empty file, which must not let `--prune` delete its objects.
+    match documents.is_empty() {
+        true => Err(Mistake::new(
+            1,
+            "the file is empty; if that is intended, write {}",
+        )),
+        false => Ok(documents),
+    }
 }
 
 /// The mapping of these keys and values, with the entries that `<<` merges into it.

@@ -7,23 +7,27 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use pilgrimage::api::v1::NewApiKey;
 use pilgrimage::client::{Client, Credentials};
 use pilgrimage::config::NodeConfig;
 use pilgrimage::server::{Running, ServerError};
 
 use super::{ADMIN_PASSWORD, reachable};
-use crate::commands::definitions::{File, admin_client};
+use crate::commands::definitions::{File, SecretsOut};
 use crate::failure::Failure;
+use crate::output;
 
 /// How far a node's default peer port is above its HTTP port.
 const PEER_PORT_OFFSET: u16 = 1000;
 /// The file in the data directory that lists what earlier starts have applied. Without it, a restart would bring back
 /// deleted users, ACLs and subscriptions.
 const APPLIED: &str = "applied-definitions.json";
+/// Starts the entry of that list which has the digest of the file that the node last equalled.
+const EQUALLED: &str = "equalled ";
 
 #[derive(Debug, Args)]
 pub(super) struct DefinitionsArgs {
-    /// Create what this definitions file has and the node lacks, before the node accepts clients.
+    /// Create what this definitions file or directory has and the node lacks, before the node accepts clients.
     #[arg(
         long,
         value_name = "FILE",
@@ -41,6 +45,9 @@ pub(super) struct DefinitionsArgs {
         requires = "apply"
     )]
     secrets_out: Option<PathBuf>,
+    /// Replace a NAME.secret that exists.
+    #[arg(long, requires = "secrets_out")]
+    overwrite_secrets: bool,
 }
 
 impl DefinitionsArgs {
@@ -52,11 +59,12 @@ impl DefinitionsArgs {
                     .hint("run `pilgrimage apply` once the cluster is ready"),
             );
         }
-        self.apply.as_deref().map(File::read).transpose()
+        let paths = self.apply.as_ref().map(std::slice::from_ref);
+        paths.map(File::read).transpose()
     }
 
-    /// If the file has new objects, starts the node, creates them, and stops it. Returns the admin's password file if
-    /// this has generated it.
+    /// If the file is new or edited, starts the node, creates the new objects, names the other differences, and stops
+    /// it. Returns the admin's password file if this has generated it.
     pub(super) async fn apply(
         &self,
         mut file: File,
@@ -68,19 +76,38 @@ impl DefinitionsArgs {
         let list = config.base.storage.join(APPLIED);
         let of_list = |error: io::Error| Failure::failed(format!("{}: {error}", list.display()));
         let mut marks = read_marks(&list).map_err(of_list)?;
-        let new = file.skip_applied(&marks);
-        if new.is_empty() {
+        let (mut new, digest) = (file.clone(), format!("{EQUALLED}{:016x}", file.digest()));
+        let new_marks = new.skip_applied(&marks);
+        let has_new = !new_marks.is_empty();
+        if !has_new && marks.contains(&digest) {
+            tracing::info!(
+                "the definitions are unchanged; `pilgrimage diff` finds rotated secrets and changes by hand"
+            );
             return Ok(None);
         }
-        marks.extend(new);
+        marks.retain(|it| !it.starts_with(EQUALLED));
+        marks.extend(new_marks);
         let listen = config.base.listen;
         if TcpListener::bind(listen).is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
             return Err(ServerError::AddressInUse(listen).into());
         }
         let running = Running::start_with(unlisted(config)).await?;
-        let applied = create_missing(file, config, &running, self.secrets_out.as_deref()).await;
-        let applied =
-            applied.and_then(|()| write_marks(&config.base.storage, &marks).map_err(of_list));
+        let secrets = SecretsOut {
+            dir: self.secrets_out.as_deref(),
+            is_required: false,
+            overwrites: self.overwrite_secrets,
+        };
+        let applied = match create_and_compare(new, file, config, &running, secrets).await {
+            Ok(is_equal) => {
+                marks.extend(is_equal.then_some(digest));
+                write_marks(&config.base.storage, &marks).map_err(of_list)
+            }
+            Err(failure) if has_new => Err(failure),
+            Err(failure) => {
+                warn_of(&failure);
+                Ok(())
+            }
+        };
         let password_file = running.admin_password_file().map(Path::to_owned);
         let stopped = running.shutdown().await;
         applied?;
@@ -124,17 +151,45 @@ fn unlisted(config: &NodeConfig) -> NodeConfig {
     first
 }
 
-async fn create_missing(
+/// A client of a node in this process with a short-lived API key of `user`, and that key's id.
+async fn admin_client(running: &Running, user: &str) -> Result<(Client, String), Failure> {
+    let mut new = NewApiKey::new(user, "definitions");
+    new.expires_in = Some("1h".into());
+    let key = running.broker().create_api_key(&new).await;
+    let key = key.map_err(|error| Failure::failed(format!("create an API key: {error}")))?;
+    let token = key
+        .key
+        .ok_or_else(|| Failure::failed("the API key has no secret"))?;
+    let client = Client::new(&format!("http://{}", running.address()))?;
+    Ok((client.with_credentials(Credentials::Token(token)), key.id))
+}
+
+/// A comparison changes nothing, so its failure must not keep the node from starting.
+fn warn_of(failure: &Failure) {
+    output::warn(&format!(
+        "--apply leaves the existing objects as they are: {}",
+        failure.message
+    ));
+}
+
+async fn is_equal(mut file: File, client: &Client) -> bool {
+    let compared = Box::pin(file.name_differences(client)).await;
+    compared.inspect_err(warn_of).unwrap_or(false)
+}
+
+/// Creates the objects of `file`, and returns whether the node then equals the `whole` file.
+async fn create_and_compare(
     mut file: File,
+    whole: File,
     config: &NodeConfig,
     running: &Running,
-    secrets_out: Option<&Path>,
-) -> Result<(), Failure> {
+    secrets: SecretsOut<'_>,
+) -> Result<bool, Failure> {
     let anonymous = Client::new(&reachable("http", running.address()))?;
-    let log = |object: String| tracing::info!("applied the definition of {object}");
     let Some(auth) = &config.auth else {
         let plan = file.plan_missing(&anonymous).await?;
-        return file.carry_out(&anonymous, &plan, secrets_out, log).await;
+        file.create_missing(&anonymous, plan, secrets).await?;
+        return Ok(is_equal(whole, &anonymous).await);
     };
     // With a key, a restart needs no password, which may have been changed since.
     let mut users = running.broker().users().await.into_iter();
@@ -155,7 +210,8 @@ async fn create_missing(
                     .hint(format!("set {ADMIN_PASSWORD} to the present password, or start without --apply and run `pilgrimage apply`"))
             })?;
         }
-        file.carry_out(&client, &plan, secrets_out, log).await
+        file.create_missing(&client, plan, secrets).await?;
+        Ok::<_, Failure>(is_equal(whole, &client).await)
     };
     let applied = applied.await;
     if let Err(error) = running.broker().delete_api_key(&key).await {

@@ -93,8 +93,14 @@ pub(super) const PURE: &[&str] = &[
     "cli/src/commands/definitions/export.rs",
     "cli/src/commands/definitions/file.rs",
     "cli/src/commands/definitions/format.rs",
+    "cli/src/commands/definitions/loss.rs",
     "cli/src/commands/definitions/model.rs",
     "cli/src/commands/definitions/plan.rs",
+    "cli/src/commands/definitions/prune.rs",
+    "cli/src/commands/definitions/report.rs",
+    "cli/src/commands/definitions/rights.rs",
+    "cli/src/commands/definitions/spelling.rs",
+    "cli/src/commands/definitions/uses.rs",
     "cli/src/commands/definitions/yaml.rs",
 ];
 

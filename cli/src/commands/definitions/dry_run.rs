@@ -1,0 +1,176 @@
+//! Has the cluster check a plan before its first step, and compare the values that it does not show.
+
+use std::collections::BTreeSet;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use pilgrimage::api::v1::{DryRun, DryRunAction, DryRunResult, DryRunStep};
+use pilgrimage::client::{Client, ClientError};
+use pilgrimage::types::{Code, limits};
+use serde_json::value::to_raw_value;
+use serde_json::{Value, json};
+
+use super::cluster::{self, REQUESTS_AT_ONCE};
+use super::model::{Definitions, Exact, Id, Kind, Settings, State, field, items, mistake, refusal};
+use super::plan::Step;
+use super::reconcile::Plan;
+use super::uses::prerequisites;
+use crate::failure::{Exit, Failure};
+
+/// What happens if the caller lacks a right that a step needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MissingRight {
+    Warns,
+    Fails,
+}
+
+enum Response {
+    Tried(DryRunResult),
+    Denied(String),
+    /// Why there was no dry run.
+    Untried(&'static str),
+}
+
+const TOO_LARGE: &str = "the request is too large for a dry run";
+
+/// Each request stands alone, because a load balancer may pass it to a node of either version.
+async fn send(client: &Client, request: DryRun) -> Result<Response, Failure> {
+    if limits::ADMIN_BODY_BYTES < serde_json::to_vec(&request)?.len() {
+        return Ok(Response::Untried(TOO_LARGE));
+    }
+    match client.dry_run(&request).await {
+        Ok(result) => Ok(Response::Tried(result)),
+        Err(ClientError::Problem { problem, .. }) if problem.status == 403 => {
+            Ok(Response::Denied(problem.detail))
+        }
+        Err(error) => match error.status() {
+            Some(403..=405) => Ok(Response::Untried(
+                "the node is too old for a dry run, or a proxy blocks it",
+            )),
+            Some(413) => Ok(Response::Untried(TOO_LARGE)),
+            _ => Err(error.into()),
+        },
+    }
+}
+
+/// Has the cluster compare these values with the stored ones, and adds the results to `state`.
+pub(super) async fn compare(
+    client: &Client,
+    values: Vec<(Id, Settings)>,
+    state: &mut State,
+) -> Result<(), Failure> {
+    let mut requests = Vec::new();
+    for ((kind, name), settings) in &values {
+        let mut step = DryRunStep::new(DryRunAction::Compare, kind.to_string(), name);
+        step.settings = Some(to_raw_value(settings)?);
+        requests.push(DryRun::new(step));
+    }
+    let responses = stream::iter(requests).map(|it| send(client, it));
+    let responses: Vec<Response> = responses.buffered(REQUESTS_AT_ONCE).try_collect().await?;
+    for ((id, _), response) in values.iter().zip(responses) {
+        let comparison = match response {
+            Response::Tried(DryRunResult {
+                refusal: Some(it), ..
+            }) => Err(it.detail),
+            Response::Tried(result) => Ok(result),
+            Response::Denied(why) => Err(why),
+            Response::Untried(why) => Err(why.to_owned()),
+        };
+        if let Some(found) = state.get_mut(id) {
+            found.comparison = Some(comparison);
+        }
+    }
+    Ok(())
+}
+
+fn on_the_wire(step: &Step) -> Result<DryRunStep, Failure> {
+    let kind = step.kind.to_string();
+    if step.delete {
+        return Ok(DryRunStep::new(
+            DryRunAction::Delete,
+            kind,
+            step.name_in_path(),
+        ));
+    }
+    let settings = match step.kind {
+        Kind::Schema => json!({
+            "config": cluster::config_while_registering(step),
+            "delete_versions": step.delete_versions,
+            "versions": items(field(&step.body, "versions")),
+        }),
+        _ => Value::from(step.body.clone()),
+    };
+    let mut put = DryRunStep::new(DryRunAction::Put, kind, step.name.as_str());
+    put.settings = Some(to_raw_value(&Exact(&settings))?);
+    Ok(put)
+}
+
+/// Tries one step after the steps on which it depends, and also returns their positions.
+async fn try_step(
+    client: &Client,
+    plan: &Plan,
+    position: usize,
+) -> Result<(Response, BTreeSet<usize>), Failure> {
+    let earlier = prerequisites(&plan.state, &plan.steps, position);
+    let mut request = DryRun::new(on_the_wire(&plan.steps[position])?);
+    for at in &earlier {
+        request.after.push(on_the_wire(&plan.steps[*at])?);
+    }
+    Ok((send(client, request).await?, earlier))
+}
+
+/// Fails with every refusal that the plan would meet. Otherwise, it adds the topics that steps create implicitly.
+pub(super) async fn check(
+    client: &Client,
+    definitions: &Definitions,
+    plan: &mut Plan,
+    missing_right: MissingRight,
+) -> Result<(), Failure> {
+    let whole = &*plan;
+    let responses = stream::iter(0..whole.steps.len()).map(|at| try_step(client, whole, at));
+    let responses: Vec<_> = responses.buffered(REQUESTS_AT_ONCE).try_collect().await?;
+    let (mut mistakes, mut refused, mut untried) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    let mut exit = Exit::Refused;
+    for (position, (response, earlier)) in responses.into_iter().enumerate() {
+        let step = &mut plan.steps[position];
+        match response {
+            // It would only repeat the earlier refusal.
+            _ if !earlier.is_disjoint(&refused) => {}
+            Response::Tried(DryRunResult {
+                refusal: Some(it), ..
+            }) => {
+                let field = it.field.unwrap_or_default();
+                // These depend on the cluster, and are no mistakes in the file.
+                let is_of_cluster = step.delete
+                    || field == "url"
+                    || matches!(it.code, Code::Conflict | Code::LimitReached);
+                if !is_of_cluster {
+                    exit = Exit::Usage;
+                }
+                mistakes.push(mistake(definitions, &step.id(), &field, &it.detail));
+                refused.insert(position);
+            }
+            Response::Tried(result) => step.creates_topics = result.creates_topics,
+            Response::Denied(why) => {
+                let denial = mistake(definitions, &step.id(), "", &why);
+                match missing_right {
+                    MissingRight::Warns => plan
+                        .warnings
+                        .push(format!("{denial}, so this change is not checked")),
+                    MissingRight::Fails => mistakes.push(denial),
+                }
+                refused.insert(position);
+            }
+            Response::Untried(why) => {
+                untried.insert(why);
+            }
+        }
+    }
+    for why in untried {
+        plan.warnings
+            .push(format!("not every change is checked in advance: {why}"));
+    }
+    match mistakes.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::new(exit, refusal(mistakes).message)),
+    }
+}

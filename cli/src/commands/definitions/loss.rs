@@ -1,0 +1,110 @@
+//! Which changes can lose or reorder data, and so need `--allow-loss`.
+
+use serde_json::Value;
+
+use super::model::{Kind, Settings, field, items};
+use crate::input;
+
+/// The most replicas that `auto_replication` gives a partition.
+const AUTOMATIC_REPLICAS: u64 = 3;
+
+/// The settings that lose nothing, whatever their new value is. Every other one needs an arm in [`verdict`].
+fn harmless(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Schema => "compatibility compatibilityPolicy normalize versions",
+        Kind::Topic => {
+            "compression local_retention_bytes local_retention_ms max_record_bytes schema segment_bytes segment_ms \
+             timestamp_type"
+        }
+        Kind::User => "limits password roles",
+        Kind::Acl => "effect kafka_operation name operations principal resource",
+        Kind::Queue => "backoff key_ordered lock max_backoff max_in_flight start",
+        Kind::Subscription => {
+            "backoff batch concurrency headers key_ordered max_backoff rate_limit start timeout url"
+        }
+        Kind::Schedule => "cron encode every record timezone topic",
+    }
+}
+
+/// What is lost with such an object.
+pub(super) fn of_deletion(kind: Kind) -> Option<&'static str> {
+    match kind {
+        Kind::Schema => Some("removes its versions"),
+        Kind::Topic => Some("removes its records"),
+        Kind::Queue | Kind::Subscription => Some("gives up its unfinished messages"),
+        Kind::User | Kind::Acl | Kind::Schedule => None,
+    }
+}
+
+/// How a new value can lose or reorder data. `settings` are those of the existing object.
+pub(super) fn of_change(
+    kind: Kind,
+    name: &str,
+    settings: &Settings,
+    new: &Value,
+) -> Option<&'static str> {
+    let (applies, how) = verdict(kind, name, settings, new).unwrap_or((true, "may lose data"));
+    applies.then_some(how)
+}
+
+/// Whether the change loses data, and how. None for a setting that has not been considered.
+pub(super) fn verdict(
+    kind: Kind,
+    name: &str,
+    settings: &Settings,
+    new: &Value,
+) -> Option<(bool, &'static str)> {
+    if harmless(kind).split(' ').any(|it| it == name) {
+        return Some((false, ""));
+    }
+    let old = field(settings, name);
+    // `null` and `never` are no limit.
+    let size = |value: &Value| {
+        let span = || input::span_ms(value.as_str()?).ok();
+        value.as_u64().or_else(span).unwrap_or(u64::MAX)
+    };
+    let shrinks = size(new) < size(old);
+    let gains = |word: &str| new.to_string().contains(word) && !old.to_string().contains(word);
+    Some(match name {
+        "retention_ms" | "retention_bytes" | "tombstone_retention_ms" | "min_compaction_lag_ms" => {
+            (shrinks, "removes records sooner")
+        }
+        "cleanup" => (gains("compact") || gains("delete"), "removes more records"),
+        "partitions" => (!shrinks, "moves keys to other partitions"),
+        "autoscaling" => (
+            old["max_partitions"].as_u64() < new["max_partitions"].as_u64(),
+            "lets keys move to other partitions",
+        ),
+        "replication_factor" | "min_insync_replicas" => (shrinks, "keeps fewer copies"),
+        "auto_replication" => (
+            *new == true
+                && Some(AUTOMATIC_REPLICAS) < field(settings, "replication_factor").as_u64(),
+            "keeps fewer copies",
+        ),
+        "tiered" => (*old == true, "keeps no copy in the object store"),
+        "durability" => (
+            *new != "fsync",
+            "acknowledges records before they are flushed",
+        ),
+        "unclean_election" => (
+            *old == "manual" || *new == "aggressive",
+            "elects leaders that may lack records",
+        ),
+        "topics" => (
+            items(old).iter().any(|it| !items(new).contains(it)),
+            "gives up a topic's unfinished messages",
+        ),
+        "keep_unfinished" => (*new == false, "lets retention delete unfinished messages"),
+        "dead_letter" => (*new == "", "discards failed messages"),
+        "latest_per_key" => (true, "skips replaced messages"),
+        "give_up_after" | "max_deliveries" => (shrinks, "gives up on records sooner"),
+        // Retention waits for an outage of any length, but for a pause only for a week.
+        "pause_after" => (shrinks, "lets retention delete records after a long pause"),
+        "missed" => (*old == "all" || *new == "skip", "skips more missed times"),
+        "filter" => (
+            new.as_object().is_some_and(|it| !it.is_empty()),
+            "may skip records that were delivered until now",
+        ),
+        _ => return None,
+    })
+}

@@ -1,0 +1,122 @@
+//! Puts a plan into words.
+
+use std::collections::BTreeMap;
+
+use super::model::{Definitions, Kind, Mistake, State, mistake};
+use super::plan::{self, Step};
+
+/// The plan as it is printed. `surplus` counts the differences that need `--prune`.
+pub(super) fn lines(steps: &[Step], summary: &str, surplus: usize) -> Vec<String> {
+    let mut lines = Vec::new();
+    let marked = |how: &str| format!("  (--allow-loss: {how})");
+    for step in steps {
+        let verb = match (step.create, step.delete) {
+            (true, _) => "create",
+            (_, true) => "delete",
+            _ => "change",
+        };
+        lines.push(format!("{verb} {} {}", step.kind, step.name));
+        for change in step.changes.iter().filter(|_| step.kind != Kind::Acl) {
+            let old = change.old.as_ref().map(|old| format!("{old} -> "));
+            let loss = change.loss.map(marked);
+            let (old, loss) = (old.unwrap_or_default(), loss.unwrap_or_default());
+            lines.push(format!("  {}: {old}{}{loss}", change.field, change.new));
+        }
+        let (owner, topics) = (step.previous_owner.as_ref(), step.creates_topics.iter());
+        lines.extend(owner.map(|owner| format!("  owner: {owner} -> you")));
+        lines.extend(topics.map(|it| format!("  (creates topic {it} with default settings)")));
+        lines.extend(step.loss.map(marked));
+        if step.widens_access {
+            lines.push("  (widens access)".into());
+        }
+    }
+    lines.push(match (steps.len(), surplus) {
+        (0, 0) => "No changes.".into(),
+        (0, 1) => "1 difference needs --prune.".into(),
+        (0, _) => format!("{surplus} differences need --prune."),
+        (1, _) => format!("1 change {summary}."),
+        (count, _) => format!("{count} changes {summary}."),
+    });
+    lines
+}
+
+/// What needs `--allow-loss`.
+pub(super) fn losses(definitions: &Definitions, steps: &[Step]) -> Vec<Mistake> {
+    let mut mistakes = Vec::new();
+    for step in steps {
+        if let Some(how) = step.loss {
+            let why = format!("deleting it {how}, and needs --allow-loss");
+            mistakes.push(mistake(definitions, &step.id(), "", &why));
+        }
+        for change in &step.changes {
+            if let Some(how) = change.loss {
+                let why = format!(
+                    "this change of {} {how}, and needs --allow-loss",
+                    change.field
+                );
+                mistakes.push(mistake(definitions, &step.id(), &change.field, &why));
+            }
+        }
+    }
+    mistakes
+}
+
+/// How the cluster differs from the file as long as this step is not done.
+pub(super) fn difference(definitions: &Definitions, step: &Step) -> Mistake {
+    let changes = step.changes.iter().map(|it| match &it.old {
+        Some(old) => format!("{} is {old}, not {}", it.field, it.new),
+        None => format!("{} should be {}", it.field, it.new),
+    });
+    let why = match (step.create, step.delete) {
+        (true, _) => "it does not exist".into(),
+        (_, true) => "it still exists".into(),
+        _ => Vec::from_iter(changes).join("; "),
+    };
+    mistake(definitions, &step.id(), "", &why)
+}
+
+/// Names the values that are neither compared nor sent, and the objects that will not be running.
+pub(super) fn doubts(definitions: &Definitions, state: &State, steps: &[Step]) -> Vec<String> {
+    let steps = BTreeMap::from_iter(steps.iter().map(|it| (it.id(), it)));
+    let mut lines = Vec::new();
+    for (id, wanted) in definitions {
+        let Some(found) = state.get(id) else { continue };
+        let step = steps.get(id).copied();
+        let is_sent = |name: &str| step.is_some_and(|it| it.body.contains_key(name));
+        let mut say =
+            |field: &str, why: String| lines.push(wanted.mistake(id, field, &why).to_string());
+        let uncompared = found.comparison.as_ref().and_then(|it| it.as_ref().err());
+        for (name, secret) in wanted.secrets.iter().filter(|(name, _)| !is_sent(name)) {
+            let why = match (secret, uncompared) {
+                (Err(why), _) => why.clone(),
+                (_, Some(why)) => format!("{why}; --update-secrets sends it again"),
+                _ => continue,
+            };
+            say(name, format!("the secret {name} is not compared: {why}"));
+        }
+        if let Some(why) =
+            uncompared.filter(|_| plan::may_hide_tiering(wanted, found) && !is_sent("tiered"))
+        {
+            let advice = "if there is no object store yet, set it with `pilgrimage topic alter`";
+            say("tiered", format!("tiered is not compared: {why}; {advice}"));
+        }
+        let description = &found.description;
+        let reason = description["paused_reason"].as_str();
+        let is_resumed = reason.is_some() && step.is_some_and(|it| it.resumes.as_deref() == reason);
+        if description["state"] == "paused" && !is_resumed {
+            say(
+                "",
+                format!(
+                    "it stays paused: {}",
+                    reason.unwrap_or("apply does not resume it")
+                ),
+            );
+        } else if let Some(why) = description["error"]["detail"]
+            .as_str()
+            .filter(|_| step.is_none())
+        {
+            say("", format!("it is failing: {why}"));
+        }
+    }
+    lines
+}

@@ -1,0 +1,135 @@
+//! Finds and reads the files of `-f`, and joins their definitions.
+
+use std::collections::BTreeSet;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use pilgrimage::text_file;
+
+use super::format::Format;
+use super::model::{Definitions, Mistake, refusal};
+use super::{file, secrets};
+use crate::failure::Failure;
+
+const STDIN: &str = "-";
+/// As for a file.
+const STDIN_BYTES: u64 = 4 << 20;
+/// Most files and directories, so that a wrong directory is refused quickly.
+const PATHS: usize = 20_000;
+
+/// A file, with its objects or its mistakes.
+struct Source {
+    path: PathBuf,
+    /// Whether `-f` names the file itself, and not its directory.
+    is_named: bool,
+    read: Result<Definitions, Vec<Mistake>>,
+}
+
+fn directory(path: &Path) -> &Path {
+    path.parent().unwrap_or(path)
+}
+
+/// A pipe has no canonical path.
+fn identity(path: &Path) -> PathBuf {
+    path.canonicalize().unwrap_or_else(|_| path.to_owned())
+}
+
+fn unreadable(path: &Path, error: &io::Error) -> Failure {
+    Failure::usage(format!("read {}: {error}", path.display()))
+}
+
+pub(super) fn read(format: &Format, paths: &[PathBuf]) -> Result<Definitions, Failure> {
+    let (mut sources, mut seen) = (Vec::new(), BTreeSet::new());
+    for given in paths {
+        let is_named = !given.is_dir();
+        let files = if is_named {
+            vec![given.clone()]
+        } else {
+            files_in(given)?
+        };
+        for path in files {
+            if seen.insert(identity(&path)) {
+                let (name, text) = text(&path).map_err(|error| unreadable(&path, &error))?;
+                let read = file::read(format, &name, &text);
+                sources.push(Source {
+                    path,
+                    is_named,
+                    read,
+                });
+            }
+        }
+    }
+    // A directory may also hold the schemas and secrets that its definitions refer to.
+    let mut referenced = BTreeSet::new();
+    for source in &sources {
+        for path in source.read.iter().flat_map(secrets::referenced_files) {
+            referenced.insert(identity(&directory(&source.path).join(path)));
+        }
+    }
+    sources.retain(|it| it.is_named || !referenced.contains(&identity(&it.path)));
+    let (mut all, mut mistakes) = (Definitions::new(), Vec::new());
+    for Source { path, read, .. } in sources {
+        match read {
+            Ok(mut definitions) => {
+                mistakes.extend(secrets::resolve(&mut definitions, directory(&path)));
+                for (id, wanted) in definitions {
+                    mistakes.extend(file::add(&mut all, id, wanted));
+                }
+            }
+            Err(more) => mistakes.extend(more),
+        }
+    }
+    match mistakes.is_empty() {
+        true => Ok(all),
+        false => Err(refusal(mistakes)),
+    }
+}
+
+/// A file's name in messages, and its text.
+fn text(path: &Path) -> io::Result<(String, String)> {
+    if path.as_os_str() != STDIN {
+        return Ok((path.display().to_string(), text_file::read(path)?));
+    }
+    let mut bytes = Vec::new();
+    let length = io::stdin().take(STDIN_BYTES + 1).read_to_end(&mut bytes)?;
+    if STDIN_BYTES < length as u64 {
+        return Err(io::Error::other("the input is larger than 4 MiB"));
+    }
+    Ok(("stdin".into(), text_file::decode(bytes)?))
+}
+
+/// The YAML and JSON files below a directory. Leaving out subdirectories would let `--prune` delete their objects.
+fn files_in(root: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let (mut files, mut open, mut seen) = (Vec::new(), vec![root.to_owned()], BTreeSet::new());
+    while let Some(dir) = open.pop() {
+        if !seen.insert(identity(&dir)) {
+            continue;
+        }
+        for entry in dir.read_dir().map_err(|it| unreadable(&dir, &it))? {
+            let entry = entry.map_err(|it| unreadable(&dir, &it))?;
+            let name = entry.file_name().to_string_lossy().to_lowercase();
+            // Hidden entries belong to editors, to git, or to the mount of a ConfigMap.
+            if name.starts_with('.') || name.ends_with(".schema.json") {
+                continue;
+            }
+            if entry.path().is_dir() {
+                open.push(entry.path());
+            } else if [".yaml", ".yml", ".json"]
+                .iter()
+                .any(|it| name.ends_with(it))
+            {
+                files.push(entry.path());
+            }
+            if PATHS < files.len() + open.len() + seen.len() {
+                let why = format!("{} has more than {PATHS} files", root.display());
+                return Err(Failure::usage(why));
+            }
+        }
+    }
+    if files.is_empty() {
+        let why = format!("{} has no .yaml, .yml or .json file", root.display());
+        return Err(Failure::usage(why));
+    }
+    files.sort();
+    Ok(files)
+}
