@@ -17,6 +17,7 @@ mod cli_input;
 mod cli_output;
 mod consumers;
 mod crash;
+mod definitions;
 mod failover;
 mod http_input;
 mod kafka;

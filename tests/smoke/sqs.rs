@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::support::Node;
 use crate::support::caller::{Caller, Reply};
 
-async fn sqs(api: &Caller, action: &str, body: Value) -> Reply {
+pub async fn sqs(api: &Caller, action: &str, body: Value) -> Reply {
     let request = api
         .request(Method::POST, "/")
         .header("x-amz-target", format!("AmazonSQS.{action}"))

@@ -1,0 +1,251 @@
+//! `apply` on the second day: after a file has changed, the cluster is what it says, or the command says what is not.
+
+mod property;
+
+use axum::handler::HandlerWithoutStateExt;
+use axum::http::{Method, StatusCode, Uri};
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use crate::support::caller::Caller;
+use crate::support::server::Server;
+use crate::support::shell::{self, Ran, Shell};
+use crate::support::{ANY_PORT, Node, eventually, require};
+
+/// A node with authentication, and a directory for files.
+struct Team(Server);
+
+impl Team {
+    async fn start() -> Self {
+        Self(Server::start_with(&["--push-allow", "127.0.0.1/32"]).await)
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        std::fs::write(self.0.dir.path().join(name), text).unwrap();
+    }
+
+    /// An endpoint for subscriptions that get no records.
+    fn endpoint(&self) -> String {
+        format!("{}/healthz", self.0.node.url())
+    }
+
+    fn run_as(&self, caller: &Caller, line: &str) -> Ran {
+        let mut command = shell::command(self.0.dir.path());
+        command
+            .args(line.split(' '))
+            .env("PILGRIMAGE_URL", self.0.node.url());
+        command.env("PILGRIMAGE_TOKEN", caller.token());
+        Ran::new(&[line], command.output().unwrap())
+    }
+
+    fn run(&self, line: &str) -> Ran {
+        self.run_as(&self.0.admin, line)
+    }
+}
+
+#[track_caller]
+fn assert_says(text: &str, part: &str) {
+    assert!(text.contains(part), "{part:?} is not in:\n{text}");
+}
+
+#[tokio::test]
+async fn a_narrowed_right_and_a_reverted_schema_are_reported_until_they_are_pruned() {
+    let team = Team::start().await;
+    let admin = &team.0.admin;
+    let worker = admin.user("worker", &[]).await;
+    let write = |operations: &str, versions: &str| {
+        let rule = format!(
+            "principal: worker, effect: allow, operations: [{operations}], resource: topic, name: t"
+        );
+        let text = format!(
+            "topics: {{t: {{}}}}\nacls: [{{{rule}}}]\nschemas: {{s: {{versions: [{versions}]}}}}"
+        );
+        team.write("d.yaml", &text);
+    };
+    write("read, write", r#"{schema: '"int"'}, {schema: '"long"'}"#);
+    assert_says(team.run("apply -f d.yaml").text(), "(widens access)");
+    write("read", r#"{schema: '"int"'}"#);
+    let applied = team.run("apply -f d.yaml");
+    assert!(!applied.text().contains("widens"));
+    assert_says(&applied.err, "read,write topic t allows more");
+    assert_says(&applied.err, "schema s: its latest version, 2,");
+    assert_eq!(team.run("diff -f d.yaml --prune --check").code, Some(6));
+    team.run("apply -f d.yaml --prune")
+        .failed(2, "needs --allow-loss");
+    assert_eq!(team.run("diff -f d.yaml --check").code, Some(6));
+    worker.publish("t", "x").await.success();
+
+    team.run("apply -f d.yaml --prune --allow-loss").ok();
+    worker.publish("t", "x").await.expect(403);
+    assert_eq!(admin.get("/subjects/s/versions").await.json(), json!([1]));
+}
+
+#[tokio::test]
+async fn rotated_secrets_and_keys_are_noticed_but_cannot_be_guessed() {
+    let team = Team::start().await;
+    let admin = &team.0.admin;
+    let text = "users: {u: {password: {file: token}}}
+schedules: {job: {topic: jobs, every: 300d, record: {value: 1}}}
+subscriptions: {hook: {topics: [t], start: latest, url: {file: url}, headers: {a: {file: token}}}}";
+    team.write("d.yaml", text);
+    team.write("url", &team.endpoint());
+    team.write("token", "planted-first");
+    let (key, pipeline) = admin.api_key("admin").await;
+    let applied = team.run_as(&pipeline, "apply -f d.yaml --secrets-out out");
+    assert_says(applied.text(), "creates topic jobs");
+
+    team.write("url", &format!("{}?planted", team.endpoint()));
+    team.write("token", "planted-second");
+    let applied = team.run_as(&pipeline, "apply -f d.yaml");
+    for field in ["password", "url", "headers"] {
+        assert_says(applied.text(), &format!("{field}: (secret) ->"));
+    }
+    assert!(!applied.text().contains("planted"));
+    admin.login("u", "planted-second").await.success();
+
+    let reader = admin.user("reader", &["viewer", "consumer"]).await;
+    for (kind, name, settings) in [
+        ("user", "u", json!({"password": "planted-second"})),
+        (
+            "subscription",
+            "hook",
+            json!({"headers": {"A": "planted-second"}}),
+        ),
+    ] {
+        let guess = json!({"step": {"action": "compare", "kind": kind, "name": name, "settings": settings}});
+        reader.post("/v1/dry-run", guess.clone()).await.expect(403);
+        let equal = json!({"creates_topics": [], "differs": [], "omitted": []});
+        assert_eq!(admin.post("/v1/dry-run", guess).await.json(), equal);
+    }
+
+    admin.delete(&key).await.expect(204);
+    eventually("the subscription pauses", async || {
+        let state = admin.get("/v1/subscriptions/hook").await.field("state");
+        require(state == "paused", state)
+    })
+    .await;
+    let (key, pipeline) = admin.api_key("admin").await;
+    team.run_as(&pipeline, "apply -f d.yaml").ok();
+    team.run("apply -f d.yaml --take-over").ok();
+    assert!(
+        !admin
+            .delete(&key)
+            .await
+            .headers
+            .contains_key("pilgrimage-warning")
+    );
+    assert_eq!(
+        admin.get("/v1/subscriptions/hook").await.field("state"),
+        "active"
+    );
+    assert_eq!(
+        admin.get("/v1/schedules/job").await.json()["error"],
+        Value::Null
+    );
+}
+
+#[tokio::test]
+async fn the_cluster_names_each_refused_field_and_missing_right_before_the_first_change() {
+    let team = Team(Server::start().await);
+    let admin = &team.0.admin;
+    let text = r#"schemas: {s: {versions: [{schema: '"int"'}]}}
+topics: {first: {schema: {value: {subject: s}}}}
+queues:
+  q:
+    max_backoff: 13h
+schedules:
+  job:
+    topic: first
+    every: 300d
+    record: {value: {not: a number}}
+subscriptions:
+  hook:
+    topics: [first]
+    start: latest
+    url: {file: url}"#;
+    team.write("d.yaml", text);
+    team.write("url", &team.endpoint());
+    let refused = team.run("apply -f d.yaml --secrets-out out");
+    refused.failed(2, "d.yaml:5: queue q: ");
+    refused.failed(2, "d.yaml:10: schedule job: ");
+    refused.failed(2, "d.yaml:15: subscription hook: the url is not allowed");
+
+    let limited = admin.user("limited", &["viewer"]).await;
+    admin.acl("limited allow create topic first").await;
+    team.write("d.yaml", "topics: {first: {}, second: {}}");
+    team.run_as(&limited, "apply -f d.yaml")
+        .failed(4, "topic second");
+    assert_says(team.run_as(&limited, "diff -f d.yaml").text(), "2 changes");
+    admin.get("/v1/topics/first").await.expect(404);
+    assert_eq!(admin.get("/subjects").await.json(), json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_dry_runs_gets_the_changes_and_one_that_it_ignores_is_reported() {
+    let shell = Shell::start(&[]).await;
+    let api = Caller::anonymous(&shell.node);
+    let proxy = move |method: Method, uri: Uri, body: Bytes| {
+        let body = if method == Method::PATCH {
+            Bytes::from("{}")
+        } else {
+            body
+        };
+        let path = uri.to_string().replace("dry-run", "no-such-route");
+        let request = api
+            .request(method, &path)
+            .header("content-type", "application/json");
+        async move {
+            let response = request.body(body).send().await.unwrap();
+            let status: StatusCode = response.status();
+            (status, response.bytes().await.unwrap())
+        }
+    };
+    let listener = tokio::net::TcpListener::bind(ANY_PORT).await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move { axum::serve(listener, proxy.into_make_service()).await });
+    let apply = |text: &str| {
+        shell.feed(
+            &["apply", "-f", "-", "--url", url.as_str()],
+            text.as_bytes(),
+        )
+    };
+
+    let applied =
+        apply("schedules: {s: {topic: t, cron: '0  3 29 2 *', timezone: utc, record: {value: 1}}}");
+    assert_says(applied.text(), "1 change applied.");
+    assert_says(&applied.err, "not every change is checked in advance");
+    let ignored = apply("topics: {t: {retention_ms: 30d}}");
+    assert_eq!(ignored.code, Some(1));
+    assert_says(
+        &ignored.err,
+        "stdin:1: topic t: retention_ms is 7d, not 30d",
+    );
+}
+
+#[tokio::test]
+async fn an_export_keeps_an_untiered_topic_and_names_sqs_attributes() {
+    let shell = Shell::start(&[]).await;
+    let create = json!({"QueueName": "jobs", "Attributes": {"DelaySeconds": "60"}});
+    crate::sqs::sqs(&Caller::anonymous(&shell.node), "CreateQueue", create).await;
+    let applied = shell.feed(&["apply", "-f", "-"], b"topics: {jobs: {tiered: false}}");
+    assert_says(applied.text(), "tiered: unset -> false");
+    let exported = shell.line("export -o json");
+    assert_eq!(exported.json()["topics"]["jobs"]["tiered"], false);
+    assert_says(&exported.err, "SQS attributes");
+}
+
+#[tokio::test]
+async fn a_start_overwrites_no_secret() {
+    let (dir, endpoint) = (tempfile::tempdir().unwrap(), Node::start().await);
+    let text = format!(
+        "subscriptions: {{s: {{topics: [t], start: latest, url: '{}'}}}}",
+        endpoint.url()
+    );
+    std::fs::write(dir.path().join("d.yaml"), text).unwrap();
+    std::fs::write(dir.path().join("s.secret"), "kept").unwrap();
+    let line = "start --listen 0 --apply d.yaml --secrets-out .";
+    let started = shell::run(dir.path(), &Vec::from_iter(line.split(' ')));
+    assert_eq!(started.code, Some(2));
+    assert_says(&started.err, "s.secret exists");
+    assert_eq!(std::fs::read(dir.path().join("s.secret")).unwrap(), b"kept");
+}
