@@ -20,7 +20,7 @@ fn harmless(kind: Kind) -> &'static str {
         Kind::Acl => "effect kafka_operation name operations principal resource",
         Kind::Queue => "backoff key_ordered lock max_backoff max_in_flight start",
         Kind::Subscription => {
-            "backoff batch concurrency headers key_ordered max_backoff rate_limit start timeout url"
+            "backoff batch concurrency headers key_ordered max_backoff rate_limit stable_ids start timeout url"
         }
         Kind::Schedule => "cron encode every record timezone topic",
     }

@@ -1,7 +1,7 @@
 //! `export`, `diff` and `apply`: a cluster's set-up in files.
 //!
-//! A new setting of the API needs only a verdict in `loss`. A new kind of object needs a variant of `model::Kind`, the
-//! arms that the compiler then asks for, and a dry run in the node.
+//! A new setting of the API needs a verdict in `loss`, and its default in `plan::later_settings`. A new kind of object
+//! needs a variant in `model::Kind` and `Kind::ALL`, the arms that the compiler then asks for, and a dry run in the node.
 
 mod cluster;
 mod dry_run;

@@ -174,6 +174,11 @@ pub(super) fn hidden_values(definitions: &Definitions, state: &State) -> Vec<(Id
     all
 }
 
+/// The settings that version 0.5.0 refuses, with their defaults. An export states them, but they are sent only if needed.
+fn later_settings() -> Vec<(&'static str, Value)> {
+    vec![("stable_ids", json!(false))]
+}
+
 /// A field, and what is wrong with it.
 type Refusal = (String, String);
 
@@ -213,6 +218,12 @@ fn step(
         Kind::Queue | Kind::Subscription => complete_consumer(&mut step, wanted, found)?,
         // A schedule is replaced as a whole.
         Kind::Schedule => step.body = merged(old.unwrap_or(&Settings::new()), &wanted.settings),
+    }
+    for (name, default) in later_settings() {
+        let is_unset = old.is_none_or(|it| *field(it, name) == default);
+        if is_unset && step.body.get(name) == Some(&default) {
+            step.body.remove(name);
+        }
     }
     for (name, secret) in &wanted.secrets {
         if let Some(value) = step.body.get_mut(name) {

@@ -95,6 +95,15 @@ fn a_change_is_sent_with_the_stated_values_that_depend_on_it() {
 }
 
 #[test]
+fn a_setting_that_older_nodes_refuse_is_sent_only_if_it_matters() {
+    for was_on in [false, true] {
+        let text = "subscriptions: {x: {batch: 2, stable_ids: false}}";
+        let steps = plan(text, Kind::Subscription, json!({"stable_ids": was_on})).unwrap();
+        assert_eq!(steps[0].body.contains_key("stable_ids"), was_on);
+    }
+}
+
+#[test]
 fn a_stated_replication_factor_stops_being_automatic() {
     let state = cluster("topics: {x: {replication_factor: 1, auto_replication: true}}");
     let lines = pruned("topics: {x: {replication_factor: 1}}", &state, &[]);
