@@ -11,13 +11,14 @@
 //! for messages that are scheduled. A new coordinator gives every lock its stored length again
 //! ([`resume`](Queue::resume)), so that none is shorter than was promised.
 //!
-//! Start with `state/` and `delivery/`. `parked/` has the messages that wait in compact form, `keys/` and `filters/` the
-//! optional modes, `endings/` the ways out, `reports/` the descriptions, and `bytes/` the stored forms.
+//! Start with `state/` and `delivery/`. `parked/` has the messages that wait in compact form, `keys/`, `fair/` and
+//! `filters/` the optional modes, `endings/` the ways out, `reports/` the descriptions, and `bytes/` the stored forms.
 
 mod bounds;
 mod bytes;
 mod delivery;
 mod endings;
+mod fair;
 mod filters;
 mod keys;
 mod moment;
@@ -41,6 +42,7 @@ pub use endings::exits::Exits;
 pub use endings::outcomes::Outcome;
 pub use endings::replay::{ReplayProgress, ReplayReport, Replayed};
 pub use endings::uncopied::{Extent, Uncopied, UncopiedLetters};
+pub use fair::{Fairness, KeyBacklog, KeyLimit, KeyRate};
 pub use filters::stretches::{Demand, Restart, Stretch, pass_excluded};
 pub use keys::salt::key_hint;
 pub use parked::{Claim, KeyHistory, ParkingBudget};

@@ -8,13 +8,13 @@ use pilgrimage_core::types::{Offset, Partition, Timestamp, TopicId, limits};
 use serde::{Deserialize, Serialize};
 
 use crate::queue::parked::Parker;
-use crate::queue::state::agenda::{Look, LookKind, Reserved};
+use crate::queue::state::agenda::{Agenda, Look, LookKind, Reserved};
 use crate::queue::state::change::Moves;
 use crate::queue::state::partition::{Entry, Stage};
 use crate::queue::state::transition::PartitionEditor;
 use crate::queue::{
-    CandidateKind, Change, Found, MessageId, Moment, Outcome, Queue, Ranges, Refusal, Reservation,
-    Slot, Step, Token, bounds,
+    CandidateKind, Change, Found, Key, MessageId, Moment, Outcome, Queue, Ranges, Refusal,
+    Reservation, Slot, Step, Token, bounds,
 };
 
 /// How long a partition is left alone whose log could not be read, in milliseconds.
@@ -44,6 +44,7 @@ pub(crate) struct Acquiring {
     lock_ms: u32,
     now: Moment,
     pub(crate) wall: Timestamp,
+    pub(crate) has_one_look: bool,
     leases: Vec<Lease>,
     moves: Moves,
     /// Where its scans have reached the end of the log. Elsewhere, a newer record may have replaced any message.
@@ -73,12 +74,27 @@ impl Acquiring {
 pub(crate) struct Choice {
     /// Those to hand out.
     pub(crate) taken: Vec<u64>,
+    /// In a fair queue, how many of them each key has.
+    taken_of: BTreeMap<Key, u32>,
     pub(crate) parker: Parker,
     steps: BTreeMap<Step, Ranges>,
     ended: BTreeMap<Outcome, Ranges>,
 }
 
 impl Choice {
+    /// Hands the message out, unless a limit of its key forbids that.
+    pub(crate) fn try_take(&mut self, agenda: &mut Agenda, key: Key, offset: u64) -> bool {
+        if let Some(turns) = &mut agenda.turns {
+            let taken = self.taken_of.entry(key).or_default();
+            if !turns.try_deliver(key, *taken) {
+                return false;
+            }
+            *taken += 1;
+        }
+        self.taken.push(offset);
+        true
+    }
+
     pub(crate) fn step(&mut self, step: Step, offsets: Range<u64>) {
         if !offsets.is_empty() {
             self.steps.entry(step).or_default().insert(offsets);
@@ -168,6 +184,9 @@ impl Queue {
     ) -> Result<(Vec<Lease>, Vec<Change>), Refusal> {
         let now = Moment(now);
         let mut reserved = self.end(reservation).ok_or(Refusal::ReservationOver)?;
+        if self.agenda.turns.is_some() {
+            self.pass(now, wall);
+        }
         let looks = std::mem::take(&mut reserved.looks);
         let lock_ms = lock_ms.unwrap_or(self.settings.lock_ms);
         let mut acquiring = Acquiring {
@@ -175,6 +194,7 @@ impl Queue {
             lock_ms: lock_ms.min(limits::QUEUE_LOCK_MS_MAX),
             now,
             wall,
+            has_one_look: looks.len() == 1,
             leases: Vec::new(),
             moves: Moves::new(),
             scanned_to: BTreeMap::new(),
@@ -298,6 +318,7 @@ impl Queue {
             debug_assert!(lease.is_some(), "a message that was just leased is tracked");
             acquiring.leases.extend(lease);
         }
+        self.fill_lanes();
         // Otherwise the rebuild indexes them, after the earlier ones of their keys.
         if !is_rebuilding {
             let mut editor = self.edit_reserved(look);
@@ -367,7 +388,9 @@ impl PartitionEditor<'_> {
                         self.share.live.in_doubt.insert(offset);
                     }
                 }
-                Some(_) if choice.taken.len() < room => choice.taken.push(offset),
+                Some(_) if choice.taken.len() < room => {
+                    _ = choice.try_take(self.agenda, entry.key, offset)
+                }
                 Some(_) => {}
             }
         }

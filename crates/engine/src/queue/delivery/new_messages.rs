@@ -7,6 +7,7 @@ use pilgrimage_core::types::{Offset, Timestamp};
 
 use crate::queue::bounds::threshold;
 use crate::queue::delivery::acquire::{Acquiring, Choice};
+use crate::queue::fair::LaneRoom;
 use crate::queue::parked::Waiting;
 use crate::queue::state::agenda::{Look, Passed};
 use crate::queue::state::transition::PartitionEditor;
@@ -16,6 +17,8 @@ use crate::queue::{Candidate, Found, Key, Step};
 const AHEAD: u32 = 1_000;
 /// The same while messages are being parked.
 const AHEAD_PARKING: u32 = 5_000;
+/// After a read with this many messages, a fair queue expects more.
+const FLOOD: usize = 100;
 
 /// Places the messages of one read, in their order.
 struct Sorter<'a> {
@@ -33,13 +36,17 @@ struct Sorter<'a> {
     /// of them is due, which takes no memory and keeps no consumer from those behind them.
     passes_from: Option<usize>,
     passed: Option<(Timestamp, Range<u64>)>,
+    lanes: LaneRoom,
 }
 
 impl Sorter<'_> {
     /// Hands out, tracks, parks or passes the message. Returns false if there is no room for it.
     fn place(&mut self, editor: &mut PartitionEditor<'_>, message: &Candidate) -> bool {
         let (offset, due) = (message.offset.0, message.due());
-        let key = message.key().filter(|_| editor.settings.key_ordered);
+        let (key, is_ordered) = (
+            message.key().filter(|_| editor.uses_keys()),
+            editor.settings.key_ordered,
+        );
         let is_later = self.acquiring.wall < due;
         let is_behind = !editor.share.is_first_of_key(offset, key) || self.keys.contains(&key);
         let waits = is_later || is_behind || editor.agenda.is_begun(key);
@@ -53,7 +60,7 @@ impl Sorter<'_> {
             {
                 Some(false) => {}
                 // The next read looks its key up.
-                None if !is_later && !self.choice.taken.is_empty() => return false,
+                None if !is_later && 0 < self.choice.taken.len() + self.kept => return false,
                 Some(true) | None => {
                     let is_parked = parker.park(waiting);
                     editor.share.live.needs_index |= !is_parked;
@@ -61,12 +68,15 @@ impl Sorter<'_> {
                 }
             }
         }
-        if parker.has_key(editor.share, key) {
+        if is_ordered && parker.has_key(editor.share, key) {
             let is_parked = parker.park(waiting);
             if !is_parked {
                 editor.agenda.stalled.insert(editor.slot, key);
             }
             return is_parked;
+        }
+        if !waits && editor.agenda.turns.is_some() {
+            return self.line_up(editor, waiting);
         }
         if waits && parker.offer(waiting, false) {
             return true;
@@ -85,12 +95,43 @@ impl Sorter<'_> {
             // With a time that is over too: a clock that is ahead may be set right before its turn comes.
             self.choice.step_one(Step::Kept(due, key), offset);
         }
-        if key.is_some() && (waits || !self.acquiring.reserved.has_runs) {
+        if is_ordered && key.is_some() && (waits || !self.acquiring.reserved.has_runs) {
             self.keys.insert(key);
         }
         match waits {
             true => self.kept += 1,
             false => self.choice.taken.push(offset),
+        }
+        true
+    }
+
+    /// The same for a message of a fair queue that waits only for its turn.
+    fn line_up(&mut self, editor: &mut PartitionEditor<'_>, message: Waiting) -> bool {
+        let Waiting { offset, key, due } = message;
+        let (agenda, taken) = (&*editor.agenda, self.choice.taken.len());
+        let fits = taken + self.kept < self.memory && self.lanes.fits(editor, key);
+        // Beyond this, it lines up behind the parked messages that are due.
+        let plenty = agenda.easy_limit().min(3 * agenda.parking_threshold());
+        if (!fits || plenty <= agenda.messages + self.kept)
+            && self.choice.parker.park_ahead(message)
+        {
+            return true;
+        }
+        if !fits {
+            editor.agenda.crowded.insert(editor.slot, key);
+            return false;
+        }
+        self.choice.step_one(Step::Kept(due, key), offset);
+        let is_taken = taken < self.room && self.choice.try_take(editor.agenda, key, offset);
+        if !is_taken {
+            self.lanes.add(key);
+            self.kept += 1;
+        }
+        if editor.settings.key_ordered
+            && key.is_some()
+            && !(is_taken && self.acquiring.reserved.has_runs)
+        {
+            self.keys.insert(key);
         }
         true
     }
@@ -119,6 +160,7 @@ impl PartitionEditor<'_> {
         pieces: usize,
         choice: &mut Choice,
     ) {
+        let known_end = self.share.live.end;
         self.learn_end(look, found);
         self.cross_gap(look, found, choice);
         // A log that begins later, or has grown, may take the read further than it was sent.
@@ -134,12 +176,13 @@ impl PartitionEditor<'_> {
         let mut sorter = Sorter {
             acquiring,
             choice,
-            room: acquiring.room().min(self.window()),
+            room: self.room_for_new(found, acquiring),
             memory,
             kept: 0,
             keys: BTreeSet::new(),
             passes_from: may_pass.then_some(passes_from),
             passed: None,
+            lanes: LaneRoom::default(),
         };
         let mut next = look.offsets.start;
         for message in &found.messages {
@@ -160,6 +203,16 @@ impl PartitionEditor<'_> {
         self.share.expire_unseen(next..end, sorter.choice);
         next = next.max(end);
         look.offsets = next..look.offsets.end.max(next);
+        if sorter.kept + sorter.choice.parker.len() < FLOOD
+            && self
+                .share
+                .unseen
+                .within(next..known_end.unwrap_or(found.end.0))
+                .next()
+                .is_none()
+        {
+            self.agenda.backlogs.remove(&self.slot);
+        }
         self.share.live.ahead = sorter.ahead();
         if let Some((due, range)) = sorter.passed {
             self.agenda.passed.insert(Passed {
@@ -168,6 +221,21 @@ impl PartitionEditor<'_> {
                 start: Offset(range.start),
                 end: Offset(range.end),
             });
+        }
+    }
+
+    /// How many new messages the consumer may get. A fair queue gives it none if it would have to choose among them.
+    fn room_for_new(&self, found: &Found, acquiring: &Acquiring) -> usize {
+        let (agenda, room) = (&*self.agenda, acquiring.room().min(self.window()));
+        let has_choice = || {
+            let is_all =
+                acquiring.has_one_look && found.end <= found.to && found.messages.len() <= room;
+            !is_all || agenda.has_deliverable() || agenda.saturated_until().is_some()
+        };
+        if agenda.turns.is_some() && has_choice() {
+            0
+        } else {
+            room
         }
     }
 

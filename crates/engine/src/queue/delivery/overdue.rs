@@ -79,10 +79,8 @@ impl Queue {
 
     fn set_ready(&mut self, id: MessageId, is_ready: bool) {
         if let Some(mut editor) = self.edit(id.slot) {
-            match is_ready {
-                true => editor.share.live.ready.insert(id.offset.0),
-                false => editor.share.live.ready.remove(id.offset.0),
-            }
+            let key = editor.share.entry(id.offset.0).and_then(|it| it.key);
+            editor.set_ready(id.offset.0, key, is_ready);
             editor.settle();
         }
     }

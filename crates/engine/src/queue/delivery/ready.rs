@@ -50,6 +50,10 @@ impl Ready {
         self.reserved.insert(offset);
     }
 
+    pub(crate) fn is_reserved(&self, offset: u64) -> bool {
+        self.reserved.contains(&offset)
+    }
+
     /// Whether a round has begun since the last call.
     pub(crate) fn take_new_round(&mut self) -> bool {
         std::mem::take(&mut self.has_new_round)

@@ -6,6 +6,7 @@ use pilgrimage_core::types::{Offset, Partition, Timestamp, limits};
 
 use crate::queue::bounds::threshold;
 use crate::queue::state::agenda::{Look, LookKind, Reserved};
+use crate::queue::state::transition::PartitionEditor;
 use crate::queue::{Moment, Queue, Read, Reservation, Slot};
 
 /// How long a reservation lasts, in milliseconds: longer than a read takes.
@@ -20,7 +21,7 @@ const DUE_STREAK: u64 = 4;
 impl Queue {
     /// Finds up to `max` messages for a consumer: first those that are due, then new ones, or in turns
     /// while the due ones are many.
-    /// None if there is nothing to look at.
+    /// None if there is nothing to look at. With a `max` of 0, a fair queue only reads ahead.
     pub fn reserve(&mut self, max: usize, now: u64, wall: Timestamp) -> Option<Reservation> {
         let now = Moment(now);
         let max = max.min(limits::QUEUE_ACQUIRE_MAX);
@@ -37,10 +38,22 @@ impl Queue {
 
     pub(crate) fn choose_looks(&mut self, max: usize, now: Moment, wall: Timestamp) -> Vec<Look> {
         self.pass(now, wall);
-        self.agenda.wanted = now;
+        if 0 < max {
+            self.agenda.wanted = now;
+        }
         if limits::QUEUE_RESERVATIONS <= self.agenda.reservations.len() {
             return Vec::new();
         }
+        let mut looks = match self.agenda.turns {
+            _ if self.is_paused && 0 < max => return Vec::new(),
+            Some(_) => self.fair_looks(max),
+            None => self.looks_by_offset(max),
+        };
+        looks.splice(..0, self.index_looks(false));
+        looks
+    }
+
+    fn looks_by_offset(&mut self, max: usize) -> Vec<Look> {
         let mut looks = Vec::new();
         let mut left = max;
         let streak = self.agenda.due_streak;
@@ -59,7 +72,6 @@ impl Queue {
         let is_crowded =
             !self.agenda.ready.is_empty() || (left == 0 && looks.iter().all(Look::is_tracked));
         self.agenda.due_streak = if is_crowded { streak + 1 } else { 0 };
-        looks.splice(..0, self.index_looks(false));
         looks
     }
 
@@ -112,12 +124,19 @@ impl Queue {
             return;
         }
         self.agenda.doubts_at = Some(now + ENDED_MS);
+        self.forget_log_ends(true);
+    }
+
+    /// Has the partitions read again that had come to their end, `also_filtered` ones, whose consumer reports its end.
+    pub(crate) fn forget_log_ends(&mut self, also_filtered: bool) {
         let topics = self.topics.iter();
         let shares = topics.flat_map(|(number, topic)| {
             let shares = topic.shares.iter().enumerate();
             shares.map(|(partition, share)| (Slot(*number, partition as u32), share))
         });
-        let ended = shares.filter(|(_, share)| !share.has_new());
+        let ended = shares.filter(|(_, share)| {
+            !share.has_new() && (also_filtered || share.live.filtered.is_none())
+        });
         let ended: Vec<Slot> = ended.map(|(slot, _)| slot).collect();
         for slot in ended {
             if let Some(mut editor) = self.edit(slot) {
@@ -179,7 +198,10 @@ impl Queue {
 
     /// Whether the queue tracks as many messages as it can, and so cannot reach newer ones.
     pub fn is_full(&self) -> bool {
-        (self.room() == 0 && !self.agenda.fresh.is_empty()) || !self.agenda.stalled.is_empty()
+        (self.room() == 0 && !self.agenda.fresh.is_empty())
+            || !self.agenda.stalled.is_empty()
+            || !self.agenda.crowded.is_empty()
+            || self.agenda.saturated_until().is_some()
     }
 
     /// How many more messages it can track.
@@ -200,33 +222,39 @@ impl Queue {
                 continue;
             };
             let live = &editor.share.live;
-            let Some(free) = live.free.first().cloned() else {
+            let wanted = window.saturating_sub(live.leased).min(*left).min(room) as u64;
+            let Some(look) = editor.reserve_new(wanted + u64::from(live.ahead)) else {
                 continue;
             };
-            let wanted = window.saturating_sub(live.leased).min(*left).min(room) as u64;
-            let most = wanted + u64::from(live.ahead);
-            let limit = free.start.saturating_add(most);
-            let limit = limit.min(live.end.unwrap_or(u64::MAX));
-            let offsets = free.start..editor.share.free_end(limit);
-            let live = &mut editor.share.live;
             // Where nobody knows what there is, nothing is counted on.
-            if live.end.is_some() {
-                *left -= wanted.min(offsets.end - offsets.start) as usize;
+            if editor.share.live.end.is_some() {
+                *left -= wanted.min(look.offsets.end - look.offsets.start) as usize;
             }
-            live.free.remove(offsets.clone());
-            live.looking += 1;
-            editor.settle();
-            looks.push(Look {
-                slot,
-                offsets,
-                kind: LookKind::New,
-            });
-            self.agenda.turn = Slot(slot.0, slot.1 + 1);
+            looks.push(look);
         }
     }
 }
 
-fn max_partitions() -> usize {
+impl PartitionEditor<'_> {
+    /// Reserves up to `most` offsets that nobody has looked at.
+    pub(crate) fn reserve_new(&mut self, most: u64) -> Option<Look> {
+        let (slot, live) = (self.slot, &self.share.live);
+        let start = live.free.first()?.start;
+        let limit = start.saturating_add(most).min(live.end.unwrap_or(u64::MAX));
+        let offsets = start..self.share.free_end(limit);
+        self.share.live.free.remove(offsets.clone());
+        self.share.live.looking += 1;
+        self.agenda.turn = Slot(slot.0, slot.1 + 1);
+        self.settle();
+        Some(Look {
+            slot,
+            offsets,
+            kind: LookKind::New,
+        })
+    }
+}
+
+pub(crate) fn max_partitions() -> usize {
     threshold("reserved_partitions", 1, PARTITIONS)
 }
 

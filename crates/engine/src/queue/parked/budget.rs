@@ -139,6 +139,16 @@ impl Claim {
         self.budget.left_of(capacity - reserve + freed)
     }
 
+    /// How many more messages a fair queue can read ahead. They may take the first half of the budget.
+    pub(super) fn room_ahead(&self) -> usize {
+        self.budget.left_of(self.budget.capacity / 2)
+    }
+
+    /// Whether that room is worth a read.
+    pub(super) fn has_room_ahead(&self) -> bool {
+        self.budget.capacity / 256 < self.room_ahead()
+    }
+
     /// Whether this many more would leave half of the budget free. The other half is for messages alone.
     pub fn can_spare(&self, more: usize) -> bool {
         self.budget.capacity / 2 + more <= self.budget.left_of(self.budget.capacity)

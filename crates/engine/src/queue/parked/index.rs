@@ -7,6 +7,7 @@ use std::ops::Range;
 use pilgrimage_core::types::Timestamp;
 
 use super::offsets::{BLOCK, OffsetSet, block_range};
+use super::overflow::Overflow;
 use super::sorted::{SortedSet, insert_at, remove_at};
 use crate::queue::Key;
 use crate::queue::delivery::read::AT_ONCE;
@@ -27,7 +28,7 @@ struct Entry {
     packed: u64,
 }
 
-/// An earlier message of its key is unfinished, in a queue with `key_ordered`.
+/// An earlier message of its key is unfinished, in a queue with `key_ordered`. Or it is in the [`Overflow`].
 const BLOCKED: u64 = BLOCK;
 const DUE_SHIFT: u32 = BLOCKED.ilog2() + 1;
 /// The latest due time that fits, over 30,000 years ahead.
@@ -65,6 +66,15 @@ struct Block {
 }
 
 impl Block {
+    /// When a new coordinator needs it, in a queue where only the overflow is blocked.
+    fn needed_at(&self) -> Timestamp {
+        if self.blocked == 0 {
+            self.earliest
+        } else {
+            AT_ONCE
+        }
+    }
+
     fn position(&self, offset: u64) -> Result<usize, usize> {
         let entries = &self.entries;
         entries.binary_search_by_key(&(offset % BLOCK), |it| it.packed % BLOCK)
@@ -75,7 +85,9 @@ impl Block {
 pub(crate) struct Index {
     /// By `offset / BLOCK`. No block is empty.
     blocks: BTreeMap<u64, Block>,
+    /// Without the messages that have been in the overflow, whose queues never look keys up here.
     by_key: SortedSet<[u32; 3]>,
+    overflow: Overflow,
     len: usize,
     /// The offsets that the current search for due messages has yet to visit. Starting at the lowest each time would
     /// let retries that are parked again starve the rest.
@@ -99,10 +111,10 @@ impl Index {
     /// The earliest due times that have changed since the last call, of the blocks that have all their `parked` messages.
     pub(super) fn take_earliest(&mut self, parked: &OffsetSet) -> BTreeMap<u64, Timestamp> {
         let changed = self.blocks.iter_mut().filter(|(number, it)| {
-            it.taken != Some(it.earliest)
+            it.taken != Some(it.needed_at())
                 && it.entries.len() as u64 == parked.count(block_range(**number))
         });
-        let times = changed.map(|(number, it)| (*number, *it.taken.insert(it.earliest)));
+        let times = changed.map(|(number, it)| (*number, *it.taken.insert(it.needed_at())));
         times.collect()
     }
 
@@ -112,6 +124,50 @@ impl Index {
     }
 
     pub(crate) fn insert(&mut self, message: Waiting, is_blocked: bool) {
+        if self.insert_entry(message, is_blocked)
+            && let Some(hash) = message.key
+        {
+            self.by_key.insert(key_item(hash, message.offset));
+        }
+    }
+
+    /// Inserts a message into its key's overflow, or moves it there.
+    pub(crate) fn insert_overflow(&mut self, message: Waiting) {
+        self.remove(message.offset);
+        self.insert_entry(message, true);
+        self.overflow.insert(message.key, message.offset);
+    }
+
+    pub(crate) fn overflow_len(&self, key: Key) -> usize {
+        self.overflow.len_of(key)
+    }
+
+    /// See [`Overflow::keys`].
+    pub(crate) fn overflows(&self) -> impl ExactSizeIterator<Item = (Key, u64, usize)> {
+        self.overflow.keys()
+    }
+
+    /// Up to `most` messages of the key's overflow. The caller must remove them.
+    pub(crate) fn pick_overflow(&mut self, key: Key, most: usize) -> Vec<Waiting> {
+        let offsets = self.overflow.pick(key, most).into_iter();
+        offsets.filter_map(|offset| self.get(offset)).collect()
+    }
+
+    /// Lets the whole overflow fall due.
+    pub(crate) fn release_overflow(&mut self) {
+        let overflow = std::mem::take(&mut self.overflow);
+        for block in self.blocks.values_mut() {
+            let blocked = block.entries.iter_mut().filter(|it| it.is_blocked());
+            for entry in blocked.filter(|it| 0 < overflow.len_of(it.key)) {
+                entry.packed &= !BLOCKED;
+                block.blocked -= 1;
+                block.earliest = block.earliest.min(entry.due());
+            }
+        }
+    }
+
+    /// Returns whether the message is new.
+    fn insert_entry(&mut self, message: Waiting, is_blocked: bool) -> bool {
         let Waiting { offset, key, due } = message;
         let block = self.blocks.entry(offset / BLOCK).or_insert(Block {
             entries: Vec::new(),
@@ -120,7 +176,7 @@ impl Index {
             blocked: 0,
         });
         let Err(index) = block.position(offset) else {
-            return;
+            return false;
         };
         let due = due.clamp(AT_ONCE, LATEST).0 as u64;
         let packed = (due << DUE_SHIFT) | (u64::from(is_blocked) * BLOCKED) | (offset % BLOCK);
@@ -130,10 +186,8 @@ impl Index {
             true => block.blocked += 1,
             false => block.earliest = block.earliest.min(entry.due()),
         }
-        if let Some(hash) = key {
-            self.by_key.insert(key_item(hash, offset));
-        }
         self.len += 1;
+        true
     }
 
     /// Returns the message's key.
@@ -141,7 +195,10 @@ impl Index {
         let block = self.blocks.get_mut(&(offset / BLOCK))?;
         let index = block.position(offset).ok()?;
         let entry = remove_at(&mut block.entries, index);
-        block.blocked -= usize::from(entry.is_blocked());
+        if entry.is_blocked() {
+            block.blocked -= 1;
+            self.overflow.remove(entry.key, offset);
+        }
         if block.entries.is_empty() {
             self.blocks.remove(&(offset / BLOCK));
         }

@@ -12,6 +12,7 @@ mod index;
 mod key_history;
 mod notes;
 mod offsets;
+mod overflow;
 mod park;
 mod rebuild;
 mod sorted;
@@ -128,6 +129,9 @@ impl PartitionEditor<'_> {
 
     /// Adds a parked message to the index. The earlier ones of its key must be there.
     pub(super) fn index_parked(&mut self, message: Waiting) {
+        if self.overflows(message) {
+            return self.add_overflow(message);
+        }
         let (share, key) = (&mut *self.share, message.key);
         let is_blocked = self.settings.key_ordered
             && (share.tracks_key(key) || share.parked.index.first_of(key).is_some());

@@ -6,6 +6,7 @@ use pilgrimage_core::types::Capability;
 
 use super::budget::STATE_WEIGHT;
 use super::{Claim, ParkingBudget, Waiting};
+use crate::queue::fair::Turns;
 use crate::queue::state::partition::SharePartition;
 use crate::queue::{Key, Queue, Slot};
 
@@ -17,6 +18,8 @@ const STORED_BYTES: usize = 8 * 1024 * 1024;
 pub(crate) struct Parker {
     /// How many more can be parked.
     pub(crate) room: usize,
+    /// How many of them a fair queue may park although they are due.
+    room_ahead: usize,
     /// How many more are tracked instead: of those that wait, and of those that have no delay.
     pub(crate) to_track: usize,
     to_track_undelayed: usize,
@@ -48,6 +51,11 @@ impl Parker {
         self.keys.insert(message.key);
         self.messages.push(message);
         true
+    }
+
+    /// The same for a due message of a fair queue.
+    pub(crate) fn park_ahead(&mut self, message: Waiting) -> bool {
+        self.len() < self.room_ahead && self.park(message)
     }
 
     /// Whether a message of this key is parked, by this read or an earlier one.
@@ -86,7 +94,7 @@ impl Queue {
         !self.agenda.parked.is_empty()
     }
 
-    pub(super) fn shares_with_parked(&self) -> impl Iterator<Item = (Slot, &SharePartition)> {
+    pub(crate) fn shares_with_parked(&self) -> impl Iterator<Item = (Slot, &SharePartition)> {
         let slots = self.agenda.parked.iter();
         slots.filter_map(|slot| Some((*slot, self.share(*slot)?)))
     }
@@ -94,11 +102,15 @@ impl Queue {
     pub(crate) fn update_claim(&mut self) {
         let weight = |it: &SharePartition| {
             let states = (STATE_WEIGHT - 1) * it.states.entries().len();
-            it.parked.offsets.len() + states + it.notes.newer.len()
+            it.parked.offsets.len()
+                + states
+                + it.notes.newer.len()
+                + 2 * it.parked.index.overflows().len()
         };
-        let parked = self.shares_with_parked().map(|it| weight(it.1)).sum();
+        let turns = self.agenda.turns.as_ref().map_or(0, Turns::weight);
+        let parked: usize = self.shares_with_parked().map(|it| weight(it.1)).sum();
         if let Some(claim) = &mut self.agenda.claim {
-            claim.hold(parked);
+            claim.hold(parked + turns);
             claim.track(self.agenda.messages);
         }
     }
@@ -113,6 +125,14 @@ impl Queue {
         claim.map_or(0, |it| it.room(in_place_of_tracked))
     }
 
+    pub(crate) fn has_room_ahead(&self) -> bool {
+        self.agenda
+            .claim
+            .as_ref()
+            .is_some_and(Claim::has_room_ahead)
+            && 0 < self.parking_room(false)
+    }
+
     /// The parker for a read of this partition.
     pub(crate) fn parker(&self, slot: Slot) -> Parker {
         let (Some(claim), Some(share)) = (&self.agenda.claim, self.share(slot)) else {
@@ -125,6 +145,7 @@ impl Queue {
         let undelayed = undelayed.saturating_sub(share.live.undelayed.len());
         Parker {
             room: self.parking_room(false),
+            room_ahead: claim.room_ahead(),
             to_track: to_track.min(claim.room_to_track()),
             to_track_undelayed: to_track.max(undelayed.min(spare)),
             ..Parker::default()

@@ -3,6 +3,7 @@
 use pilgrimage_core::types::Timestamp;
 
 use super::Waiting;
+use super::index::Index;
 use super::offsets::block_range;
 use crate::queue::delivery::acquire::Choice;
 use crate::queue::delivery::reserve::PARTITIONS;
@@ -70,6 +71,12 @@ impl PartitionEditor<'_> {
         Some((due, offsets.find(|it| parked.index.get(*it).is_none())?))
     }
 
+    /// Starts the index over, as a new coordinator does.
+    pub(crate) fn restart_index(&mut self) {
+        self.share.parked.index = Index::default();
+        self.index_states();
+    }
+
     /// Indexes the messages that are parked with their state, which needs no read.
     pub(crate) fn index_states(&mut self) {
         for (offset, entry) in self.share.states.entries().clone() {
@@ -85,7 +92,7 @@ impl PartitionEditor<'_> {
         }
         // The records that were written meanwhile are still to be scanned.
         self.share.live.is_scanning |= self.latest_per_key && self.awaits_index();
-        let uses_keys = self.settings.key_ordered || self.latest_per_key;
+        let uses_keys = self.uses_keys();
         let parked = &self.share.parked;
         let offsets = parked.offsets.within(from..found.to.0);
         for offset in Vec::from_iter(offsets.filter(|it| parked.index.get(*it).is_none())) {

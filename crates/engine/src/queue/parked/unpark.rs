@@ -5,6 +5,7 @@ use pilgrimage_core::types::Timestamp;
 use crate::queue::bounds::threshold;
 use crate::queue::delivery::acknowledge::Draft;
 use crate::queue::delivery::reserve::turns;
+use crate::queue::fair::LaneRoom;
 use crate::queue::{Change, Moment, Queue, Slot, Step};
 
 /// The most messages that one call unparks.
@@ -21,7 +22,10 @@ impl Queue {
     /// Tracks some of the parked messages that are due, or nearly so. Call it before [`reserve`](Self::reserve).
     pub fn unpark(&mut self, now: u64, wall: Timestamp) -> Vec<Change> {
         let now = Moment(now);
-        if self.agenda.parked.is_empty() && self.agenda.stalled.is_empty() {
+        if self.agenda.parked.is_empty()
+            && self.agenda.stalled.is_empty()
+            && self.agenda.turns.is_none()
+        {
             return Vec::new();
         }
         self.pass(now, wall);
@@ -38,7 +42,8 @@ impl Queue {
             true => threshold("unpark_run", 1, RUN),
             false => 1,
         };
-        let mut changes = Vec::from_iter(self.unpark_due(wall, run, usual, idle));
+        let mut changes = Vec::from_iter(self.refill_lanes(idle));
+        changes.extend(self.unpark_due(wall, run, usual, idle));
         for horizon in HORIZONS_MS {
             let limit = self.agenda.easy_limit().min(2 * parks_from);
             let until = Timestamp(wall.0.saturating_add(horizon));
@@ -47,6 +52,7 @@ impl Queue {
         changes.extend(self.note_indexes());
         self.update_claim();
         self.end_stalls();
+        self.end_crowding();
         changes
     }
 
@@ -76,18 +82,27 @@ impl Queue {
         let slots = turns(&self.agenda.parked, self.agenda.turn_parked, usize::MAX);
         let batch = (max_batch() / slots.len().max(1)).max(threshold("unpark_run", 1, RUN));
         let (mut draft, mut tracked) = (Draft::default(), self.agenda.messages);
+        let is_limited = self.agenda.turns.is_some() && !self.agenda.has_deliverable();
+        let mut lanes = LaneRoom::default();
         for slot in slots {
-            let Some(editor) = self.edit(slot) else {
+            let Some(mut editor) = self.edit(slot) else {
                 continue;
             };
             let ready = &mut editor.share.live.ready;
-            let limit = match ready.take_new_round() || ready.is_empty() {
+            let limit = match ready.take_new_round() || ready.is_empty() || is_limited {
                 true => idle_limit,
                 false => limit,
             };
             let most = limit.saturating_sub(tracked).min(batch).div_ceil(run);
-            let index = &mut editor.share.parked.index;
-            for first in index.pick_due(until, most) {
+            for first in editor.share.parked.index.pick_due(until, most) {
+                if editor.can_overflow(first.key) && first.due <= editor.agenda.wall {
+                    if !lanes.fits(&editor, first.key) {
+                        editor.add_overflow(first);
+                        continue;
+                    }
+                    lanes.add(first.key);
+                }
+                let index = &editor.share.parked.index;
                 let followers = index.of_key(first.key).take(run).skip(1);
                 let followers = followers.take_while(|it| it.due <= until);
                 for message in [first].into_iter().chain(followers) {
@@ -98,7 +113,9 @@ impl Queue {
                 }
             }
         }
-        self.take(&mut draft, self.agenda.now)
+        let change = self.take(&mut draft, self.agenda.now)?;
+        self.fill_lanes();
+        Some(change)
     }
 
     /// Whether [`unpark`](Self::unpark) may find a message for a partition that has none ready.
@@ -111,6 +128,9 @@ impl Queue {
 
     /// Milliseconds until a consumer may find a message that is not there now. None if no timer brings one.
     pub fn due_in(&self, now: u64, wall: Timestamp) -> Option<u64> {
+        if self.is_paused {
+            return None;
+        }
         let now = Moment(now);
         let shares = self.shares_with_parked();
         let parked = shares
@@ -124,7 +144,8 @@ impl Queue {
             false => RETRY_MS,
         });
         let tracked = self.next_tick().map(|due| Moment(due).since(now));
-        parked.into_iter().chain(tracked).min()
+        let turn = self.agenda.next_turn().map(|at| at.since(now));
+        parked.into_iter().chain(tracked).chain(turn).min()
     }
 }
 

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use pilgrimage_core::types::{Capability, Offset, Timestamp};
 
+use crate::queue::fair::{ReadAhead, Turns};
 use crate::queue::parked::Claim;
 use crate::queue::state::partition::Entry;
 use crate::queue::state::takeover::Checkpoint;
@@ -49,6 +50,13 @@ pub(crate) struct Agenda {
     pub(crate) parked: BTreeSet<Slot>,
     /// Where the next message must be parked behind others of this key, and there was no room.
     pub(crate) stalled: BTreeMap<Slot, Key>,
+    /// In a fair queue, whose turn it is.
+    pub(crate) turns: Option<Turns>,
+    pub(crate) read_ahead: ReadAhead,
+    /// Where reading ahead has not caught up.
+    pub(crate) backlogs: BTreeSet<Slot>,
+    /// Where it has stopped at a message of this key, for lack of room.
+    pub(crate) crowded: BTreeMap<Slot, Key>,
     /// None until the queue may park messages.
     pub(crate) claim: Option<Claim>,
     /// The cluster level, from then on.
@@ -183,6 +191,13 @@ impl Agenda {
     pub(crate) fn easy_limit(&self) -> usize {
         let share = self.claim.as_ref().and_then(Claim::share);
         bounds::messages().min(share.unwrap_or(usize::MAX)) * 2 / 3
+    }
+
+    /// How many messages it tracks before it parks any.
+    pub(crate) fn parking_threshold(&self) -> usize {
+        self.claim
+            .as_ref()
+            .map_or(self.limit(), |it| it.budget.threshold)
     }
 
     /// Between a snapshot and the end of the fold nobody counts.

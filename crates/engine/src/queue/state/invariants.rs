@@ -27,8 +27,30 @@ impl Queue {
         for (key, _) in self.agenda.behind.keys() {
             assert!(self.agenda.is_begun(*key), "{key:?} waits for nobody");
         }
+        self.assert_turns();
         let undecided = self.agenda.undecided.keys();
         assert!(undecided.eq(self.prepared.keys()));
+    }
+
+    /// The turns count every ready and locked message, and each overflow will move up.
+    fn assert_turns(&self) {
+        let mut ready = BTreeSet::new();
+        for slot in self.slots() {
+            let share = self.share(slot).unwrap();
+            let offsets = share.live.ready.offsets().into_iter();
+            ready.extend(offsets.map(|it| (share.open[&it].key, slot.message(it))));
+            for (key, ..) in share.parked.index.overflows() {
+                assert!(
+                    self.agenda.will_refill(key),
+                    "the overflow of {key:?} is stuck"
+                );
+            }
+        }
+        let locked = self.agenda.leases.iter();
+        let locked = locked.map(|(_, id)| self.share(id.slot).unwrap().open[&id.offset.0].key);
+        if let Some(turns) = &self.agenda.turns {
+            turns.assert_matches(&ready, &Vec::from_iter(locked));
+        }
     }
 }
 
@@ -68,6 +90,9 @@ impl PartitionEditor<'_> {
         let keyed = BTreeSet::from_iter(keyed.map(|(offset, it)| (it.key, *offset)));
         if self.settings.key_ordered {
             assert_eq!(share.live.keys, keyed);
+        }
+        if !self.settings.key_ordered && !self.latest_per_key {
+            return;
         }
         let mut deliverable = BTreeSet::new();
         for (key, offset) in keyed {

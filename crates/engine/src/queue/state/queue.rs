@@ -9,6 +9,7 @@ use crate::queue::bounds::{self, threshold};
 use crate::queue::delivery::acknowledge::Draft;
 use crate::queue::endings::detached::Detached;
 use crate::queue::endings::outcomes::Outcomes;
+use crate::queue::fair::{Fairness, Turns};
 use crate::queue::parked::Notes;
 use crate::queue::state::agenda::{Agenda, Look};
 use crate::queue::state::change::Moves;
@@ -58,6 +59,11 @@ pub struct Queue {
     /// Whether it stores [`Step::Ended`]. From cluster level 7.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) stores_reasons: bool,
+    /// From cluster level 7, as is the pause.
+    #[serde(default, skip_serializing_if = "Fairness::is_off")]
+    pub(crate) fairness: Fairness,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_paused: bool,
     #[serde(skip)]
     pub(crate) agenda: Agenda,
 }
@@ -98,6 +104,8 @@ impl Queue {
             detached: Detached::default(),
             keeps_outcomes: false,
             stores_reasons: false,
+            fairness: Fairness::default(),
+            is_paused: false,
             agenda: Agenda::default(),
         };
         queue.follow(topics, starts, 0);
@@ -248,7 +256,11 @@ impl Queue {
     pub fn has_messages(&mut self, now: u64, wall: Timestamp) -> bool {
         let now = Moment(now);
         self.pass(now, wall);
-        !self.agenda.ready.is_empty() || !self.agenda.fresh.is_empty() || self.has_due_parked(wall)
+        !self.is_paused
+            && (self.agenda.has_deliverable()
+                || !self.agenda.fresh.is_empty()
+                || self.has_due_parked(wall)
+                || self.can_refill())
     }
 
     /// Takes in a change: the fold. One that does not fit the state is passed over.
@@ -356,7 +368,7 @@ impl Queue {
         all / self.partitions().max(1)
     }
 
-    fn partitions(&self) -> usize {
+    pub(crate) fn partitions(&self) -> usize {
         self.topics.values().map(|topic| topic.shares.len()).sum()
     }
 
@@ -445,6 +457,9 @@ impl Queue {
     pub(crate) fn pass(&mut self, now: Moment, wall: Timestamp) {
         self.agenda.now = now;
         self.agenda.wall = wall;
+        if let Some(turns) = &mut self.agenda.turns {
+            turns.on_time(now);
+        }
         // They are numbered in the order in which they end.
         while let Some(first) = self.agenda.reservations.first_entry()
             && first.get().until <= now
@@ -455,7 +470,7 @@ impl Queue {
         while let Some((_, id)) = pop_if(&mut self.agenda.leases, |it| it.0 <= now) {
             self.agenda.lapsed.insert(id);
             if let Some(mut editor) = self.edit(id.slot) {
-                editor.share.live.leased -= 1;
+                editor.count_unlocked(editor.share.entry(id.offset.0).and_then(|it| it.key));
                 editor.settle();
             }
         }
@@ -564,7 +579,9 @@ impl Queue {
     /// Makes the volatile part anew. Reservations end.
     pub(crate) fn arrange(&mut self) {
         let next_reservation = self.agenda.next_reservation;
+        let turns = Turns::new(self.fairness, self.agenda.turns.take(), self.agenda.now);
         self.agenda = Agenda {
+            turns: (!self.fairness.is_off()).then_some(turns),
             next_reservation,
             undecided: std::mem::take(&mut self.agenda.undecided),
             claim: self.agenda.claim.take(),

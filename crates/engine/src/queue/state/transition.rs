@@ -248,6 +248,29 @@ impl PartitionEditor<'_> {
             && self.agenda.leases.insert((until, id))
         {
             self.share.live.leased += 1;
+            if let Some(turns) = &mut self.agenda.turns {
+                turns.on_locked(entry.key);
+            }
+        }
+    }
+
+    pub(crate) fn count_unlocked(&mut self, key: Key) {
+        self.share.live.leased -= 1;
+        if let Some(turns) = &mut self.agenda.turns {
+            turns.on_unlocked(key);
+        }
+    }
+
+    pub(crate) fn set_ready(&mut self, offset: u64, key: Key, is_ready: bool) {
+        let keeps_round = self.share.live.ready.is_reserved(offset);
+        match is_ready {
+            true => self.share.live.ready.insert(offset),
+            false => self.share.live.ready.remove(offset),
+        }
+        match &mut self.agenda.turns {
+            Some(turns) if is_ready => turns.on_ready(key, self.slot.message(offset), keeps_round),
+            Some(turns) => turns.on_unready(key, self.slot.message(offset)),
+            None => {}
         }
     }
 
@@ -265,9 +288,9 @@ impl PartitionEditor<'_> {
         if let Some(until) = entry.stage.locked_until()
             && self.agenda.leases.remove(&(until, id))
         {
-            self.share.live.leased -= 1;
+            self.count_unlocked(entry.key);
         }
-        self.share.live.ready.remove(offset);
+        self.set_ready(offset, entry.key, false);
         self.share.live.undelayed.remove(&offset);
         self.share.live.in_doubt.remove(&offset);
         self.agenda.exhausted.remove(&id);
@@ -282,7 +305,7 @@ impl PartitionEditor<'_> {
     /// The message's time has come.
     pub(crate) fn wake(&mut self, offset: u64) {
         let id = self.slot.message(offset);
-        let Some(entry) = self.share.open.get(&offset) else {
+        let Some(&entry) = self.share.open.get(&offset) else {
             return self.share.parked.index.set_due(offset);
         };
         let is_first = self.share.is_first_of_key(offset, entry.key);
@@ -294,7 +317,7 @@ impl PartitionEditor<'_> {
         if is_exhausted || self.share.replaced.contains(&offset) {
             self.agenda.exhausted.insert(id);
         } else if let Stage::Kept { at } = entry.stage
-            && self.agenda.holds_back(self.slot, entry)
+            && self.agenda.holds_back(self.slot, &entry)
         {
             let place = (entry.key, self.slot);
             let behind = Behind {
@@ -303,7 +326,7 @@ impl PartitionEditor<'_> {
             };
             self.agenda.behind.insert(place, behind);
         } else if is_first {
-            self.share.live.ready.insert(offset);
+            self.set_ready(offset, entry.key, true);
             if entry.stage == (Stage::Kept { at: AT_ONCE }) {
                 self.share.live.undelayed.insert(offset);
             }
@@ -326,18 +349,24 @@ impl PartitionEditor<'_> {
         self.agenda.left_alone.insert((until, self.slot));
     }
 
+    pub(crate) fn uses_keys(&self) -> bool {
+        self.settings.key_ordered || self.latest_per_key || self.agenda.turns.is_some()
+    }
+
     /// Notes whether the partition has something to hand out.
     pub(crate) fn settle(&mut self) {
         let live = &self.share.live;
         let room = 0 < self.window() && live.alone_until <= self.agenda.now;
         // Of two looks the later one may be answered first.
-        let in_order = !(self.settings.key_ordered || self.latest_per_key) || live.looking == 0;
+        let in_order = !self.uses_keys() || live.looking == 0;
         // One consumer at a time scans a backlog.
         let is_scanned = live.is_scanning && 0 < live.looking;
         let cannot_scan =
             self.latest_per_key && (self.awaits_index() || self.share.awaits_comparison());
         let ready = room && !is_scanned && !cannot_scan && !live.ready.is_empty();
-        let is_stopped = self.awaits_index() || self.agenda.stalled.contains_key(&self.slot);
+        let is_stopped = self.awaits_index()
+            || self.agenda.stalled.contains_key(&self.slot)
+            || self.agenda.crowded.contains_key(&self.slot);
         let fresh = room && in_order && !is_stopped && self.share.has_new();
         let dying = !self.share.dying.is_empty();
         for (set, belongs) in [
@@ -368,6 +397,9 @@ impl PartitionEditor<'_> {
         for (offset, entry) in self.share.states.entries().clone() {
             self.attach_parked(offset, &entry);
         }
+        for (key, ..) in self.share.parked.index.overflows() {
+            self.agenda.refill_if_empty(key);
+        }
         self.agenda.messages += self.share.dying.len();
         let dying = self.share.dying.values();
         self.agenda.reasons += dying.map(|dying| dying.cause.len()).sum::<usize>();
@@ -380,6 +412,9 @@ impl PartitionEditor<'_> {
             LookKind::Tracked => {
                 let open = self.share.open.range(look.offsets.clone());
                 for (offset, entry) in Vec::from_iter(open.map(|(at, entry)| (*at, *entry))) {
+                    if let Some(turns) = &mut self.agenda.turns {
+                        turns.on_returned(entry.key, self.slot.message(offset));
+                    }
                     if !self.share.live.in_doubt.contains(&offset) {
                         self.attach(offset, &entry);
                     }

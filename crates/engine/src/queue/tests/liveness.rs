@@ -25,6 +25,10 @@ fn queue(rng: &mut Rng) -> Bed {
     };
     let mut bed = Bed::new(settings, 1 + rng.below(2) as u32);
     bed.queue = bed.queue.with_latest_per_key(rng.percent(30));
+    bed.queue.set_fairness(Fairness {
+        fair: rng.percent(40),
+        ..Fairness::default()
+    });
     bed.shadow = bed.queue.clone();
     shrink([]);
     if rng.percent(60) {
@@ -42,12 +46,15 @@ fn run(seed: u64) {
     let rng = &mut Rng(seed);
     let (mut bed, mut unfinished) = (queue(rng), BTreeMap::<_, Unfinished>::new());
     let (max, retry_steps) = (1 + rng.below(2) as usize, 3 * rng.below(2));
+    // In a key mode, a message would rightly wait for a failing one of its key.
+    let has_key_mode = bed.queue.settings.key_ordered || bed.queue.latest_per_key;
+    let keys = if has_key_mode { u64::MAX } else { 3 };
     for step in 0..STEPS {
         while unfinished.len() < UNFINISHED {
             let partition = Partition(rng.below(bed.logs.len() as u64) as u32);
             let (log, delay) = (&mut bed.logs[partition.0 as usize], 4 * rng.below(3));
             let due = (0 < delay).then(|| Timestamp(bed.wall.0 + (delay * STEP_MS) as i64));
-            let offset = Offset(log.append(Some(rng.next()), due));
+            let offset = Offset(log.append(Some(rng.below(keys)), due));
             bed.queue.grown(TOPIC, partition, Offset(log.end));
             let fails = unfinished.values().filter(|it| it.fails).count() < FAILING;
             let due_step = step + delay;

@@ -6,6 +6,7 @@ mod budget;
 mod cancelling;
 mod due;
 mod exits;
+mod fair;
 mod filtered;
 mod filtered_keys;
 mod gaps;

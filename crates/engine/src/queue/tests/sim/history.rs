@@ -120,6 +120,8 @@ pub(super) enum Event {
     /// A consumer has got all that it can of these partitions, which had these ends.
     CaughtUp {
         ends: BTreeMap<u32, u64>,
+        /// The messages whose keys have reached a limit.
+        limited: BTreeSet<(u32, u64)>,
         wall: Timestamp,
     },
     Ticked,
@@ -254,7 +256,11 @@ impl History {
                 wall,
             } => self.said(*token, action, *answer, *at, *wall),
             Event::Prepared { id, requests, wall } => self.prepared(*id, requests, *wall),
-            Event::CaughtUp { ends, wall } => self.caught_up(ends, *wall),
+            Event::CaughtUp {
+                ends,
+                limited,
+                wall,
+            } => self.caught_up(ends, limited, *wall),
             Event::Settled { id, happened, at } => {
                 self.settled(*id, *happened, *at);
                 Ok(())
@@ -416,13 +422,18 @@ impl History {
     }
 
     /// No message may be left that is new, due, and the only unfinished one of its key.
-    fn caught_up(&self, ends: &BTreeMap<u32, u64>, wall: Timestamp) -> Checked {
+    fn caught_up(
+        &self,
+        ends: &BTreeMap<u32, u64>,
+        limited: &BTreeSet<(u32, u64)>,
+        wall: Timestamp,
+    ) -> Checked {
         let open = Vec::from_iter(self.messages.iter().filter(|(_, it)| it.is_open()));
         for (place, message) in &open {
             let shares_key = |(of, other): &(&(u32, u64), &Message)| {
                 of != place && other.key.is_some() && other.key == message.key
             };
-            if ends.get(&place.0).is_some_and(|end| place.1 < *end)
+            if ends.get(&place.0).is_some_and(|end| place.1 < *end) && !limited.contains(place)
                 && (message.attempt == 0 && message.due <= wall && !message.may_vanish())
                 // It may have the due time of its original.
                 && message.kind != CandidateKind::Replacing

@@ -10,10 +10,12 @@
 //! production code knows nothing of them.
 
 mod history;
+mod limits;
 mod world;
 
 use super::*;
 use history::{Event, History};
+use limits::Limits;
 use world::World;
 
 /// A rule that is taken away.
@@ -67,7 +69,7 @@ const MUTANTS: [Mutant; 14] = [
 ];
 
 /// What must come up in the runs, or they prove nothing.
-const PATHS: [&str; 33] = [
+const PATHS: [&str; 34] = [
     "accepted",
     "asked too late",
     "cancelled",
@@ -80,6 +82,7 @@ const PATHS: [&str; 33] = [
     "expired",
     "finished unasked",
     "full",
+    "held back by a limit",
     "held for a transaction",
     "kept without an answer",
     "lock lost",

@@ -63,6 +63,8 @@ pub(super) struct World {
     history: History,
     parking: Option<ParkingBudget>,
     level: u32,
+    changes_limits: bool,
+    limits: Limits,
     /// Whether consumers take runs, as from a FIFO queue.
     has_runs: bool,
     /// The first offset of the first logs.
@@ -129,7 +131,10 @@ impl World {
             .with_latest_per_key(latest_per_key)
             .with_outcomes(level);
         queue.set_filtered(router.is_some());
+        let changes_limits = mutant.is_none() && level == LEVEL && rng.percent(50);
         Self {
+            changes_limits,
+            limits: Limits::default(),
             rng,
             mutant,
             settings,
@@ -171,6 +176,9 @@ impl World {
     }
 
     pub(super) fn run(mut self) -> Result<BTreeMap<&'static str, u64>, String> {
+        if self.changes_limits && self.rng.percent(70) {
+            self.change_limits()?;
+        }
         for _ in 0..STEPS {
             self.trouble()?;
             if self.mutant.is_none() {
@@ -187,6 +195,7 @@ impl World {
             _ => self.rng.below(100),
         };
         match self.rng.below(100) {
+            0 if self.changes_limits => self.change_limits()?,
             0..15 => self.produce(),
             15..33 => self.reserve()?,
             33 => self.cancel()?,
@@ -214,6 +223,28 @@ impl World {
         Ok(())
     }
 
+    fn change_limits(&mut self) -> Result<(), String> {
+        let most = if self.settings.key_ordered { 2 } else { 3 };
+        let (concurrency, rate) = (self.rng.below(most) as u32, self.rng.below(3) as u32);
+        let fairness = match self.rng.percent(80) {
+            true => fair::limits(concurrency, rate),
+            false => Fairness::default(),
+        };
+        let is_paused = self.rng.percent(10);
+        self.store_limits(fairness, is_paused)
+    }
+
+    fn store_limits(&mut self, fairness: Fairness, is_paused: bool) -> Result<(), String> {
+        while !self.uncommitted.is_empty() {
+            self.commit()?;
+        }
+        self.limits.on_change(&self.queue, fairness);
+        self.queue.set_fairness(fairness);
+        self.queue.set_paused(is_paused);
+        (self.written, self.committed) = (self.queue.stored(), self.queue.stored());
+        Ok(())
+    }
+
     fn produce(&mut self) {
         let partition = self.rng.below(self.logs.len() as u64) as u32;
         for _ in 0..self.rng.below(6) {
@@ -238,6 +269,7 @@ impl World {
                     _ => *message,
                 };
             }
+            self.limits.on_append(partition, message);
             self.history.appended(partition, message);
             if self.router.is_some() && !message.is_redriven() && self.rng.percent(40) {
                 self.excluded.insert((Partition(partition), offset));
@@ -379,7 +411,7 @@ impl World {
             } else if idle < 3 {
                 // A router needs a round to start over.
                 idle += 1;
-            } else if self.queue.is_full() || self.queue.room() == 0 {
+            } else if self.queue.is_full() || self.queue.room() == 0 || self.queue.is_paused() {
                 return Ok(());
             } else {
                 let (ends, wall) = (self.ends(), self.wall());
@@ -391,7 +423,18 @@ impl World {
                 let ends = partitions
                     .map(|slot| (slot.1, ends[slot.1 as usize]))
                     .collect();
-                return self.write(Vec::new(), Event::CaughtUp { ends, wall });
+                let limited = self.limits.reached(&self.queue, self.now());
+                if !limited.is_empty() {
+                    self.history.saw("held back by a limit");
+                }
+                return self.write(
+                    Vec::new(),
+                    Event::CaughtUp {
+                        ends,
+                        limited,
+                        wall,
+                    },
+                );
             }
         }
         Err("a consumer never rests".into())
@@ -458,6 +501,7 @@ impl World {
             self.history.saw("asked too late");
             return Ok(());
         };
+        self.limits.check(&self.queue, &leases, now)?;
         if steps(&changes).any(|it| matches!(it, Step::Kept(..))) {
             self.history.saw("waited for their time or key");
         }
@@ -732,6 +776,7 @@ impl World {
         };
         let (now, wall) = (self.now().saturating_sub(since), self.wall());
         self.queue.resume(now, wall);
+        self.limits.on_takeover();
         self.history.replaced(self.time, wall);
         self.written = self.committed.clone();
         Ok(())
@@ -739,6 +784,9 @@ impl World {
 
     /// Everything works, and consumers accept what they get.
     fn come_to_an_end(&mut self) -> Result<(), String> {
+        if self.queue.is_paused() {
+            self.store_limits(self.queue.fairness(), false)?;
+        }
         for _ in 0..2_000 {
             self.time += 1_000;
             self.skew = NOON.0;

@@ -1,0 +1,107 @@
+//! Chooses where the consumer of a fair queue looks.
+
+use std::collections::BTreeMap;
+
+use crate::queue::delivery::reserve::{max_partitions, turns};
+use crate::queue::state::agenda::{Agenda, Look, LookKind};
+use crate::queue::{Moment, Queue, Slot, bounds};
+
+impl Agenda {
+    /// Until when deliveries wait because the queue remembers the rates of too many keys.
+    pub(crate) fn saturated_until(&self) -> Option<Moment> {
+        self.turns.as_ref()?.saturated_until(self.limit())
+    }
+
+    /// Whether a tracked message waits only for a consumer.
+    pub(crate) fn has_deliverable(&self) -> bool {
+        let has_turn = self.turns.as_ref().is_none_or(|it| it.has_line());
+        !self.ready.is_empty() && has_turn && self.saturated_until().is_none()
+    }
+
+    /// When time next lifts a key's limit.
+    pub(crate) fn next_turn(&self) -> Option<Moment> {
+        let turns = self.turns.as_ref().filter(|it| 0 < it.waiting())?;
+        let unlocked = self.leases.first().map(|(until, _)| *until);
+        let times = [turns.next_allowed(), unlocked, self.saturated_until()];
+        times.into_iter().flatten().min()
+    }
+}
+
+impl Queue {
+    /// The looks for up to `max` messages, or those that read ahead. With a `max` of 0 it only reads ahead.
+    pub(crate) fn fair_looks(&mut self, max: usize) -> Vec<Look> {
+        if self.latest_per_key {
+            let mut looks = self.looks_by_turn(max);
+            self.add_scans(&mut looks);
+            return looks;
+        }
+        let mut looks = Vec::new();
+        if self.agenda.has_deliverable() && self.reads_ahead_first() {
+            looks = self.looks_ahead();
+        }
+        if looks.is_empty() {
+            looks = self.looks_by_turn(max);
+        }
+        if looks.is_empty() {
+            looks = self.looks_ahead();
+        }
+        looks
+    }
+
+    fn reads_ahead_first(&mut self) -> bool {
+        let now = self.agenda.now;
+        if self.agenda.read_ahead.try_begin(now) {
+            self.forget_log_ends(false);
+            self.agenda.backlogs.extend(&self.agenda.fresh);
+        }
+        let mut backlogs = std::mem::take(&mut self.agenda.backlogs);
+        backlogs.retain(|slot| {
+            self.agenda.fresh.contains(slot)
+                || self.share(*slot).is_some_and(|it| 0 < it.live.looking)
+        });
+        let (is_behind, partitions) = (!backlogs.is_empty(), self.partitions());
+        self.agenda.backlogs = backlogs;
+        self.agenda.read_ahead.continues(is_behind, partitions, now)
+    }
+
+    fn looks_ahead(&mut self) -> Vec<Look> {
+        let most = max_partitions().min(self.room());
+        let slots = turns(&self.agenda.fresh, self.agenda.turn, most);
+        let count = bounds::scan_messages().div_ceil(slots.len().clamp(1, 8) as u32);
+        let looks = slots
+            .into_iter()
+            .filter_map(|slot| self.edit(slot)?.reserve_new(count.into()));
+        looks.collect()
+    }
+
+    fn looks_by_turn(&mut self, max: usize) -> Vec<Look> {
+        let (mut chosen, mut after) = (Vec::new(), None);
+        let mut windows = BTreeMap::<Slot, usize>::new();
+        while chosen.len() < max && self.agenda.has_deliverable() {
+            let Agenda { turns, ready, .. } = &mut self.agenda;
+            let is_open = |slot| ready.contains(&slot) && windows.get(&slot) != Some(&0);
+            let next = turns
+                .as_mut()
+                .and_then(|it| it.reserve_next(&mut after, is_open));
+            let Some((id, mut editor)) = next.and_then(|id| Some((id, self.edit(id.slot)?))) else {
+                break;
+            };
+            *windows.entry(id.slot).or_insert(editor.window()) -= 1;
+            // Its rounds decide when parked messages get in.
+            editor.share.live.ready.first();
+            editor.share.live.ready.reserve(id.offset.0);
+            editor.share.live.undelayed.remove(&id.offset.0);
+            editor.settle();
+            chosen.push(id);
+        }
+        // By offset for few reads, but from the message whose turn it is, because a response may not fit them all.
+        let first = chosen.first().copied();
+        chosen.sort_unstable_by_key(|id| (Some(*id) < first, *id));
+        let runs = chosen.chunk_by(|id, next| *next == id.slot.message(id.offset.0 + 1));
+        Vec::from_iter(runs.map(|run| Look {
+            slot: run[0].slot,
+            offsets: run[0].offset.0..run[0].offset.0 + run.len() as u64,
+            kind: LookKind::Tracked,
+        }))
+    }
+}

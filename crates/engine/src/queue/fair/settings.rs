@@ -1,0 +1,111 @@
+//! The settings of a fair queue, and the pause of any queue.
+
+use std::num::NonZeroU32;
+
+use pilgrimage_core::types::InvalidSettings;
+use serde::{Deserialize, Serialize};
+
+use crate::queue::Queue;
+
+const LONGEST_PERIOD_MS: u32 = 3_600_000;
+
+/// How a queue shares its consumers among keys. Either limit implies `fair`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Fairness {
+    /// Whether the key with the fewest messages in flight goes next.
+    pub fair: bool,
+    /// The most messages of one key in flight.
+    pub key_concurrency: Option<NonZeroU32>,
+    /// How often one key gets a delivery.
+    pub key_rate: Option<KeyRate>,
+}
+
+/// So many deliveries in a period, evenly spaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyRate {
+    /// The number of deliveries.
+    pub deliveries: NonZeroU32,
+    /// The period in milliseconds.
+    pub period_ms: u32,
+}
+
+/// The limit that holds a key back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeyLimit {
+    /// `key_concurrency`.
+    Concurrency,
+    /// `key_rate`.
+    Rate,
+}
+
+impl Fairness {
+    /// Whether keys take no turns.
+    pub fn is_off(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// # Errors
+    /// The first setting that is out of its bounds, or contradicts `key_ordered`.
+    pub fn check(&self, key_ordered: bool) -> Result<(), InvalidSettings> {
+        let has_valid_period = |it: KeyRate| (1..=LONGEST_PERIOD_MS).contains(&it.period_ms);
+        let (setting, why) = if key_ordered && Some(NonZeroU32::MIN) < self.key_concurrency {
+            (
+                "key_concurrency",
+                "must be at most 1 with key_ordered, which delivers a key's messages one at a time",
+            )
+        } else if !self.key_rate.is_none_or(has_valid_period) {
+            ("key_rate", "must have a period between 1ms and 1h")
+        } else {
+            return Ok(());
+        };
+        let (setting, why) = (setting.into(), why.into());
+        Err(InvalidSettings { setting, why })
+    }
+}
+
+impl Queue {
+    /// Its fairness and its limits for each key.
+    pub fn fairness(&self) -> Fairness {
+        self.fairness
+    }
+
+    /// Sets them, once they are [checked](Fairness::check). Returns whether the queue has changed, and must then be
+    /// written as a whole.
+    pub fn set_fairness(&mut self, fairness: Fairness) -> bool {
+        if self.fairness == fairness {
+            return false;
+        }
+        let needs_keys = !self.knows_keys();
+        self.fairness = fairness;
+        for slot in self.agenda.parked.clone() {
+            match self.edit(slot) {
+                Some(mut editor) if needs_keys => editor.restart_index(),
+                Some(editor) if fairness.is_off() => editor.share.parked.index.release_overflow(),
+                _ => {}
+            }
+        }
+        self.arrange();
+        true
+    }
+
+    /// Whether it remembers the keys of its messages.
+    pub fn knows_keys(&self) -> bool {
+        self.settings.key_ordered || self.latest_per_key || !self.fairness.is_off()
+    }
+
+    /// Whether it hands out no messages.
+    pub fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
+    /// Pauses or resumes it. Returns whether the queue has changed, and must then be written as a whole.
+    pub fn set_paused(&mut self, is_paused: bool) -> bool {
+        if is_paused {
+            for reserved in std::mem::take(&mut self.agenda.reservations).values() {
+                self.return_all(reserved);
+            }
+        }
+        std::mem::replace(&mut self.is_paused, is_paused) != is_paused
+    }
+}
