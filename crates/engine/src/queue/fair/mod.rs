@@ -9,6 +9,7 @@ mod read_ahead;
 mod report;
 mod reserve;
 mod settings;
+mod spent;
 mod turns;
 
 pub(crate) use lanes::LaneRoom;

@@ -1,6 +1,7 @@
 //! The settings of a fair queue, and the pause of any queue.
 
 use std::num::NonZeroU32;
+use std::time::Duration;
 
 use pilgrimage_core::types::InvalidSettings;
 use serde::{Deserialize, Serialize};
@@ -39,10 +40,26 @@ pub enum KeyLimit {
     Rate,
 }
 
+impl KeyRate {
+    /// A key may get this much of its rate at once.
+    pub const BURST: Duration = Duration::from_millis(100);
+
+    /// The time between two deliveries.
+    pub fn interval(self) -> Duration {
+        let period_ns = u64::from(self.period_ms) * 1_000_000;
+        Duration::from_nanos(period_ns.div_ceil(self.deliveries.get().into()))
+    }
+}
+
 impl Fairness {
     /// Whether keys take no turns.
     pub fn is_off(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Whether it can hold a key back.
+    pub fn has_limits(&self) -> bool {
+        self.key_concurrency.is_some() || self.key_rate.is_some()
     }
 
     /// # Errors

@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
-use super::{Fairness, KeyLimit};
+use super::{Fairness, KeyLimit, KeyRate};
 use crate::queue::{Key, MessageId, Moment, Slot};
 
 /// Rates are kept in nanoseconds of the monotonic clock, because a millisecond may allow many deliveries.
 const NS_PER_MS: u64 = 1_000_000;
-/// A key may get this much of its rate at once.
-const BURST_NS: u64 = 100 * NS_PER_MS;
+const BURST_NS: u64 = KeyRate::BURST.as_nanos() as u64;
+/// The most that a consumer can report as spent. Its report may be about an earlier rate, or about requests that it
+/// will never make.
+const REPORTED_BURSTS: u64 = 4;
 
 /// A key's place in line: the lowest goes next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,9 +73,9 @@ impl Turns {
     pub(crate) fn new(fairness: Fairness, before: Option<Self>, now: Moment) -> Self {
         let mut turns = Self {
             concurrency: fairness.key_concurrency.map_or(u32::MAX, u32::from),
-            interval_ns: fairness.key_rate.map_or(0, |it| {
-                (u64::from(it.period_ms) * NS_PER_MS).div_ceil(it.deliveries.get().into())
-            }),
+            interval_ns: fairness
+                .key_rate
+                .map_or(0, |it| it.interval().as_nanos() as u64),
             now,
             ..Self::default()
         };
@@ -271,6 +273,15 @@ impl Turns {
             self.update(key, |it| it.spent_until_ns = spent);
         }
         is_allowed
+    }
+
+    /// Replaces what the key has spent of its rate.
+    pub(super) fn set_spent(&mut self, key: Key, ms: u64) {
+        if key.is_some() && 0 < self.interval_ns {
+            let most = REPORTED_BURSTS * self.interval_ns.max(BURST_NS);
+            let spent = self.now_ns() + ms.saturating_mul(NS_PER_MS).min(most);
+            self.update(key, |it| it.spent_until_ns = spent);
+        }
     }
 
     /// Whether a key waits only for a consumer.

@@ -139,3 +139,18 @@ fn a_pause_ends_reservations_and_outlasts_a_failover() {
     assert!(bed.queue.set_paused(false) && bed.shadow.set_paused(false));
     assert_eq!(bed.taken(9), [(1, 1), (2, 1)]);
 }
+
+#[test]
+fn a_consumer_can_give_back_a_keys_rate_and_spend_more_of_it() {
+    let mut bed = fair(limits(0, 2), &budget(1_000, 100));
+    write(&mut bed, P0, 1, 5);
+    let token = bed.take(5)[0].token;
+    bed.queue.set_spent_rates(&[(token, 0)], bed.now, bed.wall);
+    assert_eq!(keys(&mut bed, 5), [1]);
+    bed.queue
+        .set_spent_rates(&[(token, 900)], bed.now, bed.wall);
+    bed.pass(899);
+    assert_eq!(bed.taken(5), []);
+    bed.pass(1);
+    assert_eq!(keys(&mut bed, 5), [1]);
+}
