@@ -19,6 +19,7 @@ mod consumers;
 mod crash;
 mod definitions;
 mod failover;
+mod fairness;
 mod http_input;
 mod kafka;
 mod last_release;

@@ -6,11 +6,17 @@ use pilgrimage::client::{ClientError, Messages};
 use pilgrimage::types::{GroupName, Offset, Partition, TopicName};
 use serde_json::json;
 
+use crate::commands::fairness;
 use crate::failure::Failure;
 use crate::output::{self, Output};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MessageAction {
+    /// Show the keys with the most waiting messages, and the limits that hold them back.
+    Keys {
+        /// The name of the queue or subscription.
+        name: GroupName,
+    },
     /// Show the delayed messages with their due times.
     Delayed {
         /// The name of the queue or subscription.
@@ -69,6 +75,13 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<(), Failure> {
     match action {
+        MessageAction::Keys { name } => {
+            let found = open(&name).keys().await?;
+            for warning in &found.warnings {
+                output::warn(&output::printer::shown(warning.as_bytes()));
+            }
+            output.many(&found.keys, || fairness::table(&found.keys))
+        }
         MessageAction::Delayed { name, limit, key } => {
             let found = match key {
                 Some(key) => open(&name).delayed_with_key(&key, limit).await?,

@@ -12,6 +12,7 @@ pub(crate) mod completions;
 pub(crate) mod consume;
 pub(crate) mod context;
 pub(crate) mod definitions;
+pub(crate) mod fairness;
 pub(crate) mod get;
 pub(crate) mod groups;
 pub(crate) mod keys;

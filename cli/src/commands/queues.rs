@@ -8,6 +8,7 @@ use pilgrimage::api::v1::{
 use pilgrimage::types::{GroupName, TopicName, limits};
 use serde::Serialize;
 
+use crate::commands::fairness::{self, FairnessArgs};
 use crate::commands::groups::{ResetArgs, moved};
 use crate::commands::messages::{self, MessageAction};
 use crate::connection::target::Target;
@@ -36,6 +37,16 @@ enum Action {
         queue: GroupName,
         #[command(flatten)]
         settings: Settings,
+    },
+    /// Stop delivering until the queue is resumed. Its consumers see it empty.
+    Pause {
+        /// The queue's name.
+        queue: GroupName,
+    },
+    /// Resume a paused queue.
+    Resume {
+        /// The queue's name.
+        queue: GroupName,
     },
     /// Release a message that is in flight, for another delivery.
     Release {
@@ -118,6 +129,8 @@ struct Settings {
     /// A newer record replaces its key's undelivered message, and a tombstone only cancels it. Cannot be turned off.
     #[arg(long, num_args = 0..=1, default_missing_value = "true")]
     latest_per_key: Option<bool>,
+    #[command(flatten)]
+    fairness: FairnessArgs,
     /// Dead-letter topic; an empty string means none.
     #[arg(long, value_name = "TOPIC")]
     dead_letter: Option<String>,
@@ -159,6 +172,9 @@ pub(crate) async fn run(args: QueueArgs, target: &Target, output: Output) -> Res
                 .collect::<Vec<_>>();
             let mut patch = QueueConfigPatch::default();
             patch.latest_per_key = settings.latest_per_key;
+            patch.fair = settings.fairness.fair;
+            patch.key_concurrency = settings.fairness.key_concurrency;
+            patch.key_rate = settings.fairness.key_rate;
             patch.settings = QueuePatch {
                 topics: (!topics.is_empty()).then_some(topics),
                 start: settings.start,
@@ -173,6 +189,14 @@ pub(crate) async fn run(args: QueueArgs, target: &Target, output: Output) -> Res
             };
             let queue = client.put_queue_config(&queue, &patch).await?;
             output.one(&queue, || describe(&queue))
+        }
+        Action::Pause { queue } => {
+            let paused = client.pause_queue(&queue).await?;
+            output.one(&paused, || format!("queue {queue} paused"))
+        }
+        Action::Resume { queue } => {
+            let resumed = client.resume_queue(&queue).await?;
+            output.one(&resumed, || format!("queue {queue} resumed"))
         }
         Action::Release {
             queue,
@@ -306,6 +330,10 @@ fn describe(details: &QueueDetails) -> String {
     let (settings, counts) = (&queue.settings, &queue.counts);
     let mut fields = vec![
         ("Queue", queue.queue.clone()),
+        (
+            "State",
+            if details.paused { "paused" } else { "active" }.into(),
+        ),
         ("Topics", settings.topics.join(", ")),
         ("Lock", millis(settings.lock_ms.into())),
         (
@@ -340,6 +368,10 @@ fn describe(details: &QueueDetails) -> String {
                 "every record"
             }
             .into(),
+        ),
+        (
+            "Fair",
+            fairness::summary(details.fair, details.key_concurrency, &details.key_rate),
         ),
         (
             "Dead letters",

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
     ChosenLetters, ChosenLettersFields, DeadLetterId, DeadLetters, DelayedMessages, Discarded,
-    HEADER_VALUES, RedriveOutcome, RedriveRequest, Redriven,
+    HEADER_VALUES, KeyBacklogs, RedriveOutcome, RedriveRequest, Redriven,
 };
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName, limits};
 
@@ -51,6 +51,15 @@ impl Messages {
         let path = format!("{}/messages/{topic}/{partition}/{offset}", self.path);
         let call = self.client.request(Method::DELETE, &path);
         call.answer().await.map(drop)
+    }
+
+    /// The 100 keys with the most waiting messages, and the limits that hold them back.
+    ///
+    /// # Errors
+    /// `group_not_found`; any [`ClientError`].
+    pub async fn keys(&self) -> Result<KeyBacklogs, ClientError> {
+        let path = format!("{}/keys", self.path);
+        self.client.request(Method::GET, &path).json().await
     }
 
     /// The first `limit` delayed messages by topic, partition and offset, with their due times.

@@ -97,6 +97,24 @@ impl Client {
         self.request(Method::GET, &path(queue, "")).json().await
     }
 
+    /// Makes a queue look empty until it is resumed. Writes and acknowledgements continue.
+    ///
+    /// # Errors
+    /// `group_not_found`; any [`ClientError`].
+    pub async fn pause_queue(&self, queue: &GroupName) -> Result<QueueDetails, ClientError> {
+        let call = self.request(Method::POST, &path(queue, "/pause"));
+        call.repeatable(true).json().await
+    }
+
+    /// Resumes a paused queue.
+    ///
+    /// # Errors
+    /// `group_not_found`; any [`ClientError`].
+    pub async fn resume_queue(&self, queue: &GroupName) -> Result<QueueDetails, ClientError> {
+        let call = self.request(Method::POST, &path(queue, "/resume"));
+        call.repeatable(true).json().await
+    }
+
     /// Releases messages with reasons, which their dead letters show.
     ///
     /// # Errors

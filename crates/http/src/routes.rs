@@ -14,7 +14,7 @@ use super::admin::{
 };
 use super::auth::credentials::COOKIE;
 use super::auth::{accounts, session, tokens};
-use super::consume::{group_sse, groups, messages, offsets, queues, trace, transactions};
+use super::consume::{fairness, group_sse, groups, messages, offsets, queues, trace, transactions};
 use super::fetch::{self, key, raw};
 use super::handler::routes;
 use super::produce::{self, idempotency, publish};
@@ -137,6 +137,13 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
         .on(on(Describe, On::Group), routes!(queues::dead_letters))
         .on(on(Alter, On::Group), routes!(queues::redrive))
         .on(on(Alter, On::Group), routes!(queues::reset_queue))
+        .on(on(Alter, On::Group), routes!(fairness::pause_queue))
+        .on(on(Alter, On::Group), routes!(fairness::resume_queue))
+        .on(on(Describe, On::Group), routes!(fairness::list_queue_keys))
+        .on(
+            on(Describe, On::Any),
+            messages::for_subscriptions("list_push_keys", routes!(fairness::list_queue_keys)),
+        )
         .on(on(Describe, On::Group), routes!(messages::list_delayed))
         .on(on(Alter, On::Group), routes!(messages::cancel_message))
         .on(on(Alter, On::Group), routes!(messages::redrive_letters))

@@ -8,6 +8,7 @@ use utoipa::openapi::schema::{KnownFormat, ObjectBuilder, Schema, SchemaFormat, 
 use utoipa::openapi::{Object, OpenApi, Ref, RefOr};
 use utoipa::{IntoParams, PartialSchema, ToSchema};
 
+use super::consume::queues::QueueItem;
 use super::error::ProblemMembers;
 use pilgrimage_api::v1::{
     Ack, CompactionStatus, ObjectStoreState, PartitionTiers, Produced, ProducedBatches,
@@ -147,6 +148,7 @@ pub(super) fn add_later_fields(document: &mut OpenApi) {
         ("Problem", ProblemMembers::schema()),
         ("Queue", QueueDetails::schema()),
         ("QueuePatch", QueueConfigPatch::schema()),
+        ("QueueSummary", QueueItem::schema()),
         ("Redriven", RedriveOutcome::schema()),
         ("Release", ReleaseWithReason::schema()),
     ] {

@@ -25,6 +25,7 @@ use pilgrimage_api::v1::{
     Subscription, SubscriptionFields, SubscriptionList, SubscriptionListFields, SubscriptionPatch,
     SubscriptionState,
 };
+use pilgrimage_broker::QueueControls;
 use pilgrimage_broker::subscriptions::{PutSubscription, SubscriptionError, SubscriptionStatus};
 use pilgrimage_core::telemetry::{
     SUBSCRIPTION_BACKLOG, SUBSCRIPTION_DEAD_LETTERS, SUBSCRIPTION_DELIVERED, SUBSCRIPTION_FAILED,
@@ -55,6 +56,7 @@ pub(super) fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscr
         .previous_secret_expires_at
         .filter(|at| status.at < *at);
     let settings = definition.settings;
+    let controls = QueueControls::new(settings.fairness, definition.paused.is_some());
     Subscription::from(SubscriptionFields {
         name: definition.name.to_string(),
         secret,
@@ -72,6 +74,9 @@ pub(super) fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscr
         rate_limit: settings.rate_limit,
         key_ordered: settings.key_ordered,
         latest_per_key: settings.latest_per_key,
+        fair: controls.fair,
+        key_concurrency: controls.key_concurrency,
+        key_rate: controls.key_rate,
         give_up_after_ms: settings.give_up_after_ms,
         pause_after_ms: settings.pause_after_ms,
         stable_ids: settings.stable_ids,

@@ -192,6 +192,7 @@ impl Subscriptions {
                 definition.queue_settings(),
                 start,
                 definition.settings.latest_per_key,
+                definition.settings.fairness,
             )
             .await
     }

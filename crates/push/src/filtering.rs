@@ -25,8 +25,13 @@ impl Subscriptions {
     /// The consumer of the subscription's queue.
     pub(crate) fn feed_of(&self, endpoint: &Endpoint) -> Feed {
         let (of, queues) = (&endpoint.definition, self.queues.clone());
-        let (topics, key_ordered) = (of.settings.topics.len(), of.settings.key_ordered);
-        let feed = Feed::new(queues, of.queue.clone(), topics, key_ordered);
+        let limits_keys = of.settings.key_ordered || of.settings.fairness.key_concurrency.is_some();
+        let feed = Feed::new(
+            queues,
+            of.queue.clone(),
+            of.settings.topics.len(),
+            limits_keys,
+        );
         feed.with_route(self.route_of(of, endpoint))
     }
 

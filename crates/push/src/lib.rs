@@ -11,6 +11,7 @@ mod endpoint;
 mod filter_changes;
 mod filtering;
 mod history;
+mod keys;
 mod open_requests;
 mod operations;
 mod payload;

@@ -270,6 +270,11 @@ impl Subscriptions {
                 "any_header, any_json and pause_after need cluster level 6: run `pilgrimage cluster finalize`",
             ));
         }
+        if !settings.fairness.is_off() && !catalog.allows(Capability::FairQueues) {
+            return Err(conflict(
+                "fair, key_concurrency and key_rate need cluster level 7: run `pilgrimage cluster finalize`",
+            ));
+        }
         if settings.stable_ids && !catalog.allows(Capability::EventIdentity) {
             return Err(conflict(
                 "stable_ids needs cluster level 7: run `pilgrimage cluster finalize`",

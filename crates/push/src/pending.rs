@@ -31,7 +31,7 @@ pub(crate) struct Pending {
     /// Its record is empty unless it is loaded.
     pub(crate) message: Message,
     pub(crate) topic: TopicId,
-    /// A hash of its topic and key, if it has one.
+    /// A hash of its key, if it has one.
     pub(crate) key: Option<u64>,
     /// Present if it is a redriven copy that names its event.
     pub(crate) lineage: Option<Box<Lineage>>,
@@ -68,10 +68,7 @@ impl Pending {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         Self {
             topic,
-            key: record
-                .key
-                .as_deref()
-                .map(|key| hasher.hash_one((topic, key))),
+            key: record.key.as_deref().map(|key| hasher.hash_one(key)),
             lineage: lineage.map(Box::new),
             is_replayed: false,
             was_sent: false,
@@ -97,6 +94,12 @@ impl Pending {
     pub(crate) fn event(&self) -> RecordId {
         let own = RecordId::of(self.message.partition, &self.message.record);
         self.lineage.as_ref().map_or(own, |it| it.event)
+    }
+
+    /// A hash of its topic and key. Limits span topics, but order does not.
+    pub(crate) fn ordering_key(&self) -> Option<u64> {
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        self.key.map(|key| hasher.hash_one((self.topic, key)))
     }
 
     pub(crate) fn is_gone(&self) -> bool {
@@ -146,6 +149,14 @@ impl Delivery {
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = u64> {
         self.messages.iter().filter_map(|it| it.key)
+    }
+
+    /// Moves the messages with this key into a delivery of their own.
+    pub(crate) fn take_key(&mut self, key: u64) -> Self {
+        let messages = Vec::from_iter(self.messages.extract_if(.., |it| it.key == Some(key)));
+        let memory = messages.iter().map(|it| it.memory).sum();
+        let cached = self.cached.as_mut().map(|share| share.split(memory));
+        Self { messages, cached }
     }
 
     pub(crate) fn cached_bytes(&self) -> usize {

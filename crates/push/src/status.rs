@@ -206,6 +206,9 @@ impl Subscriptions {
         } else {
             of.settings.timeout_ms.into()
         };
+        // The runner may hold a record until its key's rate allows the request.
+        let rate = of.settings.fairness.key_rate;
+        sample.processing_ms += rate.map_or(0, |it| it.interval().as_millis() as u64);
         for lane in &mut sample.lanes {
             lane.has_consumer = true;
             // A record that waits for its retry counts as delayed.
@@ -247,11 +250,13 @@ impl Subscriptions {
         let all = self.activities.load();
         let with_attempts = request.with_attempts;
         let found = request.queues.into_iter().filter_map(|queue| {
-            let mut activity = all.get(&queue)?.activity.borrow().clone();
+            let running = all.get(&queue)?;
+            let is_fair = !running.definition.settings.fairness.is_off();
+            let mut activity = running.activity.borrow().clone();
             activity.warning = self
                 .queues
                 .full
-                .warning(&queue)
+                .warning(&queue, is_fair)
                 .or_else(|| activity.outage_warning())
                 .or_else(|| activity.shortage_warning())
                 .or_else(|| activity.hold_warning(self.node.now()));

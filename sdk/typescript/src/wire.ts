@@ -94,9 +94,13 @@ export type Queue = QueueSettings & {
   dead_letter_error?: string | null;
   dying?: number;
   exits?: QueueExits;
+  fair?: boolean;
+  key_concurrency?: number;
+  key_rate?: string;
   latest_per_key?: boolean;
   oldest_lock_ms?: number | null;
   partitions: Array<QueuePartition>;
+  paused?: boolean;
   queue: string;
   warning?: string | null;
 };
@@ -104,8 +108,11 @@ export type Queue = QueueSettings & {
 export type QueuePatch = {
   backoff?: string | null;
   dead_letter?: string | null;
+  fair?: boolean | null;
   keep_unfinished?: boolean | null;
+  key_concurrency?: number | null;
   key_ordered?: boolean | null;
+  key_rate?: string | null;
   latest_per_key?: boolean | null;
   lock?: string | null;
   max_backoff?: string | null;
@@ -220,10 +227,13 @@ export type Subscription = {
   dead_letter: string;
   delivered: number;
   failed: number;
+  fair?: boolean;
   filter: SubscriptionFilter;
   give_up_after_ms?: number | null;
   header_count: number;
+  key_concurrency?: number;
   key_ordered: boolean;
+  key_rate?: string;
   last_error?: DeliveryAttempt | null;
   latest_per_key?: boolean;
   max_backoff_ms: number;
@@ -251,10 +261,13 @@ export type SubscriptionPatch = {
   backoff?: string | null;
   batch?: number | null;
   concurrency?: number | null;
+  fair?: boolean | null;
   filter?: SubscriptionFilter | null;
   give_up_after?: string | null;
   headers?: { [name: string]: Secret } | null;
+  key_concurrency?: number | null;
   key_ordered?: boolean | null;
+  key_rate?: string | null;
   latest_per_key?: boolean | null;
   max_backoff?: string | null;
   max_deliveries?: number | null;
@@ -289,6 +302,11 @@ export type NewToken = {
 export type Trace = {
   records: Array<TracedRecord>;
   search: TraceSearch;
+  warnings: Array<string>;
+};
+
+export type KeyBacklogs = {
+  keys: Array<KeyBacklog>;
   warnings: Array<string>;
 };
 
@@ -549,6 +567,14 @@ export type TraceSearch = {
   unsearched: Array<UnsearchedRecords>;
 };
 
+export type KeyBacklog = {
+  in_flight: number;
+  key?: string | null;
+  key_base64?: string | null;
+  limit?: KeyLimit | null;
+  waiting: number;
+};
+
 export type HeaderPair = [string, string];
 
 export type HeaderValues = string | Array<string>;
@@ -581,6 +607,7 @@ export type ConsumerTrace = {
   due?: number | null;
   kind: ConsumerKind;
   letter?: DeadLetterId | null;
+  limit?: KeyLimit | null;
   name: string;
   state: MessageState;
 };
@@ -589,6 +616,8 @@ export type UnsearchedRecords = {
   before?: number | null;
   partition: number;
 };
+
+export type KeyLimit = "key_concurrency" | "key_rate";
 
 export type ConsumerKind = "group" | "queue" | "subscription" | "schedule";
 

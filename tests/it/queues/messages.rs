@@ -272,6 +272,7 @@ async fn changes_need_alter_or_ownership_and_the_rights_on_the_topics() {
     for owner in [QUEUE, HOOK] {
         assert_eq!(delayed(&bob, owner).await, ["a"]);
         eve.get(&format!("{owner}/delayed")).await.expect(403);
+        eve.get(&format!("{owner}/keys")).await.expect(403);
         for caller in [&bob, &eve] {
             cancel(caller, owner, 0).await.expect(403);
             on_letters(caller, owner, "discard", &[0]).await.expect(403);

@@ -4,6 +4,7 @@ mod backlog;
 mod by_key;
 mod cancellations;
 mod exits;
+mod fairness;
 pub mod faults;
 mod messages;
 mod parked;

@@ -276,6 +276,9 @@ pub(super) async fn send(client: &Client, step: &Step) -> Result<Option<Secret>,
             // Only the parts of this type can be deserialized.
             let (mut patch, mut settings) = (QueueConfigPatch::default(), step.body.clone());
             patch.latest_per_key = typed(&settings.remove("latest_per_key").into())?;
+            patch.fair = typed(&settings.remove("fair").into())?;
+            patch.key_concurrency = typed(&settings.remove("key_concurrency").into())?;
+            patch.key_rate = typed(&settings.remove("key_rate").into())?;
             patch.settings = typed(&settings.into())?;
             client.put_queue_config(&name.parse()?, &patch).await?;
         }

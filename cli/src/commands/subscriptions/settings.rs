@@ -6,6 +6,7 @@ use clap::Args;
 use pilgrimage::api::v1::{SubscriptionFilter, SubscriptionPatch};
 use pilgrimage::types::{Secret, TopicName};
 
+use crate::commands::fairness::FairnessArgs;
 use crate::failure::Failure;
 use crate::input;
 use crate::input::json_filter::{self, JsonFilter};
@@ -40,6 +41,8 @@ pub(super) struct Settings {
     /// Maximum requests per second. Default: 0, which means no limit.
     #[arg(long, value_name = "N")]
     rate_limit: Option<u32>,
+    #[command(flatten)]
+    fairness: FairnessArgs,
     /// Maximum records per request. With more than 1, the default, every body is a JSON batch.
     #[arg(long, value_name = "N")]
     batch: Option<u32>,
@@ -101,6 +104,9 @@ impl Settings {
         patch.filter = (filter != SubscriptionFilter::default()).then_some(filter);
         patch.concurrency = self.concurrency;
         patch.rate_limit = self.rate_limit;
+        patch.fair = self.fairness.fair;
+        patch.key_concurrency = self.fairness.key_concurrency;
+        patch.key_rate = self.fairness.key_rate;
         patch.batch = self.batch;
         patch.timeout = self.timeout;
         patch.max_deliveries = self.max_deliveries;

@@ -2,6 +2,7 @@
 
 use pilgrimage::api::v1::{DeliveryAttempt, Record, Subscription, SubscriptionFilter};
 
+use crate::commands::fairness;
 use crate::commands::queues::{header, source_of};
 use crate::output::printer;
 use crate::output::{self, millis};
@@ -109,6 +110,10 @@ pub(super) fn describe(one: &Subscription) -> String {
         ),
         ("Concurrency", one.concurrency.to_string()),
         ("Rate limit", rate_limit),
+        (
+            "Fair",
+            fairness::summary(one.fair, one.key_concurrency, &one.key_rate),
+        ),
         ("Batch", one.batch.to_string()),
         ("Timeout", millis(one.timeout_ms.into())),
         ("Deliveries", format!("at most {}", one.max_deliveries)),

@@ -369,6 +369,15 @@ pub struct QueueConfigPatch {
     /// It can be turned on while no message is unfinished, and never off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub latest_per_key: Option<bool>,
+    /// Whether keys take turns, so that the backlog of one delays no other. Off by default; either limit implies it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fair: Option<bool>,
+    /// Maximum messages of one key in flight; 0, the default, means no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_concurrency: Option<u32>,
+    /// Maximum deliveries of one key in a period of up to an hour, such as `100/1m`; by default `none`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_rate: Option<String>,
 }
 
 /// A queue with the fields that [`Queue`] cannot gain.
@@ -382,6 +391,18 @@ pub struct QueueDetails {
     /// Whether a newer record replaces its key's undelivered message.
     #[serde(default)]
     pub latest_per_key: bool,
+    /// Whether keys take turns even without a limit.
+    #[serde(default)]
+    pub fair: bool,
+    /// Maximum messages of one key in flight; 0 means no limit.
+    #[serde(default)]
+    pub key_concurrency: u32,
+    /// Maximum deliveries of one key in a period, such as `100/1m`, or `none`.
+    #[serde(default = "super::fairness::no_key_rate")]
+    pub key_rate: String,
+    /// Whether the queue is paused, and looks empty to its consumers.
+    #[serde(default)]
+    pub paused: bool,
     /// Why newer messages are not delivered: the queue is full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,

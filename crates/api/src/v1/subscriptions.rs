@@ -54,6 +54,15 @@ pub struct SubscriptionPatch {
     /// by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub latest_per_key: Option<bool>,
+    /// Whether keys take turns, so that the backlog of one delays no other. Off by default; either limit implies it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fair: Option<bool>,
+    /// Maximum records of one key in flight; 0, the default, means no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_concurrency: Option<u32>,
+    /// Maximum deliveries of one key in a period of up to an hour, such as `100/1m`; by default `none`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_rate: Option<String>,
     /// A record that is still undelivered this long after it was due becomes a dead letter, also during an outage. At
     /// most 366 days, or `never`, the default.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -188,6 +197,15 @@ pub struct Subscription {
     /// Whether a newer record replaces its key's undelivered one.
     #[serde(default)]
     pub latest_per_key: bool,
+    /// Whether keys take turns even without a limit.
+    #[serde(default)]
+    pub fair: bool,
+    /// Maximum records of one key in flight; 0 means no limit.
+    #[serde(default)]
+    pub key_concurrency: u32,
+    /// Maximum deliveries of one key in a period, such as `100/1m`, or `none`.
+    #[serde(default = "super::fairness::no_key_rate")]
+    pub key_rate: String,
     /// How long after it was due an undelivered record becomes a dead letter; absent = never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub give_up_after_ms: Option<u64>,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{ConsumerKind, DeadLetterId, DeliveryAttempt, Record};
+use super::{ConsumerKind, DeadLetterId, DeliveryAttempt, KeyLimit, Record};
 use crate::fields::{Fields, macro_rules_derive};
 
 /// The records of a key or the record at a position, and what has happened to them.
@@ -75,6 +75,9 @@ pub struct ConsumerTrace {
     /// An explanation for people, such as the reason of a dead letter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
+    /// The limit of its key that the message waits for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<KeyLimit>,
     /// The dead letter, if it is neither redriven nor discarded and the caller may read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub letter: Option<DeadLetterId>,
@@ -136,6 +139,7 @@ impl ConsumerTrace {
             due: None,
             deliveries: None,
             detail: None,
+            limit: None,
             letter: None,
             attempts: Vec::new(),
         }

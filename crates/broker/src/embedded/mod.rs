@@ -4,6 +4,7 @@
 mod access;
 mod cluster;
 mod consumer;
+mod fairness;
 mod groups;
 mod records;
 mod schemas;

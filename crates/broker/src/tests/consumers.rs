@@ -2,6 +2,7 @@
 
 mod classic;
 mod consumer;
+mod fairness;
 mod harm;
 mod letters;
 mod operators;

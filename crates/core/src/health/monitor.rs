@@ -60,6 +60,8 @@ pub struct Sample {
     pub kept_for_ms: Option<u64>,
     /// Whether a group has neither offsets nor assigned partitions, as when its consumer exits at its first record.
     pub has_unknown_topics: bool,
+    /// Whether its whole backlog waits for the limits of its keys. That is no stall, but it can still fall behind.
+    pub is_limited: bool,
     /// The states that need no history, such as paused.
     pub states: Vec<HealthState>,
 }
@@ -129,11 +131,12 @@ impl History {
             .any(|it| matches!(it, HealthState::Paused | HealthState::Failing));
         let lanes = if is_halted { &[][..] } else { &sample.lanes };
         let before = std::mem::take(&mut self.conditions);
-        self.track_stalls(lanes, is_partial, now);
+        let unlimited = if sample.is_limited { &[][..] } else { lanes };
+        self.track_stalls(unlimited, is_partial, now);
         // A lock gets this old only if its consumer has asked for more time.
         let has_long_job = Some(sample.processing_ms) < sample.oldest_lock_ms;
         if !has_long_job {
-            self.report_stalls(lanes, sample.processing_ms, now);
+            self.report_stalls(unlimited, sample.processing_ms, now);
         }
         self.report_retried(
             if is_halted { &[] } else { &sample.retried },

@@ -60,6 +60,20 @@ fn idle_time_and_processing_time_are_not_a_stall() {
 }
 
 #[test]
+fn waiting_for_a_limit_is_no_stall_but_can_fall_behind() {
+    let seen = changes(300, |at| Sample {
+        is_limited: at < 200,
+        ..working(0, 5)
+    });
+    assert_eq!(seen, [(0, Healthy, 0), (220, Stuck, 20)]);
+    let seen = changes(100, |at| Sample {
+        is_limited: true,
+        ..working(0, 100 + at)
+    });
+    assert_eq!(seen, [(0, Healthy, 0), (60, FallingBehind, 0)]);
+}
+
+#[test]
 fn a_commit_interval_is_learned_but_an_outage_is_not() {
     let seen = changes(800, |at| working(at.min(600) / 60, 5));
     assert_eq!(seen[2..], [(60, Healthy, 0), (680, Stuck, 80)]);

@@ -82,6 +82,7 @@ impl Patch for QueuePatch {
         "counts",
         "partitions",
         "warning",
+        "paused",
         "dying",
         "dead_letter_error",
         "exits",
@@ -157,16 +158,40 @@ impl<T: Patch> FromRequest<Arc<App>> for Settings<T> {
 /// The settings of a queue. Flattening [`QueuePatch`] would lose the errors that name its fields.
 pub(crate) fn queue_patch(body: &[u8]) -> Result<QueueConfigPatch, ApiError> {
     let mut all = QueueConfigPatch::default();
-    if let Ok(Value::Object(mut fields)) = parse_json(body, MAX_DEPTH)
-        && let Some(latest) = fields.remove("latest_per_key")
-    {
-        let invalid = |_| ApiError::invalid("latest_per_key must be true or false");
-        all.latest_per_key = serde_json::from_value(latest).map_err(invalid)?;
-        all.settings = patch(Value::Object(fields).to_string().as_bytes())?;
-    } else {
-        all.settings = patch(body)?;
+    let mut fields = match parse_json(body, MAX_DEPTH) {
+        Ok(Value::Object(fields)) => fields,
+        _ => Fields::new(),
+    };
+    // Only a description that is sent back may have it.
+    if fields.contains_key("paused") && !fields.contains_key("queue") {
+        return Err(ApiError::invalid(
+            "paused is not a setting: POST to the queue's /pause or /resume",
+        ));
     }
+    let given = fields.len();
+    all.latest_per_key = take(&mut fields, "latest_per_key", "true or false")?;
+    all.fair = take(&mut fields, "fair", "true or false")?;
+    all.key_concurrency = take(
+        &mut fields,
+        "key_concurrency",
+        "a whole number from 0 to 4294967295",
+    )?;
+    all.key_rate = take(&mut fields, "key_rate", "a text such as 100/1m, or none")?;
+    all.settings = match fields.len() == given {
+        true => patch(body)?,
+        false => patch(Value::Object(fields).to_string().as_bytes())?,
+    };
     Ok(all)
+}
+
+/// Removes an optional field, and parses it.
+fn take<T: DeserializeOwned>(
+    fields: &mut Fields,
+    name: &str,
+    expected: &str,
+) -> Result<Option<T>, ApiError> {
+    let parsed = serde_json::from_value(fields.remove(name).unwrap_or_default());
+    parsed.map_err(|_| ApiError::invalid(format!("{name} must be {expected}")))
 }
 
 /// The settings of a subscription, and whether the body is a description. Any other body may hold only settings,

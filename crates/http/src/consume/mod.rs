@@ -2,6 +2,7 @@
 
 mod actions;
 mod event_id;
+pub(super) mod fairness;
 pub(super) mod group_sse;
 pub(super) mod groups;
 pub(super) mod messages;

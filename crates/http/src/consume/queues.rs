@@ -9,8 +9,8 @@ use axum::http::header::{self, HeaderMap, HeaderValue};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use serde::Deserialize;
-use utoipa::IntoParams;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 
 use super::actions::{Actions, actions};
 use super::groups::{PageParams, default_topic, known, start, visible};
@@ -35,7 +35,8 @@ use pilgrimage_api::v1::{
     RedriveRequest, Redriven, ResetRequest, ResetResult,
 };
 use pilgrimage_broker::{
-    Acquire, Authenticated, GroupError, ListedQueue, Message, QueueDescription, TopicError,
+    Acquire, Authenticated, FairnessPatch, GroupError, ListedQueue, Message, QueueDescription,
+    TopicError,
 };
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{Code, GroupName, TopicName, limits};
@@ -111,10 +112,15 @@ pub(crate) async fn put_queue(
     let QueueConfigPatch {
         settings: patch,
         latest_per_key,
+        fair,
+        key_concurrency,
+        key_rate,
         ..
     } = settings::queue_patch(body.as_deref().unwrap_or(b"{}"))?;
+    let fairness = FairnessPatch::new(fair, key_concurrency, key_rate);
     for _ in 0..PUT_ATTEMPTS {
-        let status = match try_put(&app, &queue, &caller, &patch, latest_per_key).await? {
+        let status = match try_put(&app, &queue, &caller, &patch, latest_per_key, &fairness).await?
+        {
             Some(true) => StatusCode::CREATED,
             Some(false) => StatusCode::OK,
             None => continue,
@@ -176,13 +182,19 @@ async fn try_put(
     caller: &Caller,
     patch: &QueuePatch,
     latest_per_key: Option<bool>,
+    fairness: &FairnessPatch,
 ) -> Result<Option<bool>, ApiError> {
     let (stored, settings, reminders) =
         authorized_settings(app, queue, caller, patch, latest_per_key).await?;
     let start = start(patch.start.as_deref(), app)?;
-    let put = app
-        .queues
-        .put_queue_over(queue, stored, settings, start, latest_per_key);
+    let put = app.queues.put_queue_over(
+        queue,
+        stored,
+        settings,
+        start,
+        latest_per_key,
+        fairness.clone(),
+    );
     let is_new = put.await?;
     if is_new.is_some() {
         reminders.mark(app, caller).await?;
@@ -223,7 +235,7 @@ pub(crate) fn counts_of(queue: &ListedQueue) -> QueueCounts {
     sum(queue.partitions.iter().map(counts))
 }
 
-async fn details(app: &AdmittedApp, name: &GroupName) -> Result<QueueDetails, ApiError> {
+pub(super) async fn details(app: &AdmittedApp, name: &GroupName) -> Result<QueueDetails, ApiError> {
     let described = app.queues.describe_queue(name).await?;
     let queue = wire(name, &described);
     let (exits, uncopied) = app.queues.exits(name).await?.unzip();
@@ -238,9 +250,14 @@ async fn details(app: &AdmittedApp, name: &GroupName) -> Result<QueueDetails, Ap
         detached: it.detached,
     });
     let (latest_per_key, warning) = app.queues.queue_details(name).await?;
+    let controls = app.queues.controls(name).await?;
     Ok(QueueDetailsFields {
         queue,
         latest_per_key,
+        fair: controls.fair,
+        key_concurrency: controls.key_concurrency,
+        key_rate: controls.key_rate,
+        paused: controls.paused,
         warning,
         dying: described
             .partitions
@@ -298,6 +315,26 @@ pub(crate) async fn get_queue(
     described(&app, &queue).await
 }
 
+/// A [`QueueSummary`] with the field that it cannot gain.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct QueueItem {
+    #[serde(flatten)]
+    summary: QueueSummary,
+    /// Present and true if the queue is paused.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    paused: bool,
+}
+
+/// A [`QueueList`] of such items.
+#[derive(Serialize)]
+pub(crate) struct QueueItems {
+    queues: Vec<QueueItem>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next_page_token: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    missing: Option<String>,
+}
+
 /// Lists queues by name, page by page.
 #[utoipa::path(get, path = "/v1/queues", tag = "Queues", params(PageParams), responses(
     (status = 200, body = QueueList),
@@ -307,20 +344,24 @@ pub(crate) async fn list_queues(
     app: AdmittedApp,
     caller: Caller,
     Params(params): Params<PageParams>,
-) -> Result<axum::Json<QueueList>, ApiError> {
+) -> Result<axum::Json<QueueItems>, ApiError> {
     let features = &app.features;
     let list = |page| async move { features.consumers.queues(&page).await };
     let listed = visible(&caller, params.page()?, list, |queue| &queue.name).await;
+    let paused = app.queues.paused().await;
     let last = listed.all.last().filter(|_| listed.more);
     let next_page_token = last.map(|last| last.name.to_string());
     let (queues, missing) = known(listed)?;
-    let queues = queues.into_iter().map(|queue| QueueSummary {
-        queue: queue.name.to_string(),
-        counts: counts_of(&queue),
+    let queues = queues.into_iter().map(|queue| QueueItem {
+        summary: QueueSummary {
+            queue: queue.name.to_string(),
+            counts: counts_of(&queue),
+        },
+        paused: paused.all.binary_search(&queue.name).is_ok(),
     });
-    Ok(axum::Json(QueueList {
+    Ok(axum::Json(QueueItems {
         queues: queues.collect(),
-        missing,
+        missing: missing.or_else(|| paused.missing.as_ref().map(ToString::to_string)),
         next_page_token,
     }))
 }

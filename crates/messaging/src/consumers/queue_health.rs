@@ -129,9 +129,12 @@ impl Consumers {
         lane.has_consumer = counts.in_flight + counts.waiting != 0;
 
         (sample.lost, sample.dead_letters) = (counts.expired, counts.dying);
-        sample
-            .states
-            .extend(self.queues.full.warning(queue).map(|_| HealthState::Full));
+        sample.states.extend(
+            self.queues
+                .full
+                .warning(queue, false)
+                .map(|_| HealthState::Full),
+        );
         let counted = async {
             if self.queues.message_reader.has_scans()
                 && counts.in_flight + counts.waiting + counts.delayed != 0
@@ -141,6 +144,19 @@ impl Consumers {
                     .consult(queue, FindObstacles(queue.clone()))
                     .await?;
                 (sample.retried, lane.backlog) = (retried, lane.backlog.saturating_sub(blocked));
+            }
+            // A subscription's pause is in its definition.
+            if queue.subscription().is_none() || counts.waiting != 0 {
+                let state = self.queues.message_reader.state(queue).await?;
+                sample
+                    .states
+                    .extend(state.is_paused.then_some(HealthState::Paused));
+                if !state.fairness.is_off() && counts.in_flight == 0 && counts.waiting != 0 {
+                    sample.is_limited = state.is_limited;
+                    // A fair queue reads ahead, so its waiting messages do not show that it has a consumer.
+                    let request = IsPolled(queue.clone());
+                    lane.has_consumer = self.coordinators.consult(queue, request).await?;
+                }
             }
             // A subscription also renews the locks of records that it cannot send.
             if queue.subscription().is_none() {

@@ -93,6 +93,10 @@ pub enum Denial {
     #[unreleased(released::cannot_force)]
     #[error("force {0}")]
     CannotForce(String),
+    /// The cluster level is too low for the request.
+    #[unreleased(released::level_too_low)]
+    #[error("cluster level {0}")]
+    LevelTooLow(String),
     /// A redrive stopped at a dead letter that it cannot take.
     #[unreleased(released::letter_unavailable)]
     #[error("dead letter {0}")]
@@ -224,7 +228,9 @@ impl GroupError {
                     Code::Overloaded
                 }
                 Denial::NoRoom(_) => Code::LimitReached,
-                Denial::LatestPerKey(_) | Denial::CannotForce(_) => Code::Conflict,
+                Denial::LatestPerKey(_) | Denial::CannotForce(_) | Denial::LevelTooLow(_) => {
+                    Code::Conflict
+                }
                 Denial::LetterUnavailable(_) => Code::InvalidSettings,
             },
             Self::Stale(_) => Code::StaleMember,

@@ -13,6 +13,7 @@ use pilgrimage_node::partition;
 
 // The settings by which other nodes tell these refusals apart. They must not change.
 const CANCELLATION: &str = "cancellation";
+const CLUSTER_LEVEL: &str = "cluster level";
 const DEAD_LETTER: &str = "dead letter";
 const FORCE: &str = "force";
 const LATEST_PER_KEY: &str = "latest_per_key";
@@ -48,6 +49,10 @@ pub(super) fn cannot_force(why: String) -> Denial {
     setting(FORCE, why)
 }
 
+pub(super) fn level_too_low(why: String) -> Denial {
+    setting(CLUSTER_LEVEL, why)
+}
+
 pub(super) fn letter_unavailable(why: String) -> Denial {
     setting(DEAD_LETTER, why)
 }
@@ -67,6 +72,7 @@ pub(super) fn recognise(denial: &Denial) -> Option<internal::Denial> {
         DEAD_LETTERS => UncopiedLetters { why }.into(),
         CANCELLATION => internal::Denial::Unread,
         LATEST_PER_KEY => internal::Denial::LatestPerKey(why),
+        CLUSTER_LEVEL => internal::Denial::LevelTooLow(why),
         FORCE => internal::Denial::CannotForce(why),
         DEAD_LETTER => internal::Denial::LetterUnavailable(why),
         _ => return None,

@@ -12,6 +12,7 @@ use futures_util::future::OptionFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::fair::FairnessPatch;
 use super::routing::Route;
 use super::{Configure, Message, Queues, Reserve};
 use crate::budget::Share;
@@ -19,7 +20,7 @@ use crate::read::any_changed;
 use crate::{From, GroupError, TopicError};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code, GroupName, Offset, Partition, TopicId};
-use pilgrimage_engine::queue::{Position, Settings};
+use pilgrimage_engine::queue::{Fairness, Position, Settings};
 
 /// The longest sleep. A queue that is never asked stops holding back retention.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
@@ -35,7 +36,7 @@ pub struct Feed {
     queue: GroupName,
     topics: usize,
     /// Whether messages are returned before their locks are committed. After a crash they are delivered again
-    /// either way, but one could then follow a later message of its key.
+    /// either way, but one could then follow a later message of its key, or exceed `key_concurrency`.
     is_early: bool,
     progress: Vec<watch::Receiver<u64>>,
     /// Word from the coordinator, while a message that waits for a timer may hold back others of its key.
@@ -50,13 +51,14 @@ pub struct Feed {
 }
 
 impl Feed {
-    /// The consumer of a queue with this number of topics.
-    pub fn new(queues: Arc<Queues>, queue: GroupName, topics: usize, key_ordered: bool) -> Self {
+    /// The consumer of a queue with this number of topics. The queue `limits_keys` if only so many messages of a key
+    /// may be in flight.
+    pub fn new(queues: Arc<Queues>, queue: GroupName, topics: usize, limits_keys: bool) -> Self {
         Self {
             queues,
             queue,
             topics,
-            is_early: !key_ordered,
+            is_early: !limits_keys,
             progress: Vec::new(),
             stirred: None,
             is_stale: true,
@@ -190,10 +192,17 @@ impl Queues {
         settings: Settings,
         start: From,
         latest_per_key: bool,
+        fairness: Fairness,
     ) -> Result<(), GroupError> {
         let known = match self.queue_settings(queue).await {
-            Ok(current) if current == settings => return Ok(()),
-            Ok(current) => current.topics,
+            Ok(current) => {
+                if current == settings
+                    && self.message_reader.state(queue).await?.fairness == fairness
+                {
+                    return Ok(());
+                }
+                current.topics
+            }
             Err(error) if error.code() == Code::GroupNotFound => BTreeSet::new(),
             Err(error) => return Err(error),
         };
@@ -216,6 +225,7 @@ impl Queues {
         }
         let configure = Configure {
             starts,
+            fairness: FairnessPatch::replacing(fairness),
             ..Configure::new(queue, settings, latest_per_key.then_some(true))
         };
         self.apply_settings(configure).await.map(drop)

@@ -17,10 +17,22 @@ const MAX_AGE: Duration = Duration::from_secs(90);
 #[derive(Default)]
 pub struct FullQueues(Mutex<BTreeMap<GroupName, Instant>>);
 
-pub(super) fn warning(queue: &GroupName) -> String {
-    let (kind, name) = queue
+/// What users call a queue, which may be that of a subscription.
+pub(super) fn kind_and_name(queue: &GroupName) -> (&'static str, &str) {
+    queue
         .subscription()
-        .map_or(("queue", queue.as_str()), |name| ("subscription", name));
+        .map_or(("queue", queue.as_str()), |name| ("subscription", name))
+}
+
+/// Unless the queue is known to be fair, the text is one that holds for every queue.
+pub(super) fn warning(queue: &GroupName, is_fair: bool) -> String {
+    let (kind, name) = kind_and_name(queue);
+    if is_fair {
+        return format!(
+            "{kind} {name} is full: it has no room for more waiting messages or keys, so the keys of newer records get \
+             no turn until its backlog shrinks; raise the node's memory_limit, or let it deliver faster"
+        );
+    }
     format!(
         "{kind} {name} is full: it has no room for more unfinished messages, and delivers no newer records until some \
          are finished; raise the node's memory_limit, or spread them over several topics and {kind}s"
@@ -39,16 +51,22 @@ impl FullQueues {
         if !is_full {
             self.full().remove(queue);
         } else if self.full().insert(queue.clone(), Instant::now()).is_none() {
-            tracing::warn!("{}", warning(queue));
+            tracing::warn!("{}", warning(queue, false));
         }
     }
 
-    pub fn warning(&self, queue: &GroupName) -> Option<String> {
-        self.full().contains_key(queue).then(|| warning(queue))
+    pub fn warning(&self, queue: &GroupName, is_fair: bool) -> Option<String> {
+        self.full()
+            .contains_key(queue)
+            .then(|| warning(queue, is_fair))
     }
 
     /// The health findings about the first few.
     pub fn problems(&self) -> Vec<String> {
-        self.full().keys().take(5).map(warning).collect()
+        self.full()
+            .keys()
+            .take(5)
+            .map(|it| warning(it, false))
+            .collect()
     }
 }

@@ -12,7 +12,7 @@ use crate::GroupError;
 use crate::coordinators::question;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName};
-use pilgrimage_engine::queue::{Reservation, Token};
+use pilgrimage_engine::queue::{Fairness, Reservation, Token};
 
 /// After this time, no further scan begins.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -35,18 +35,27 @@ question!(
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct State {
     latest_per_key: bool,
-    is_full: bool,
+    pub(super) is_full: bool,
     pub is_scanning: bool,
     /// Older versions count it as scanning.
     #[serde(default)]
     pub(super) is_rebuilding: bool,
     pub replaced: BTreeSet<Token>,
+    /// Older versions lack this field and the next two.
+    #[serde(default)]
+    pub(crate) fairness: Fairness,
+    #[serde(default)]
+    pub(crate) is_paused: bool,
+    /// Whether messages are due, and the limits of their keys hold them all back.
+    #[serde(default)]
+    pub(crate) is_limited: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReadState(GroupName);
 
 question!(ReadState, "/queue/state", State, |asked, desk| {
+    let (now, wall) = (desk.now, desk.wall);
     let queue = find(desk, &asked.0)?;
     Ok(State {
         latest_per_key: queue.is_latest_per_key(),
@@ -54,6 +63,9 @@ question!(ReadState, "/queue/state", State, |asked, desk| {
         is_scanning: queue.is_scanning(),
         is_rebuilding: queue.is_rebuilding(),
         replaced: queue.replaced(),
+        fairness: queue.fairness(),
+        is_paused: queue.is_paused(),
+        is_limited: !queue.fairness().is_off() && queue.is_limited(now, wall),
     })
 });
 
@@ -65,15 +77,13 @@ impl Queues {
         queue: &GroupName,
     ) -> Result<(bool, Option<String>), GroupError> {
         if !self.message_reader.has_scans() {
-            return Ok((false, self.full.warning(queue)));
+            return Ok((false, self.full.warning(queue, false)));
         }
-        let state = self
-            .coordinators
-            .consult(queue, ReadState(queue.clone()))
-            .await?;
+        let state = self.message_reader.state(queue).await?;
+        let is_fair = !state.fairness.is_off();
         Ok((
             state.latest_per_key,
-            state.is_full.then(|| super::full::warning(queue)),
+            state.is_full.then(|| super::full::warning(queue, is_fair)),
         ))
     }
 }
@@ -81,6 +91,15 @@ impl Queues {
 impl MessageReader {
     pub(crate) fn has_scans(&self) -> bool {
         self.node.allows(Capability::LatestPerKey) && self.coordinators.has_groups()
+    }
+
+    pub(crate) async fn state(&self, queue: &GroupName) -> Result<State, GroupError> {
+        if !self.has_scans() {
+            return Ok(State::default());
+        }
+        self.coordinators
+            .consult(queue, ReadState(queue.clone()))
+            .await
     }
 
     /// Applies the replacements that were written before this call. Without `latest_per_key`, it only continues the

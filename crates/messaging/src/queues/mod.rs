@@ -10,6 +10,7 @@ mod disconnects;
 mod dry_run;
 mod due_summaries;
 pub(super) mod exits;
+pub(super) mod fair;
 pub mod feed;
 pub(super) mod foreign_copies;
 mod full;
@@ -31,6 +32,7 @@ mod unreadable_delays;
 pub(super) mod waiters;
 
 pub use acquire::{Acquire, Deliveries, Message, Receiver};
+pub use fair::{FairnessPatch, QueueControls};
 pub use full::FullQueues;
 pub use message_reader::MessageReader;
 pub(crate) use message_reader::TAKE_BYTES;
@@ -106,6 +108,9 @@ pub(super) struct Configure {
     /// Older versions ignore it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expected: Option<Expected>,
+    /// From cluster level 7. The coordinator applies it, so that it undoes no concurrent change.
+    #[serde(default, skip_serializing_if = "FairnessPatch::is_empty")]
+    fairness: FairnessPatch,
 }
 
 /// What a change of settings was derived from, and what the queue must therefore still be.
@@ -130,6 +135,7 @@ impl Configure {
             only_make: false,
             latest_per_key,
             expected: None,
+            fairness: FairnessPatch::default(),
         }
     }
 }
@@ -147,6 +153,12 @@ question!(
         if asked.expected.is_some_and(|it| it != Expected::of(current)) {
             return Ok(None);
         }
+        let before = find(desk, &asked.queue).map(|it| it.fairness());
+        let key_ordered = asked.settings.key_ordered && !asked.only_make;
+        let fairness = asked
+            .fairness
+            .apply(before.unwrap_or_default(), key_ordered);
+        let fairness = fairness.map_err(|invalid| Denial::Queue(invalid.into()))?;
         let (topics, now) = (desk.topics.clone(), desk.now);
         if desk.held(&subject).is_none() {
             // An earlier queue of this name has had other tokens: it began at another time.
@@ -154,6 +166,7 @@ question!(
             let mut queue = Queue::new(generation, asked.settings, &topics, &asked.starts)?
                 .with_latest_per_key(asked.latest_per_key == Some(true))
                 .with_outcomes(desk.level);
+            queue.set_fairness(fairness);
             queue.resume(now, desk.wall);
             desk.put(subject, Held::Queue(released::wrap(queue)));
             return Ok(Some(true));
@@ -179,6 +192,7 @@ question!(
             queue.enable_key_modes(enables_order, enables_latest);
             store_whole(desk, &asked.queue)?;
         }
+        fair::store(desk, &asked.queue, fairness)?;
         Ok(Some(false))
     }
 );
@@ -549,8 +563,11 @@ impl Queues {
         settings: Settings,
         start: From,
         latest_per_key: Option<bool>,
+        fairness: FairnessPatch,
     ) -> Result<Option<bool>, GroupError> {
+        self.check_fairness(&fairness).await?;
         let request = Configure {
+            fairness,
             expected: Some(Expected::of(before)),
             ..Configure::new(queue, settings, latest_per_key)
         };
@@ -660,6 +677,7 @@ impl Queues {
             }
             // The second request must not undo a change that has built on the first.
             request.expected = Some(Expected::Settings(request.settings.clone()));
+            request.fairness = FairnessPatch::default();
         }
         for name in missing.keys() {
             self.topics.topic_for_produce(name).await?;

@@ -6,6 +6,7 @@ mod attempts;
 mod batching;
 mod downtime;
 mod holding;
+mod key_gate;
 mod next_permit;
 mod renewal;
 mod runner;

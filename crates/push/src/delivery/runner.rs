@@ -3,6 +3,7 @@
 
 mod acquiring;
 mod changes;
+mod key_limits;
 mod key_order;
 mod outdated;
 
@@ -25,13 +26,14 @@ use super::attempts::Attempts;
 use super::batching::Batching;
 use super::downtime::{Downtime, checkpoint};
 use super::holding::Holding;
+use super::key_gate::KeyGate;
 use super::next_permit::NextPermit;
 use super::renewal::{RENEW_BELOW, next_renewal};
 use crate::history::{QueueId, Recorder};
 use crate::pending::{Delivery, Pending};
 use crate::webhook::backoff;
 use crate::webhook::capacity::Permit;
-use crate::webhook::lineup::Lineup;
+use crate::webhook::lineup::{Lineup, Turn};
 use crate::webhook::pacing::{History, Pacing, Sent, Verdict, holds_endpoint, splits_batch};
 use crate::webhook::standing::{Conduct, Standing};
 use crate::{Activity, Definition, Endpoint, LOCK, Outcome, Subscriptions};
@@ -117,6 +119,10 @@ pub(super) struct Runner {
     may_have_more: bool,
     lineup: Lineup<(Delivery, History)>,
     key_order: KeyOrder,
+    /// Its deliveries have the turn at which they left the lineup.
+    key_gate: KeyGate<(Turn, (Delivery, History))>,
+    /// Until when the keys of these messages have used up their rates. The next acknowledgement tells the queue.
+    spent_rates: Vec<(Token, Duration)>,
     /// Released messages whose failures are known to be their own.
     blamed: BTreeSet<Token>,
     /// When the lock of each message that waits or is in flight ends.
@@ -192,6 +198,8 @@ impl Runner {
             may_have_more: true,
             lineup: Lineup::new(),
             key_order: KeyOrder::default(),
+            key_gate: KeyGate::new(settings.fairness),
+            spent_rates: Vec::new(),
             blamed: BTreeSet::new(),
             locks: BTreeMap::new(),
             held_bytes: 0,
@@ -283,6 +291,7 @@ impl Runner {
         let send = self.pacing.timers(&self.lineup).into_iter().flatten();
         let renew = (!self.locks.is_empty()).then_some(self.renew_at);
         let timers = send
+            .chain(self.key_gate.next_due())
             .map(|at| self.started + at)
             .chain(renew)
             .chain(self.give_up_timer())
@@ -342,10 +351,14 @@ impl Runner {
     fn next_delivery(&mut self, now: Instant) -> Option<(Delivery, Sent, Permit)> {
         let elapsed = now - self.started;
         loop {
+            self.unblock_keys(elapsed);
             let Some(turn) = self.pacing.turn(elapsed, &self.lineup) else {
                 self.permit = NextPermit::Unwanted;
                 return None;
             };
+            if self.block_keys(turn, elapsed) {
+                continue;
+            }
             // Another node may have the message by now; the renewal will tell.
             let is_expired = |it: &Pending| {
                 let end = self.locks.get(&it.message.token);
@@ -378,6 +391,7 @@ impl Runner {
             if !delivery.messages.is_empty() {
                 self.sent_at = now;
                 self.conduct.start(elapsed);
+                self.count_keys(&delivery, elapsed);
                 return Some((delivery, self.pacing.start(elapsed, turn, history), permit));
             }
         }
@@ -398,14 +412,19 @@ impl Runner {
             self.actions
                 .extend(ending.map(|(token, _)| (*token, Action::Renew { lock_ms })));
         }
-        if self.actions.is_empty() && self.excluded.is_empty() {
+        if self.actions.is_empty() && self.excluded.is_empty() && self.spent_rates.is_empty() {
             return;
         }
         self.acknowledging_since = Some(now);
         let actions = std::mem::take(&mut self.actions);
         let excluded = std::mem::take(&mut self.excluded);
+        let spent = self.take_spent_rates(now - self.started);
         let (subscriptions, queue) = (self.subscriptions.clone(), self.definition.queue.clone());
         self.work.push(Box::pin(async move {
+            if !spent.is_empty() {
+                // If this fails, the queue goes by its leases.
+                let _ = subscriptions.queues.set_spent_rates(&queue, spent).await;
+            }
             let results =
                 update_queue(&subscriptions.deliveries, &queue, &actions, &excluded).await;
             Event::Acknowledged(actions, excluded, now, results)

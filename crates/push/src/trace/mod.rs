@@ -13,7 +13,7 @@ use crate::{Definition, SubscriptionError, Subscriptions, store};
 use pilgrimage_api::v1::{ConsumerKind, ConsumerTrace, MessageState};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Code, Timestamp};
+use pilgrimage_core::types::{Capability, Code, GroupName, Timestamp};
 use pilgrimage_engine::queue::Status;
 use pilgrimage_messaging::auth::Authenticated;
 use pilgrimage_messaging::consumers::Admits;
@@ -36,6 +36,20 @@ impl Subscriptions {
     /// checked the right to read the topic.
     #[boxed]
     pub async fn trace(
+        self: &Arc<Self>,
+        user: Option<&Authenticated>,
+        request: &TraceRequest,
+    ) -> Result<Traced, SubscriptionError> {
+        let mut traced = self.trace_states(user, request).await?;
+        let may_read_ahead = |queue: &GroupName| self.may_read_ahead(queue);
+        self.consumers
+            .add_limits(&mut traced, &may_read_ahead)
+            .await;
+        Ok(traced)
+    }
+
+    #[boxed]
+    async fn trace_states(
         self: &Arc<Self>,
         user: Option<&Authenticated>,
         request: &TraceRequest,
@@ -201,7 +215,7 @@ impl Subscriptions {
 }
 
 /// What holds up all records of a subscription.
-fn hindrance(of: &Definition) -> Option<String> {
+pub(crate) fn hindrance(of: &Definition) -> Option<String> {
     match &of.paused {
         Some(why) => Some(format!("the subscription is paused: {why}")),
         None if of.is_down => Some("the endpoint is down, and gets one request at a time".into()),

@@ -49,6 +49,14 @@ impl<T> Lineup<T> {
         self.held.insert((due, self.holds), delivery);
     }
 
+    /// Returns a delivery that was taken for `turn` to the front of its kind.
+    pub(crate) fn put_back(&mut self, turn: Turn, delivery: T) {
+        match turn {
+            Turn::Held => self.hold(delivery, Duration::ZERO),
+            Turn::Oldest | Turn::Search(_) => self.untried.push_front(delivery),
+        }
+    }
+
     pub(crate) fn untried(&self) -> usize {
         self.untried.len()
     }

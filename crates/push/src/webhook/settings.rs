@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::Refused;
 use pilgrimage_api::v1::{SubscriptionFilter, SubscriptionPatch};
 use pilgrimage_core::types::{Code, Secret, TopicName, duration_hint, limits, parse_span};
+use pilgrimage_engine::queue::Fairness;
+use pilgrimage_messaging::queues::FairnessPatch;
 use pilgrimage_render::filter::Filter;
 
 const CONCURRENCY_MAX: u32 = 256;
@@ -65,6 +67,9 @@ pub struct Settings {
     /// From cluster level 7.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stable_ids: bool,
+    /// From cluster level 7.
+    #[serde(default, skip_serializing_if = "Fairness::is_off")]
+    pub fairness: Fairness,
 }
 
 impl Default for Settings {
@@ -84,6 +89,7 @@ impl Default for Settings {
             give_up_after_ms: None,
             pause_after_ms: None,
             stable_ids: false,
+            fairness: Fairness::default(),
         }
     }
 }
@@ -103,12 +109,16 @@ impl Settings {
             Some(text) => millis_or_never(name, text),
             None => Ok(current),
         };
+        let key_ordered = patch.key_ordered.unwrap_or(self.key_ordered);
+        let fairness =
+            FairnessPatch::new(patch.fair, patch.key_concurrency, patch.key_rate.clone());
+        let fairness = fairness.apply(self.fairness, key_ordered);
         let mut settings = Self {
             topics: topics?,
             filter: self.filter.clone(),
             concurrency: patch.concurrency.unwrap_or(self.concurrency),
             rate_limit: patch.rate_limit.unwrap_or(self.rate_limit),
-            key_ordered: patch.key_ordered.unwrap_or(self.key_ordered),
+            key_ordered,
             timeout_ms: duration("timeout", &patch.timeout, self.timeout_ms, TIMEOUT_MAX)?,
             max_deliveries: patch.max_deliveries.unwrap_or(self.max_deliveries),
             backoff_ms: duration("backoff", &patch.backoff, self.backoff_ms, BACKOFF_MAX)?,
@@ -123,6 +133,7 @@ impl Settings {
             give_up_after_ms: limit("give_up_after", &patch.give_up_after, self.give_up_after_ms)?,
             pause_after_ms: limit("pause_after", &patch.pause_after, self.pause_after_ms)?,
             stable_ids: patch.stable_ids.unwrap_or(self.stable_ids),
+            fairness: fairness.map_err(|error| invalid(error.to_string()))?,
         };
         // The one that was not given yields.
         match (&patch.backoff, &patch.max_backoff) {

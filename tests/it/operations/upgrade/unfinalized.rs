@@ -138,6 +138,14 @@ async fn what_needs_level_6_is_refused_at_level_5_and_changes_nothing() {
         let has_cause = refused.body.contains("level 6");
         assert!(!refused.is_success() && has_cause, "{refused:?}");
     }
+    for refused in [
+        api.put(hook, json!({"fair": true})).await,
+        api.put(queue, json!({"key_rate": "1/s"})).await,
+        api.post(&format!("{queue}/pause"), json!({})).await,
+    ] {
+        refused.failed(409, "level 7");
+    }
+    api.put(queue, api.get(queue).await.ok()).await.success();
     let refused = api.put(hook, json!({"stable_ids": true})).await;
     assert!(refused.body.contains("level 7"), "{refused:?}");
     assert_eq!(state().await, before);

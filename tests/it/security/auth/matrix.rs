@@ -109,6 +109,9 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("POST /v1/queues/{group}/acknowledge", &["read group"], OK),
     ("GET /v1/queues/{group}/dead-letters", &["describe group", "read topic"], OK),
     ("POST /v1/queues/{group}/redrive", &["alter group", "read topic", "write topic"], OK),
+    ("POST /v1/queues/{group}/pause", &["alter group", "read topic"], OK),
+    ("POST /v1/queues/{group}/resume", &["alter group", "read topic"], OK),
+    ("GET /v1/queues/{group}/keys", &["describe group", "read topic"], OK),
     ("GET /v1/queues/{group}/delayed", &["describe group", "read topic"], OK),
     // What these need on topics is tested in `messages`.
     ("DELETE /v1/queues/{group}/messages/{topic}/{partition}/{offset}", &["alter group"], 404),
@@ -138,6 +141,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("POST /v1/subscriptions/{name}/replay", &["describe group"], 404),
     ("POST /v1/subscriptions/{name}/messages/{topic}/{partition}/{offset}/resend", &["describe group"], 404),
     ("POST /v1/subscriptions/{name}/redrive", &["describe group"], 404),
+    ("GET /v1/subscriptions/{name}/keys", &["describe group"], 404),
     ("GET /v1/subscriptions/{name}/delayed", &["describe group"], 404),
     ("DELETE /v1/subscriptions/{name}/messages/{topic}/{partition}/{offset}", &["describe group"], 404),
     ("POST /v1/subscriptions/{name}/dead-letters/redrive", &["describe group"], 404),

@@ -1,6 +1,7 @@
 //! Traces records: finds them, and asks each coordinator once what its groups and queues have done with them
 //! (PROTOCOL Q23). From cluster level 6.
 
+pub(crate) mod limits;
 mod search;
 mod states;
 
@@ -79,6 +80,8 @@ pub struct Traced {
     pub consumers: BTreeMap<GroupName, Vec<ConsumerTrace>>,
     /// For each queue, the statuses from which those states follow.
     pub statuses: BTreeMap<GroupName, Vec<Status>>,
+    /// The queues that have limits for each key.
+    limited: Vec<GroupName>,
     /// How far back the search went.
     pub search: TraceSearch,
     /// What may be missing.
@@ -104,6 +107,8 @@ question!(
                 key_ordered: queue.settings().key_ordered,
                 latest_per_key: queue.is_latest_per_key(),
                 dead_letter: queue.settings().dead_letter.clone(),
+                is_paused: queue.is_paused(),
+                has_limits: queue.fairness().has_limits(),
             };
             Some((name.clone(), Progress::Queue(progress)))
         });
@@ -179,6 +184,7 @@ impl Consumers {
             records,
             consumers,
             statuses: BTreeMap::new(),
+            limited: Vec::new(),
             search: searches.summary(),
             warnings,
         };
@@ -189,6 +195,9 @@ impl Consumers {
             };
             let statuses = &queue.statuses[surplus..];
             traced.statuses.insert(name.clone(), statuses.to_vec());
+            traced
+                .limited
+                .extend(queue.has_limits.then(|| name.clone()));
             let Some(letters) = &queue.dead_letter else {
                 continue;
             };

@@ -28,6 +28,10 @@ pub(crate) struct QueueProgress {
     pub(super) key_ordered: bool,
     pub(super) latest_per_key: bool,
     pub(super) dead_letter: Option<TopicName>,
+    #[serde(default)]
+    pub(super) is_paused: bool,
+    #[serde(default)]
+    pub(super) has_limits: bool,
 }
 
 impl Progress {
@@ -96,6 +100,12 @@ impl Progress {
                         && older.any(holds_back)
                     {
                         trace.detail = Some("it waits for an earlier message of its key".into());
+                    }
+                    if queue.is_paused
+                        && trace.state.is_unfinished()
+                        && trace.state != MessageState::InFlight
+                    {
+                        trace.detail = Some("the queue is paused".into());
                     }
                 }
             }
@@ -228,6 +238,8 @@ mod tests {
                 key_ordered: false,
                 latest_per_key: false,
                 dead_letter: None,
+                is_paused: false,
+                has_limits: false,
             });
             progress.states(&own, topic, is_compacted, &[found], timestamp)[0].state
         };

@@ -167,7 +167,7 @@ impl Runner {
         let mut messages = std::mem::take(&mut acquired.selected);
         let count = messages.len() + acquired.excluded.len();
         self.may_have_more |= count != 0;
-        if self.lineup.untried() + self.lineup.held() == 0 {
+        if !self.has_waiting() {
             self.scanned_at = self.scanned_at.and(Some(now));
         }
         // These have waited for a change, so their locks and replacements must be checked first.
@@ -176,6 +176,7 @@ impl Runner {
             self.scanned_at = self.scanned_at.and(Some(self.started));
         }
         self.notice_replay(&messages, now);
+        self.refund_rates(&acquired.excluded);
         self.excluded.append(&mut acquired.excluded);
         let overdue = self.overdue();
         messages.retain(|pending| {
@@ -184,6 +185,7 @@ impl Runner {
                 self.locks.insert(token, now + lock);
                 return true;
             };
+            self.refund_rates(&[token]);
             self.actions.push((token, action));
             false
         });

@@ -69,6 +69,9 @@ impl Runner {
         if before.retries != after.retries {
             self.pacing.hold_until(Duration::ZERO);
         }
+        if before.settings.fairness != after.settings.fairness {
+            self.follow_key_limits(now - self.started);
+        }
         let capacity = &self.subscriptions.sender.capacity;
         self.holding
             .charge_to(capacity.records(&endpoint.target.holder));

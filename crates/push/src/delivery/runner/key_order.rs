@@ -20,13 +20,16 @@ pub(super) struct KeyOrder {
 
 impl KeyOrder {
     pub(super) fn start(&mut self, delivery: &Delivery) {
-        for key in delivery.keys() {
+        for key in delivery.messages.iter().filter_map(Pending::ordering_key) {
             *self.in_flight.entry(key).or_default() += 1;
         }
     }
 
     fn finish(&mut self, delivery: &Delivery) {
-        for key in delivery.keys() {
+        if self.in_flight.is_empty() {
+            return;
+        }
+        for key in delivery.messages.iter().filter_map(Pending::ordering_key) {
             if let Some(count @ 2..) = self.in_flight.remove(&key) {
                 self.in_flight.insert(key, count - 1);
             }
@@ -36,7 +39,7 @@ impl KeyOrder {
 
 impl Runner {
     pub(in crate::delivery) fn has_keys_in_flight(&self) -> bool {
-        !self.key_order.in_flight.is_empty()
+        !self.key_order.in_flight.is_empty() || self.key_gate.has_slots_taken()
     }
 
     /// Replayed messages can arrive before the revision that announces their replay. The older deliveries of their keys
@@ -54,10 +57,12 @@ impl Runner {
     /// Adds a delivery to the lineup, as soon as none of its keys has an unanswered request.
     pub(super) fn enqueue(&mut self, mut delivery: Delivery, history: History) {
         let in_flight = &self.key_order.in_flight;
-        let is_blocked = delivery.messages.iter().any(|it| {
-            it.key.is_some_and(|key| in_flight.contains_key(&key))
-                && self.locks.contains_key(&it.message.token)
-        });
+        let is_blocked = !in_flight.is_empty()
+            && delivery.messages.iter().any(|it| {
+                it.ordering_key()
+                    .is_some_and(|key| in_flight.contains_key(&key))
+                    && self.locks.contains_key(&it.message.token)
+            });
         if is_blocked {
             delivery.unload();
             self.key_order.blocked.push((delivery, history));
@@ -69,6 +74,7 @@ impl Runner {
     /// Lets the deliveries follow that have waited for this one's request.
     pub(super) fn free_keys(&mut self, delivery: &Delivery) {
         self.key_order.finish(delivery);
+        delivery.keys().for_each(|key| self.key_gate.finish(key));
         self.unblock();
     }
 

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::{Event, Runner};
 use crate::LOCK;
-use crate::pending::Pending;
+use crate::pending::{Delivery, Pending};
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::Timestamp;
 use pilgrimage_engine::queue::Action;
@@ -68,8 +68,8 @@ impl Runner {
         }
     }
 
-    fn has_waiting(&self) -> bool {
-        0 < self.lineup.untried() + self.lineup.held()
+    pub(super) fn has_waiting(&self) -> bool {
+        0 < self.lineup.untried() + self.lineup.held() || self.key_gate.has_blocked()
     }
 
     /// When to wake for [`give_up`](Self::give_up). Trimmed records need no timer, because that runs before each
@@ -109,6 +109,7 @@ impl Runner {
     /// How many deliveries to acquire although none can be sent, because only an acquired one can be given up.
     pub(super) fn wanted_to_give_up(&self, now: Instant) -> usize {
         let looks_ahead = self.definition.settings.give_up_after_ms.is_some()
+            && self.pacing.may_look_ahead(now - self.started)
             && self.pacing.turn(now - self.started, &self.lineup).is_none()
             && (self.pacing.is_probing() || self.lineup.untried() == 0);
         if looks_ahead {
@@ -155,9 +156,9 @@ impl Runner {
         }
     }
 
-    /// Takes the messages out of the lineup for which `ending` has an action, and those whose locks are lost.
+    /// Removes the waiting messages for which `ending` has an action, and those whose locks are lost.
     pub(super) fn end_waiting(&mut self, mut ending: impl FnMut(&Pending) -> Option<Action>) {
-        self.lineup.retain(|(delivery, _)| {
+        let mut keep = |delivery: &mut Delivery| {
             delivery.messages.retain(|pending| {
                 let token = pending.message.token;
                 if self.locks.contains_key(&token) {
@@ -171,6 +172,8 @@ impl Runner {
                 false
             });
             !delivery.messages.is_empty()
-        });
+        };
+        self.lineup.retain(|(delivery, _)| keep(delivery));
+        self.key_gate.retain(|(_, (delivery, _))| keep(delivery));
     }
 }

@@ -140,6 +140,8 @@ impl Sent {
 pub(crate) struct Pacing {
     concurrency: usize,
     rate_limit: u32,
+    /// Whether the queue chooses among keys, which it can do only for the records that are not acquired yet.
+    is_fair: bool,
     /// The first and the longest probe interval.
     probe_intervals: (Duration, Duration),
     in_flight: usize,
@@ -190,6 +192,7 @@ impl Pacing {
         let first = (millis(settings.backoff_ms) * 3 / 2).clamp(PROBE_INTERVAL_MIN, longest);
         self.concurrency = settings.concurrency as usize;
         self.rate_limit = settings.rate_limit;
+        self.is_fair = !settings.fairness.is_off();
         self.probe_intervals = (first, longest);
     }
 
@@ -213,6 +216,11 @@ impl Pacing {
 
     pub(crate) fn is_probing(&self) -> bool {
         self.probing.is_some()
+    }
+
+    /// Whether it may acquire records only to give them up. A fair subscription does so only during an outage.
+    pub(crate) fn may_look_ahead(&self, now: Duration) -> bool {
+        !self.is_fair || self.is_probing() || now < self.held_until
     }
 
     /// When the next request may start; none until one in flight has ended.
@@ -261,10 +269,18 @@ impl Pacing {
             _ if now < self.held_until => 0,
             Some(_) if !self.is_ready(now) => 0,
             Some(probing) if !probing.is_reachable => usize::from(all == 0),
+            Some(_) if self.is_fair => usize::from(waiting == 0),
             Some(probing) if probing.wants_more || waiting == 0 => {
                 SEARCH_MIN.max(SEARCH_GROWTH * all)
             }
             Some(_) => 0,
+            None if self.is_fair => {
+                let mut free = self.concurrency.saturating_sub(self.in_flight);
+                if self.rate_limit != 0 {
+                    free = free.min(1 + (RATE_SLACK * self.rate_limit).as_secs() as usize);
+                }
+                free.saturating_sub(waiting)
+            }
             None => {
                 let mut free = self.concurrency.saturating_sub(self.in_flight);
                 if self.rate_limit != 0 {

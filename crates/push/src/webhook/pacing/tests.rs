@@ -186,3 +186,21 @@ fn the_rate_limit_spaces_requests_and_saves_nothing_up() {
     }
     assert_eq!(sent, 51);
 }
+
+#[test]
+fn a_fair_subscription_acquires_only_what_it_can_send() {
+    let wanted = |fair, rate_limit| {
+        let mut settings = Settings {
+            rate_limit,
+            ..Settings::default()
+        };
+        settings.fairness.fair = fair;
+        let mut pacing = Pacing::new(&settings);
+        pacing.count_ended(START, 100);
+        pacing.wanted(START, &Lineup::<()>::new())
+    };
+    assert_eq!(
+        [wanted(false, 0), wanted(true, 0), wanted(true, 10)],
+        [116, 16, 1]
+    );
+}

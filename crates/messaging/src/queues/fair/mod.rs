@@ -1,0 +1,174 @@
+//! Changes the fairness of queues, and pauses them (PROTOCOL Q27). These requests need cluster level 7.
+
+pub(crate) mod keys;
+mod patch;
+mod read_ahead;
+
+pub use patch::{FairnessPatch, QueueControls};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Queues, find, store_whole};
+use crate::coordinators::error::Denial;
+use crate::coordinators::question;
+use crate::{GroupError, Listed};
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{Capability, GroupName};
+use pilgrimage_engine::queue::{Fairness, Refusal, Token};
+use pilgrimage_node::coordinator::Desk;
+
+const SETTINGS: &str = "fair, key_concurrency and key_rate";
+
+/// Gives a queue a fairness that is already checked.
+pub(super) fn store(
+    desk: &mut Desk<'_>,
+    name: &GroupName,
+    fairness: Fairness,
+) -> Result<(), Denial> {
+    if find(desk, name)?.set_fairness(fairness) {
+        store_whole(desk, name)?;
+        desk.stir();
+    }
+    Ok(())
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct SetFairness(GroupName, FairnessPatch);
+
+question!(
+    SetFairness,
+    "/queue/set-fairness",
+    (),
+    |asked, desk| {
+        let queue = find(desk, &asked.0)?;
+        let fairness = asked
+            .1
+            .apply(queue.fairness(), queue.settings().key_ordered);
+        store(desk, &asked.0, fairness.map_err(Refusal::Settings)?)
+    },
+    confirmed
+);
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct SetPaused(GroupName, bool);
+
+question!(
+    SetPaused,
+    "/queue/set-paused",
+    (),
+    |asked, desk| {
+        let now = desk.now;
+        let queue = find(desk, &asked.0)?;
+        if queue.set_paused(asked.1) {
+            // Retention spares its messages for a week from now, even if its workers were stopped long before.
+            queue.note_consumer(now);
+            store_whole(desk, &asked.0)?;
+            desk.stir();
+        }
+        Ok(())
+    },
+    confirmed
+);
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ListPaused;
+
+question!(
+    ListPaused,
+    "/queue/list-paused",
+    Vec<(GroupName, ())>,
+    |_asked, desk| {
+        let paused = desk.queues().filter(|(_, queue)| queue.is_paused());
+        Ok(paused.map(|(name, _)| (name.clone(), ())).collect())
+    }
+);
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct SetSpentRates(GroupName, Vec<(Token, u64)>);
+
+question!(SetSpentRates, "/queue/spent-rates", (), |asked, desk| {
+    let (now, wall) = (desk.now, desk.wall);
+    find(desk, &asked.0)?.set_spent_rates(&asked.1, now, wall);
+    Ok(())
+});
+
+impl Queues {
+    async fn require_fair_queues(&self, what: &str) -> Result<(), GroupError> {
+        if self.node.allows_by_now(Capability::FairQueues).await {
+            return Ok(());
+        }
+        Err(GroupError::Denied(Denial::LevelTooLow(format!(
+            "{} is needed for {what}: run `pilgrimage cluster finalize`",
+            Capability::FairQueues.level()
+        ))))
+    }
+
+    /// Refuses a patch that no queue could take. One that turns nothing on needs no cluster level.
+    pub(super) async fn check_fairness(&self, patch: &FairnessPatch) -> Result<(), GroupError> {
+        match patch.apply(Fairness::default(), false) {
+            Ok(fairness) if fairness.is_off() => Ok(()),
+            Ok(_) => self.require_fair_queues(SETTINGS).await,
+            Err(invalid) => Err(GroupError::Denied(Refusal::Settings(invalid).into())),
+        }
+    }
+
+    /// Changes the fairness and the limits of an existing queue.
+    #[boxed]
+    pub async fn set_fairness(
+        &self,
+        queue: &GroupName,
+        patch: FairnessPatch,
+    ) -> Result<(), GroupError> {
+        self.require_fair_queues(SETTINGS).await?;
+        self.coordinators
+            .consult(queue, SetFairness(queue.clone(), patch))
+            .await
+    }
+
+    /// Pauses or resumes a queue.
+    #[boxed]
+    pub async fn set_paused(&self, queue: &GroupName, is_paused: bool) -> Result<(), GroupError> {
+        self.require_fair_queues("pausing a queue").await?;
+        self.coordinators
+            .consult(queue, SetPaused(queue.clone(), is_paused))
+            .await
+    }
+
+    /// The fairness, the limits and the pause of a queue that is known to exist.
+    #[boxed]
+    pub async fn controls(&self, queue: &GroupName) -> Result<QueueControls, GroupError> {
+        let state = self.message_reader.state(queue).await?;
+        Ok(QueueControls::new(state.fairness, state.is_paused))
+    }
+
+    /// The paused queues, by name.
+    #[boxed]
+    pub async fn paused(&self) -> Listed<GroupName> {
+        let (mut all, mut missing) = (Vec::new(), None);
+        if self.node.allows(Capability::FairQueues) {
+            let listed = self.coordinators.consult_all(ListPaused).await;
+            all.extend(listed.all.into_iter().map(|(name, ())| name));
+            missing = listed.missing;
+        }
+        Listed {
+            all,
+            missing,
+            more: false,
+        }
+    }
+
+    /// Tells a subscription's queue for how many more milliseconds the key of each message has used up its `key_rate`.
+    #[boxed]
+    pub async fn set_spent_rates(
+        &self,
+        queue: &GroupName,
+        spent: Vec<(Token, u64)>,
+    ) -> Result<(), GroupError> {
+        let request = SetSpentRates(queue.clone(), spent);
+        // Rates are not stored, so there is no commit to wait for.
+        self.coordinators
+            .consult_ahead(queue, request, true)
+            .await
+            .map(drop)
+    }
+}

@@ -1,0 +1,103 @@
+//! Makes `key_concurrency` and `key_rate` hold at the endpoint. The queue limits only leases, and a runner may send a
+//! leased record late, several times or never.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::Runner;
+use crate::pending::Delivery;
+use crate::webhook::lineup::Turn;
+use pilgrimage_engine::queue::Token;
+
+/// The keys that are remembered besides two for each message, which that message's memory covers.
+const SPARE_KEYS: usize = 32;
+
+impl Runner {
+    /// Lines up the deliveries that their keys' limits allow again.
+    pub(super) fn unblock_keys(&mut self, elapsed: Duration) {
+        while let Some((turn, delivery)) = self.key_gate.unblock(elapsed) {
+            self.lineup.put_back(turn, delivery);
+        }
+    }
+
+    /// Takes the records that would exceed a limit out of the next delivery, and returns whether there were any.
+    pub(super) fn block_keys(&mut self, turn: Turn, elapsed: Duration) -> bool {
+        if !self.definition.settings.fairness.has_limits() {
+            return false;
+        }
+        let keys = self
+            .lineup
+            .peek(turn)
+            .into_iter()
+            .flat_map(|it| it.0.keys());
+        let exceeded = self.key_gate.exceeded(keys, elapsed);
+        if exceeded.is_empty() {
+            return false;
+        }
+        if let Some((mut rest, history)) = self.lineup.take(turn) {
+            let most = self.key_gate.max_batch();
+            for key in exceeded {
+                for mut part in rest.take_key(key).split(most) {
+                    part.unload();
+                    let records = part.messages.len();
+                    self.key_gate.block(key, records, (turn, (part, history)));
+                }
+            }
+            if !rest.messages.is_empty() {
+                self.lineup.put_back(turn, (rest, history));
+            }
+        }
+        true
+    }
+
+    /// Counts a request towards the limits of its keys.
+    pub(super) fn count_keys(&mut self, delivery: &Delivery, elapsed: Duration) {
+        if !self.definition.settings.fairness.has_limits() {
+            return;
+        }
+        for pending in &delivery.messages {
+            let spent = pending
+                .key
+                .and_then(|key| self.key_gate.start(key, elapsed));
+            self.spent_rates
+                .extend(spent.map(|until| (pending.message.token, until)));
+        }
+        if 2 * self.locks.len() + SPARE_KEYS < self.key_gate.remembered() {
+            let mut waiting = BTreeSet::new();
+            self.lineup.retain(|(other, _)| {
+                waiting.extend(other.keys());
+                true
+            });
+            self.key_gate.forget_idle(&waiting);
+        }
+    }
+
+    /// Gives back the rate of messages that end without a request. Otherwise a key whose backlog is older than
+    /// `give_up_after` would spend its whole rate on dead letters.
+    pub(super) fn refund_rates(&mut self, unsent: &[Token]) {
+        if self.definition.settings.fairness.key_rate.is_some() {
+            self.spent_rates
+                .extend(unsent.iter().map(|it| (*it, Duration::ZERO)));
+        }
+    }
+
+    /// What the queue has yet to hear about the rates, in milliseconds from now.
+    pub(super) fn take_spent_rates(&mut self, elapsed: Duration) -> Vec<(Token, u64)> {
+        let all = std::mem::take(&mut self.spent_rates).into_iter();
+        all.map(|(token, until)| (token, until.saturating_sub(elapsed).as_millis() as u64))
+            .collect()
+    }
+
+    pub(super) fn follow_key_limits(&mut self, elapsed: Duration) {
+        self.spent_rates.clear();
+        let blocked = self
+            .key_gate
+            .configure(self.definition.settings.fairness, elapsed);
+        for (turn, delivery) in blocked {
+            match turn {
+                Turn::Held => self.lineup.hold(delivery, Duration::ZERO),
+                Turn::Oldest | Turn::Search(_) => self.lineup.push(delivery),
+            }
+        }
+    }
+}
