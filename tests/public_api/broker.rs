@@ -218,7 +218,7 @@ mod broker {
         UserBroker: acknowledge acquire authorize authorize_subject change_password commit
             create_token delete_topic identity latest_value logout may name poll produce_once
             receive_message;
-        Worker: request;
+        Worker: flush lost pipelined request;
     }
 
     impls! {

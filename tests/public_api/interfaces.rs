@@ -215,7 +215,7 @@ mod client {
         Producer: id send through;
         ReadBatches: follow range;
         RegistryClientError: error_code status;
-        Worker: request;
+        Worker: flush lost pipelined request;
     }
 
     impls! {

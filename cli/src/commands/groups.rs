@@ -11,7 +11,7 @@ use pilgrimage::api::v1::{
     Group, GroupList, GroupOffset, GroupRecord, GroupState, GroupSummary, Message, PollRequest,
     ResetRequest, ResetResult,
 };
-use pilgrimage::client::{Client, ClientError, Consumer, ConsumerError, Verdict};
+use pilgrimage::client::{Client, ClientError, Consumer, ConsumerError, Verdict, Worker};
 use pilgrimage::types::{Code, GroupName, TopicName, kafka_group_id, kafka_group_name};
 use serde::Serialize;
 
@@ -268,8 +268,17 @@ pub(crate) async fn share(
         let mut progress = Progress::new(client, &group, is_queue);
         let signal = Signal::default();
         if is_queue {
-            let taking = take(topics, follow, &mut printer, &mut progress, &signal);
+            let mut worker = client.worker(group.clone()).pipelined();
+            worker.request().topics = (!topics.is_empty()).then(|| topics.to_vec());
+            let taking = take(&mut worker, follow, &mut printer, &mut progress, &signal);
             signal.ends(taking).await?;
+            // A signal may have ended the acquire that was to accept the last page.
+            let flushed = tokio::time::timeout(LAST, worker.flush()).await;
+            if !matches!(flushed, Ok(Ok(()))) {
+                output::remark(
+                    "the last messages may not have been accepted, and may be redelivered",
+                );
+            }
         } else {
             let mut consumer = client.consumer(group.clone(), topics.to_vec());
             let request = consumer.request();
@@ -527,7 +536,7 @@ async fn consume(
 
 /// Takes messages of a queue. What was printed is accepted.
 async fn take(
-    topics: &[String],
+    worker: &mut Worker,
     follow: bool,
     printer: &mut Printer,
     progress: &mut Progress<'_>,
@@ -536,8 +545,6 @@ async fn take(
     let (client, queue) = (progress.client, progress.group);
     let settings = client.queue(queue).await.map(|queue| queue.settings);
     let several = settings.is_ok_and(|settings| 1 < settings.topics.len());
-    let mut worker = client.worker(queue.clone());
-    worker.request().topics = (!topics.is_empty()).then(|| topics.to_vec());
     loop {
         let wait = if follow { WAIT } else { Duration::ZERO };
         let most = at_once(printer, 100);
@@ -556,15 +563,22 @@ async fn take(
                 Err(_) => Verdict::Release(Some(Duration::ZERO)),
             }
         };
-        let accepted = worker.page(most, wait, print).await;
+        let lost_before = worker.lost();
+        let mut accepted = worker.page(most, wait, print).await;
+        if signal.came.get() || !matches!(printed, Ok(false)) {
+            accepted = worker.flush().await.and(accepted);
+        }
         signal.prints.set(false);
         let last = printed? || signal.came.get();
+        let refused = accepted.as_ref().map_or(0, |accepted| taken - *accepted);
+        let lost = refused + worker.lost() - lost_before;
+        if lost != 0 {
+            output::remark(&format!(
+                "{lost} messages were not accepted in time and will be redelivered"
+            ));
+        }
         match accepted {
             Err(error) if !last && goes_on(&error, follow).await => continue,
-            Ok(accepted) if accepted < taken => output::remark(&format!(
-                "{} messages were not accepted in time and will be redelivered",
-                taken - accepted
-            )),
             accepted => drop(accepted?),
         }
         progress.went_on(taken).await;

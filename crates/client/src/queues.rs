@@ -12,7 +12,7 @@ use pilgrimage_api::v1::{
 };
 use pilgrimage_core::types::GroupName;
 
-fn path(queue: &GroupName, what: &str) -> String {
+pub(super) fn path(queue: &GroupName, what: &str) -> String {
     format!("/v1/queues/{queue}{what}")
 }
 

@@ -67,7 +67,7 @@ pub(crate) fn json(status: &str, body: &str) -> Vec<u8> {
     )
 }
 
-fn problem(code: Code) -> Vec<u8> {
+pub(crate) fn problem(code: Code) -> Vec<u8> {
     let body = serde_json::to_string(&Problem::new(code, "says the test")).unwrap();
     json(&format!("{} X", code.status()), &body)
 }

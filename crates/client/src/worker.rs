@@ -2,11 +2,13 @@
 
 use std::convert::Infallible;
 use std::fmt::Display;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::{FutureExt, TryFutureExt};
-use serde::Serialize;
+use reqwest::Method;
+use serde::{Deserialize, Serialize};
 
+use super::queues::path;
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
     AcknowledgeRequest, AcquireRequest, Message, Reject, ReleaseWithReason, Renew,
@@ -16,6 +18,12 @@ use pilgrimage_core::types::{GroupName, limits};
 
 /// Longest pause before the next delivery.
 const DELAY_MAX: Duration = Duration::from_millis(limits::QUEUE_DELAY_MS_MAX);
+/// The longest wait of an acquire with verdicts, and the shortest lock whose verdicts it takes. They leave time to send
+/// the verdicts to another node if this one hangs.
+const EXCHANGE_WAIT_MAX: Duration = Duration::from_secs(2);
+const EXCHANGE_LOCK_MIN: Duration = Duration::from_secs(10);
+/// How long verdicts are sent separately after such an acquire has failed. Older nodes refuse all of them.
+const EXCHANGE_BACKOFF: Duration = Duration::from_secs(60);
 
 /// The verdict of a handler, or the text of its error.
 type Handled = Result<Verdict, String>;
@@ -26,6 +34,12 @@ pub struct Worker {
     client: Client,
     queue: GroupName,
     request: AcquireRequest,
+    is_pipelined: bool,
+    /// The verdicts that go with the next acquire, and the shortest lock of their messages.
+    unsent: Vec<(String, Option<Handled>)>,
+    lock: Duration,
+    lost: usize,
+    exchanges_from: Instant,
 }
 
 impl Client {
@@ -35,6 +49,11 @@ impl Client {
             client: self.clone(),
             queue,
             request: AcquireRequest::default(),
+            is_pipelined: false,
+            unsent: Vec::new(),
+            lock: Duration::ZERO,
+            lost: 0,
+            exchanges_from: Instant::now(),
         }
     }
 }
@@ -43,6 +62,35 @@ impl Worker {
     /// The request for messages, to be changed: how long the lock is, which topics a new queue has.
     pub fn request(&mut self) -> &mut AcquireRequest {
         &mut self.request
+    }
+
+    /// Lets each call leave its last verdicts to the next one, which sends them with its acquire. A job then takes one
+    /// request and one flush instead of two. Make the next call at once, or [`flush`](Self::flush): until then, those
+    /// messages stay in flight without renewals. A call counts them as finished, and [`lost`](Self::lost) corrects that.
+    #[must_use]
+    pub fn pipelined(mut self) -> Self {
+        self.is_pipelined = true;
+        self
+    }
+
+    /// How many of the messages that a [`pipelined`](Self::pipelined) worker has counted had lost their locks.
+    pub fn lost(&self) -> usize {
+        self.lost
+    }
+
+    /// Sends the verdicts that a [`pipelined`](Self::pipelined) worker has left. Call it before you drop the worker,
+    /// also after a call was cancelled.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. What could not be acknowledged comes again.
+    pub async fn flush(&mut self) -> Result<(), ClientError> {
+        if self.unsent.is_empty() {
+            return Ok(());
+        }
+        let finished = self.acknowledge(self.unsent.clone(), self.lock).await;
+        let sent = std::mem::take(&mut self.unsent).len();
+        self.lost += sent - finished?;
+        Ok(())
     }
 
     /// Waits up to `wait` for messages, at most `at_once`, and has `work` done for all of them at the
@@ -90,7 +138,16 @@ impl Worker {
         let messages = messages.into_iter();
         let messages = messages.map(|message| (message.token.clone(), message));
         let acknowledge = |told| self.acknowledge(told, lock);
-        under_lock(messages.collect(), lock, work, acknowledge).await
+        let working = under_lock(
+            messages.collect(),
+            lock,
+            self.keeps_last(lock),
+            work,
+            acknowledge,
+        );
+        let (finished, unsent) = working.await?;
+        (self.unsent, self.lock) = (unsent, lock);
+        Ok(finished)
     }
 
     /// As [`each`](Self::each), with `work` that is given all messages at once, in their order, and whose
@@ -112,28 +169,66 @@ impl Worker {
         };
         let tokens = messages.iter().map(|message| message.token.clone());
         let all = vec![(tokens.collect::<Vec<_>>(), work(messages).map(Ok))];
-        let acknowledge = |told: Vec<(Vec<String>, Option<Handled>)>| {
-            let each = told.into_iter().flat_map(|(tokens, verdict)| {
-                let tokens = tokens.into_iter();
-                tokens.map(move |token| (token, verdict.clone()))
-            });
-            self.acknowledge(each.collect(), lock)
-        };
-        under_lock(all, lock, |work| work, acknowledge).await
+        let acknowledge = |told| self.acknowledge(for_each_token(told), lock);
+        let working = under_lock(all, lock, self.keeps_last(lock), |work| work, acknowledge);
+        let (finished, unsent) = working.await?;
+        (self.unsent, self.lock) = (for_each_token(unsent), lock);
+        // A page has one verdict, so all its messages are unsent or none.
+        Ok(finished.max(self.unsent.len()))
+    }
+
+    fn keeps_last(&self, lock: Duration) -> bool {
+        self.is_pipelined && EXCHANGE_LOCK_MIN <= lock && self.exchanges_from <= Instant::now()
     }
 
     /// Messages, and the shortest lock on any of them; none if there are none.
     async fn take(
         &mut self,
         at_once: usize,
-        wait: Duration,
+        mut wait: Duration,
     ) -> Result<Option<(Vec<Message>, Duration)>, ClientError> {
         self.request.max = Some(at_once.max(1));
-        self.request.wait = Some(format!("{}ms", wait.as_millis()));
-        let acquired = self.client.acquire(&self.queue, &self.request, wait);
-        let messages = acquired.await?.messages;
+        let mut messages = Vec::new();
+        if !self.unsent.is_empty() {
+            let (began, lost) = (Instant::now(), self.lost);
+            messages = self.exchange(wait.min(EXCHANGE_WAIT_MAX)).await?;
+            wait = match self.lost == lost {
+                true => wait.saturating_sub(began.elapsed()),
+                false => Duration::ZERO,
+            };
+        }
+        // Also without a wait, because this returns the error of an acquire that has failed after its verdicts.
+        if messages.is_empty() {
+            self.request.wait = Some(format!("{}ms", wait.as_millis()));
+            let acquired = self.client.acquire(&self.queue, &self.request, wait);
+            messages = acquired.await?.messages;
+        }
         let lock = messages.iter().map(|message| message.lock_ms).min();
         Ok(lock.map(|lock| (messages, Duration::from_millis(lock))))
+    }
+
+    /// Sends the unsent verdicts with an acquire, or without one if that fails.
+    async fn exchange(&mut self, wait: Duration) -> Result<Vec<Message>, ClientError> {
+        self.request.wait = Some(format!("{}ms", wait.as_millis()));
+        let request = Exchange {
+            acquire: self.request.clone(),
+            acknowledge: Acknowledgements::new(self.unsent.clone(), self.lock),
+        };
+        let client = self.client.within(self.lock / 3);
+        let exchanged = client
+            .request(Method::POST, &path(&self.queue, "/acquire"))
+            .with(|call| client.with_value_options(call).json(&request))
+            .waiting(wait)
+            .once()
+            .json::<Exchanged>()
+            .await;
+        let Ok(Exchanged { lost, messages }) = exchanged else {
+            self.exchanges_from = Instant::now() + EXCHANGE_BACKOFF;
+            return self.flush().await.map(|()| Vec::new());
+        };
+        self.unsent.clear();
+        self.lost += lost.len();
+        Ok(messages)
     }
 
     async fn acknowledge(
@@ -141,17 +236,63 @@ impl Worker {
         told: Vec<(String, Option<Handled>)>,
         lock: Duration,
     ) -> Result<usize, ClientError> {
+        let mut ended = Vec::new();
+        for (token, handled) in &told {
+            if handled.is_some() {
+                ended.push(token.clone());
+            }
+        }
+        let request = Acknowledgements::new(told, lock);
+        let client = self.client.within(lock / 3);
+        let acknowledge = || client.send_acknowledgements(&self.queue, &request);
+        let told = retry_while_locked(lock, ClientError::retryable, acknowledge).await?;
+        ended.retain(|token| !told.lost.contains(token));
+        Ok(ended.len())
+    }
+}
+
+fn for_each_token(pages: Vec<(Vec<String>, Option<Handled>)>) -> Vec<(String, Option<Handled>)> {
+    let each = pages.into_iter().flat_map(|(tokens, verdict)| {
+        let tokens = tokens.into_iter();
+        tokens.map(move |token| (token, verdict.clone()))
+    });
+    each.collect()
+}
+
+/// An `AcquireRequest` with acknowledgements.
+#[derive(Serialize)]
+struct Exchange {
+    #[serde(flatten)]
+    acquire: AcquireRequest,
+    acknowledge: Acknowledgements,
+}
+
+#[derive(Deserialize)]
+struct Exchanged {
+    lost: Vec<String>,
+    messages: Vec<Message>,
+}
+
+/// An `AcknowledgeRequest` whose releases can have reasons.
+#[derive(Default, Serialize)]
+struct Acknowledgements {
+    /// It has no releases.
+    #[serde(flatten)]
+    others: AcknowledgeRequest,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    release: Vec<ReleaseWithReason>,
+}
+
+impl Acknowledgements {
+    fn new(told: Vec<(String, Option<Handled>)>, lock: Duration) -> Self {
         let span = |span: Duration| format!("{}ms", span.as_millis());
         // What is out of bounds would be refused, and all the others with it.
         let shortened = |mut reason: String| {
             reason.truncate(reason.floor_char_boundary(limits::QUEUE_REASON_BYTES));
             reason
         };
-        let (mut request, mut ended) = (Acknowledgements::default(), Vec::new());
+        let mut request = Self::default();
         for (token, handled) in told {
-            if handled.is_some() {
-                ended.push(token.clone());
-            }
             match handled {
                 None => request.others.renew.push(Renew {
                     token,
@@ -174,20 +315,42 @@ impl Worker {
                 }
             }
         }
-        let client = self.client.within(lock / 3);
-        let acknowledge = || client.send_acknowledgements(&self.queue, &request);
-        let told = retry_while_locked(lock, ClientError::retryable, acknowledge).await?;
-        ended.retain(|token| !told.lost.contains(token));
-        Ok(ended.len())
+        request
     }
 }
 
-/// An `AcknowledgeRequest` whose releases can have reasons.
-#[derive(Default, Serialize)]
-struct Acknowledgements {
-    /// It has no releases.
-    #[serde(flatten)]
-    others: AcknowledgeRequest,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    release: Vec<ReleaseWithReason>,
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{json, peer, problem};
+    use pilgrimage_core::types::Code;
+
+    #[tokio::test]
+    async fn a_pipelined_worker_counts_lost_locks_and_falls_back_on_an_older_node() {
+        let message = r#"{"token":"t","attempt":1,"lock_ms":30000,"topic":"q","partition":0,"offset":0,"timestamp":1}"#;
+        let acquired = |more: &str| json("200 OK", &format!(r#"{{{more}"messages":[{message}]}}"#));
+        let acknowledged = || json("200 OK", r#"{"acknowledged":1,"lost":[]}"#);
+        let (routes, responses): (Vec<_>, Vec<_>) = [
+            ("acquire", acquired("")),
+            ("acquire", acquired(r#""acknowledged":0,"lost":["t"],"#)),
+            ("acquire", problem(Code::InvalidBody)),
+            ("acknowledge", acknowledged()),
+            ("acquire", acquired("")),
+            ("acknowledge", acknowledged()),
+        ]
+        .into_iter()
+        .unzip();
+        let (client, seen) = peer(responses).await;
+        let mut worker = client.worker("q".parse().unwrap()).pipelined();
+        for lost in [0, 1, 1] {
+            let done = worker
+                .each(1, Duration::ZERO, |_| async { Verdict::Accept })
+                .await;
+            assert_eq!((done.unwrap(), worker.lost()), (1, lost));
+        }
+        let lines = routes
+            .iter()
+            .map(|it| format!("POST /v1/queues/q/{it} HTTP/1.1"));
+        assert_eq!(*seen.lock().unwrap(), Vec::from_iter(lines));
+    }
 }

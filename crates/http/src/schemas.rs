@@ -4,7 +4,9 @@
     reason = "the types only describe what handlers read and write"
 )]
 
-use utoipa::openapi::schema::{KnownFormat, ObjectBuilder, Schema, SchemaFormat, Type};
+use utoipa::openapi::schema::{
+    ArrayBuilder, KnownFormat, ObjectBuilder, Schema, SchemaFormat, Type,
+};
 use utoipa::openapi::{Object, OpenApi, Ref, RefOr};
 use utoipa::{IntoParams, PartialSchema, ToSchema};
 
@@ -135,8 +137,12 @@ pub(super) fn add_later_fields(document: &mut OpenApi) {
     let kafka = ObjectBuilder::new()
         .property("kafka_address", address)
         .property("kafka_listeners", named);
+    let carried =
+        ObjectBuilder::new().property("acknowledge", Ref::from_schema_name("AcknowledgeRequest"));
     for (name, mut more) in [
         ("ClusterNode", kafka.into()),
+        ("AcquireRequest", carried.into()),
+        ("Acquired", acknowledgement_results().into()),
         ("Topic", status.into()),
         ("Topic", CleanupSettings::schema()),
         ("Topic", TierSettings::schema()),
@@ -161,6 +167,23 @@ pub(super) fn add_later_fields(document: &mut OpenApi) {
                 .extend(std::mem::take(&mut more.properties));
         }
     }
+}
+
+fn acknowledgement_results() -> ObjectBuilder {
+    let of = |kind: Type| ObjectBuilder::new().schema_type(kind);
+    let count = of(Type::Integer).description(Some(
+        "With `acknowledge`, the number of acknowledgements that were committed.",
+    ));
+    let error = of(Type::String).description(Some(
+        "Why no messages could be acquired, although the acknowledgements were committed.",
+    ));
+    let lost = ArrayBuilder::new().items(of(Type::String)).description(Some(
+        "With `acknowledge`, the tokens that are no longer valid. If there are any, the request does not wait.",
+    ));
+    ObjectBuilder::new()
+        .property("acknowledged", count)
+        .property("acquire_error", error)
+        .property("lost", lost)
 }
 
 /// The fields of a struct, without those that it flattens.

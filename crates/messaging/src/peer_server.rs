@@ -7,6 +7,7 @@ use hyper::{Response, StatusCode};
 use crate::consumers::history::ReadConsumerHistory;
 use crate::consumers::withheld::FindWithheld;
 use crate::coordinators::stable_offset::{self, Complete};
+use crate::coordinators::wakeups::ReadWakeups;
 use crate::dead_letters::{chosen, handled, letter_queue};
 use crate::groups::requests::{Commit, DescribeGroup, Forget, Leave, PollGroup, Reset};
 use crate::objects::{Growth, Reserve};
@@ -120,6 +121,7 @@ pub async fn serve(messaging: &Messaging, path: &str, bytes: Bytes) -> Served {
         }
         FindWithheld::PATH => plain(bytes, |ask| consumers.serve_withheld(ask)).await,
         Complete::PATH => plain(bytes, |ask| coordinators.serve_complete(ask)).await,
+        ReadWakeups::PATH => plain(bytes, |ask| coordinators.serve_wakeups(ask)).await,
         Reserve::PATH => plain(bytes, |ask| coordinators.objects.serve_reserve(ask)).await,
         Trim::PATH => plain(bytes, |ask| topics.serve_trim(ask)).await,
         Describe::PATH => plain(bytes, |ask: Describe| topics.led(ask.topics)).await,
@@ -172,6 +174,8 @@ carried!(
     queues::Reserve,
     queues::Take,
     queues::Acknowledge,
+    queues::exchange::AcknowledgeAndReserve,
+    queues::exchange::CommitDeferred,
     queues::exits::CutQueue,
     queues::exits::ResetQueue,
     queues::replay::EndPauses,

@@ -13,6 +13,7 @@ export type Acknowledged = {
 };
 
 export type AcquireRequest = {
+  acknowledge?: AcknowledgeRequest;
   lock?: string | null;
   max?: number | null;
   topics?: Array<string> | null;
@@ -20,6 +21,9 @@ export type AcquireRequest = {
 };
 
 export type Acquired = {
+  acknowledged?: number;
+  acquire_error?: string;
+  lost?: Array<string>;
   messages: Array<Message>;
 };
 

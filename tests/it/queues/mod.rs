@@ -12,3 +12,4 @@ mod redrive;
 mod restarts;
 mod settings;
 pub mod timers;
+mod waiters;

@@ -12,12 +12,20 @@ use pilgrimage_core::tasks::{Verdict, retry_while_locked, under_lock};
 use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::queue::{Action, Settings, Token};
 
+/// The verdict of a handler, or the text of its error.
+type Handled = Result<Verdict, String>;
+
 /// Takes messages of a queue. What it has when it dies comes again, to whoever asks.
 #[derive(Debug)]
 pub struct Worker {
     broker: Broker,
     queue: GroupName,
     request: Acquire,
+    is_pipelined: bool,
+    /// The verdicts that go with the next acquire, and the shortest lock of their messages.
+    unsent: Vec<(Token, Option<Handled>)>,
+    lock: Duration,
+    lost: usize,
 }
 
 impl Broker {
@@ -33,6 +41,10 @@ impl Broker {
                 wait: Duration::ZERO,
                 make: Some((settings, From::Earliest)),
             },
+            is_pipelined: false,
+            unsent: Vec::new(),
+            lock: Duration::ZERO,
+            lost: 0,
         }
     }
 }
@@ -41,6 +53,35 @@ impl Worker {
     /// The request for messages, to be changed: how long the lock is, what a new queue is like.
     pub fn request(&mut self) -> &mut Acquire {
         &mut self.request
+    }
+
+    /// Lets each call leave its last verdicts to the next one, which sends them with its acquire. A job then takes one
+    /// flush instead of two. Make the next call at once, or [`flush`](Self::flush): until then, those
+    /// messages stay in flight without renewals. A call counts them as finished, and [`lost`](Self::lost) corrects that.
+    #[must_use]
+    pub fn pipelined(mut self) -> Self {
+        self.is_pipelined = true;
+        self
+    }
+
+    /// How many of the messages that a [`pipelined`](Self::pipelined) worker has counted had lost their locks.
+    pub fn lost(&self) -> usize {
+        self.lost
+    }
+
+    /// Sends the verdicts that a [`pipelined`](Self::pipelined) worker has left. Call it before you drop the worker,
+    /// also after a call was cancelled.
+    ///
+    /// # Errors
+    /// See [`GroupError`]. What could not be acknowledged comes again.
+    pub async fn flush(&mut self) -> Result<(), GroupError> {
+        if self.unsent.is_empty() {
+            return Ok(());
+        }
+        let finished = self.acknowledge(self.unsent.clone(), self.lock).await;
+        let sent = std::mem::take(&mut self.unsent).len();
+        self.lost += sent - finished?;
+        Ok(())
     }
 
     /// Waits up to `wait` for messages, at most `at_once`, and has `work` done for all of them at the
@@ -83,22 +124,50 @@ impl Worker {
         // The alternate form includes the causes of an `anyhow` error.
         let work = |message| work(message).map_err(|error| format!("{error:#}"));
         (self.request.max, self.request.wait) = (at_once.max(1), wait);
-        let messages = self.broker.acquire(&self.queue, &self.request).await?;
+        let messages = self.take().await?;
         let Some(lock) = messages.iter().map(|message| message.lock).min() else {
             return Ok(0);
         };
         let messages = messages.into_iter();
         let messages = messages.map(|message| (message.token, message));
         let acknowledge = |told| self.acknowledge(told, lock);
-        under_lock(messages.collect(), lock, work, acknowledge).await
+        let working = under_lock(
+            messages.collect(),
+            lock,
+            self.is_pipelined,
+            work,
+            acknowledge,
+        );
+        let (finished, unsent) = working.await?;
+        (self.unsent, self.lock) = (unsent, lock);
+        Ok(finished)
     }
 
-    async fn acknowledge(
+    async fn take(&mut self) -> Result<Vec<Message>, GroupError> {
+        if !self.unsent.is_empty() {
+            let actions = self.actions(self.unsent.clone(), self.lock).await;
+            let (deliveries, stop) = (
+                &self.broker.features.deliveries,
+                self.broker.node().tasks().stopping(),
+            );
+            let exchanged = deliveries
+                .exchange(&self.queue, actions, &self.request, &stop)
+                .await;
+            if let Ok(exchanged) = exchanged {
+                self.unsent.clear();
+                self.lost += exchanged.results.iter().filter(|it| it.is_err()).count();
+                return Ok(exchanged.acquired?.0);
+            }
+            self.flush().await?;
+        }
+        self.broker.acquire(&self.queue, &self.request).await
+    }
+
+    async fn actions(
         &self,
-        told: Vec<(Token, Option<Result<Verdict, String>>)>,
+        told: Vec<(Token, Option<Handled>)>,
         lock: Duration,
-    ) -> Result<usize, GroupError> {
-        let ended: Vec<bool> = told.iter().map(|(_, verdict)| verdict.is_some()).collect();
+    ) -> Vec<(Token, Action)> {
         let settings = match told.iter().any(|(_, it)| matches!(it, Some(Err(_)))) {
             // If this fails, the message dies without its reason, but the others are still acknowledged.
             true => self
@@ -127,7 +196,16 @@ impl Worker {
             };
             (token, action)
         });
-        let actions = actions.collect::<Vec<_>>();
+        actions.collect()
+    }
+
+    async fn acknowledge(
+        &self,
+        told: Vec<(Token, Option<Handled>)>,
+        lock: Duration,
+    ) -> Result<usize, GroupError> {
+        let ended: Vec<bool> = told.iter().map(|(_, verdict)| verdict.is_some()).collect();
+        let actions = self.actions(told, lock).await;
         let is_retryable =
             |error: &GroupError| error.code().retryable() && !self.broker.node().is_closing();
         let acknowledge = || self.broker.acknowledge(&self.queue, actions.clone());

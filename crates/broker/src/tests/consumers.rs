@@ -3,6 +3,7 @@
 mod classic;
 mod consumer;
 mod fairness;
+mod exchanges;
 mod harm;
 mod letters;
 mod operators;
@@ -43,37 +44,6 @@ async fn queue(broker: &Broker, change: impl FnOnce(&mut Settings)) -> GroupName
         .await
         .unwrap();
     name
-}
-
-#[tokio::test]
-async fn who_waits_for_the_next_message_of_a_key_hears_when_the_one_before_is_accepted() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    for value in ["first", "second"] {
-        let record = Record::text(value).with_key("k");
-        broker.send_message("jobs", record).await.unwrap();
-    }
-    let queue = queue(&broker, |settings| settings.key_ordered = true).await;
-    let acquire = Acquire {
-        max: 2,
-        lock: None,
-        wait: Duration::ZERO,
-        make: None,
-    };
-    let taken = broker.acquire(&queue, &acquire).await.unwrap();
-    assert_eq!(taken.len(), 1);
-    assert_eq!(broker.acquire(&queue, &acquire).await.unwrap(), []);
-    let mut stirred = broker.features.coordinators.stirred(&queue).unwrap();
-    assert!(
-        !stirred.has_changed().unwrap(),
-        "a long poll would never sleep"
-    );
-    let accept = vec![(taken[0].token, Action::Accept)];
-    assert_eq!(broker.acknowledge(&queue, accept).await.unwrap(), [Ok(())]);
-    let heard = tokio::time::timeout(PATIENCE, stirred.changed()).await;
-    heard.unwrap().unwrap();
-    assert_eq!(broker.acquire(&queue, &acquire).await.unwrap().len(), 1);
-    broker.close().await;
 }
 
 #[tokio::test]

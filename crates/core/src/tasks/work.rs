@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::OptionFuture;
+use futures_util::future::{FutureExt, OptionFuture};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
@@ -53,18 +53,24 @@ pub enum Verdict {
     Reject(String),
 }
 
+/// Tokens, each with its verdict, or with none for a renewal.
+type Told<T, V> = Vec<(T, Option<V>)>;
+
 /// Has `work` done for all messages at the same time. What became of each is told to `acknowledge` as soon as its
 /// work ends; with none, the lock on it is to begin anew, as often as the work takes. `acknowledge` answers how
 /// many of those that ended were still the consumer's, and so does this of all.
+///
+/// If it `keeps_last`, it returns the verdicts that are unsent when all work has ended, and counts them as well.
 ///
 /// # Errors
 /// The last one of `acknowledge`, once all work has ended.
 pub async fn under_lock<T, M, W, V, A, E>(
     messages: Vec<(T, M)>,
     lock: Duration,
+    keeps_last: bool,
     work: impl Fn(M) -> W,
-    acknowledge: impl Fn(Vec<(T, Option<V>)>) -> A,
-) -> Result<usize, E>
+    acknowledge: impl Fn(Told<T, V>) -> A,
+) -> Result<(usize, Told<T, V>), E>
 where
     T: Clone + Ord,
     W: Future<Output = V>,
@@ -80,16 +86,19 @@ where
     let third = (lock / 3).max(Duration::from_millis(1));
     let mut renewals = interval_at(Instant::now() + third, third);
     renewals.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut finished, mut failed) = (0, None);
+    let (mut finished, mut failed) = (0_usize, None);
     let (mut told, mut telling, mut ends) = (BTreeMap::new(), None, false);
     loop {
+        if keeps_last && open.is_empty() && telling.is_none() && failed.is_none() {
+            return Ok((finished + told.len(), told.into_iter().collect()));
+        }
         if telling.is_none() && !told.is_empty() {
             let now = std::mem::take(&mut told);
             ends = now.values().any(Option::is_some);
             telling = Some(Box::pin(acknowledge(now.into_iter().collect())));
         }
         if open.is_empty() && telling.is_none() {
-            return failed.map_or(Ok(finished), Err);
+            return failed.map_or(Ok((finished, Vec::new())), Err);
         }
         tokio::select! {
             Some(heard) = OptionFuture::from(telling.as_mut()) => {
@@ -101,9 +110,14 @@ where
                     Err(_) => {}
                 }
             }
-            Some((token, verdict)) = working.next() => {
-                open.remove(&token);
-                told.insert(token, Some(verdict));
+            Some(first) = working.next() => {
+                // Work that ends at the same time shares a request.
+                let mut ended = Some(first);
+                while let Some((token, verdict)) = ended {
+                    open.remove(&token);
+                    told.insert(token, Some(verdict));
+                    ended = working.next().now_or_never().flatten();
+                }
             }
             _ = renewals.tick() => {
                 for token in &open {

@@ -85,4 +85,6 @@ capabilities! {
     7 KeptWindows       "The file that says how far a node has shortened its windows of deduplication."
     7 MixedGroups       "Classic members in a group that uses KIP-848."
     7 OpenRequests      "The request for the records that a node is sending to endpoints, for a trace."
+    7 QueueExchanges    "The requests with which acknowledgements share an append with the locks of the next acquire."
+    7 QueueWakeups      "The long poll for the queues whose waiting consumers should ask again."
 }

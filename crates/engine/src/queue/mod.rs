@@ -47,6 +47,7 @@ pub use filters::stretches::{Demand, Restart, Stretch, pass_excluded};
 pub use keys::salt::key_hint;
 pub use parked::{Claim, KeyHistory, ParkingBudget};
 pub use reports::counts::{Counts, Standing};
+pub use reports::forecast::Forecast;
 pub use reports::status::Status;
 pub use settings::Settings;
 pub use state::change::{Cause, Change, Parking, Step};

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::actions::{Actions, actions};
+use super::exchange::{AcquireBody, acknowledged, head};
 use super::groups::{PageParams, default_topic, known, start, visible};
 use super::offsets::{result, wanted};
 use super::params::AcquireParams;
@@ -40,7 +41,7 @@ use pilgrimage_broker::{
 };
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{Code, GroupName, TopicName, limits};
-use pilgrimage_engine::queue::{Settings, Token};
+use pilgrimage_engine::queue::{Action, Settings, Token};
 use pilgrimage_render::Decoded;
 use pilgrimage_render::json_out::{Layout, put, put_stored};
 
@@ -386,6 +387,8 @@ pub(crate) async fn delete_queue(
 /// with `acknowledge`.
 ///
 /// A missing queue is created, consuming the given topics or the topic with its name.
+///
+/// The field `acknowledge` settles earlier messages first, even if the request then waits. Their queue must exist.
 #[utoipa::path(post, path = "/v1/queues/{group}/acquire", tag = "Queues",
     params(("group" = String, Path, description = "Name of the queue"), AcquireParams, DecodeParams, ValuesHeader),
     request_body(content = AcquireRequest, description = "Optional"),
@@ -403,8 +406,9 @@ pub(crate) async fn acquire(
     headers: HeaderMap,
     Params(params): Params<DecodeParams>,
     Params(options): Params<AcquireParams>,
-    OptionalJson(mut request): OptionalJson<AcquireRequest>,
+    OptionalJson(body): OptionalJson<AcquireBody>,
 ) -> Result<Response, ApiError> {
+    let (mut request, carried) = body.split();
     options.add_to(&mut request)?;
     let mut settings = defaults(&queue)?;
     if let Some(topics) = &request.topics {
@@ -434,19 +438,40 @@ pub(crate) async fn acquire(
             .unwrap_or_default(),
         make: Some((settings, start(None, &app)?)),
     };
+    let actions = match &carried {
+        Some(carried) => bounded_actions(&app, &caller, &queue, carried).await?,
+        None => Vec::new(),
+    };
+    let tokens: Vec<Token> = actions.iter().map(|(token, _)| *token).collect();
     if let Some(user) = caller.user() {
-        user.authorize_acquire(&queue, &acquire).await?;
+        // With acknowledgements, it creates no queue and needs the same rights as they do.
+        match tokens.is_empty() {
+            true => user.authorize_acquire(&queue, &acquire).await?,
+            false => user.authorize_acknowledge(&queue).await?,
+        }
     }
     // Once messages are locked it is too late to turn their client away: they would count as tried.
     desk.await_room(ROOM).await?;
-    let (messages, share) = tokio::select! {
-        messages = app.deliveries.acquire(&queue, &acquire) => messages?,
-        () = app.shared.stop.cancelled() => Default::default(),
+    let exchanging = app
+        .deliveries
+        .exchange(&queue, actions, &acquire, &app.shared.stop);
+    let exchanged = exchanging.await?;
+    // An error response would hide the results of acknowledgements that are committed.
+    let ((mut messages, share), mut acquire_error) = match exchanged.acquired {
+        Ok(acquired) => (acquired, None),
+        Err(error) => (Default::default(), Some(error.to_string())),
     };
     if let Some(user) = caller.user() {
-        user.authorize_messages(&messages).await?;
+        let allowed = user.authorize_messages(&messages).await;
+        if tokens.is_empty() {
+            allowed?;
+        } else if let Err(error) = allowed {
+            messages.clear();
+            acquire_error = Some(error.to_string());
+        }
     }
-    let mut out = b"{\"messages\":[".to_vec();
+    let results = carried.map(|_| acknowledged(&tokens, &exchanged.results));
+    let mut out = head(results, acquire_error);
     let layout = Layout::of_page(&headers);
     if params.decode && !messages.is_empty() {
         return Ok(json_response(decoded_list(
@@ -507,27 +532,29 @@ pub(crate) async fn acknowledge(
     caller: Caller,
     Json(request): Json<Actions>,
 ) -> Result<axum::Json<Acknowledged>, ApiError> {
-    let actions = actions(&app, &caller, &queue, &request).await?;
+    let actions = bounded_actions(&app, &caller, &queue, &request).await?;
+    if let Some(user) = caller.user() {
+        user.authorize_acknowledge(&queue).await?;
+    }
+    let tokens: Vec<Token> = actions.iter().map(|(token, _)| *token).collect();
+    let answers = app.deliveries.acknowledge(&queue, actions).await?;
+    Ok(axum::Json(acknowledged(&tokens, &answers)))
+}
+
+async fn bounded_actions(
+    app: &AdmittedApp,
+    caller: &Caller,
+    queue: &GroupName,
+    request: &Actions,
+) -> Result<Vec<(Token, Action)>, ApiError> {
+    let actions = actions(app, caller, queue, request).await?;
     // None is what a script has to say of an empty queue.
     within(
         "the number of messages",
         actions.len().max(1),
         limits::QUEUE_ACQUIRE_MAX,
     )?;
-    if let Some(user) = caller.user() {
-        user.authorize_acknowledge(&queue).await?;
-    }
-    let tokens: Vec<Token> = actions.iter().map(|(token, _)| *token).collect();
-    let answers = app.deliveries.acknowledge(&queue, actions).await?;
-    let lost = tokens
-        .iter()
-        .zip(&answers)
-        .filter(|(_, answer)| answer.is_err());
-    let lost: Vec<String> = lost.map(|(token, _)| token.to_string()).collect();
-    Ok(axum::Json(Acknowledged {
-        acknowledged: answers.len() - lost.len(),
-        lost,
-    }))
+    Ok(actions)
 }
 
 /// How many dead letters to show.

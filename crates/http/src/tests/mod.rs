@@ -5,6 +5,7 @@ mod browsers;
 mod connections;
 mod consumers;
 mod damage;
+mod exchanges;
 mod group_events;
 mod hostile;
 mod input;

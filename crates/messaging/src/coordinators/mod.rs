@@ -6,6 +6,7 @@ pub mod error;
 pub mod released;
 mod runner;
 pub(super) mod stable_offset;
+pub(super) mod wakeups;
 
 pub use erased::Received;
 pub use error::GroupError;

@@ -56,6 +56,12 @@ question!(Exclude, "/queue/exclude", (), |asked, desk| {
     Ok(())
 });
 
+/// Whether one of these may make its message a dead letter.
+pub(super) fn may_kill(actions: &[(Token, Action)]) -> bool {
+    let mut actions = actions.iter();
+    actions.any(|(_, it)| matches!(it, Action::Release { .. } | Action::Reject { .. }))
+}
+
 impl Deliveries {
     /// Finishes messages that a subscription has acquired and will not send. Below level 7 they count as accepted.
     #[boxed]
@@ -76,14 +82,11 @@ impl Deliveries {
         queue: &GroupName,
         actions: Vec<(Token, Action)>,
     ) -> Result<Vec<Result<(), LockLost>>, GroupError> {
-        let may_kill = actions
-            .iter()
-            .any(|(_, it)| matches!(it, Action::Release { .. } | Action::Reject { .. }));
         let acknowledge = Acknowledge {
             queue: queue.clone(),
             actions,
         };
-        match may_kill {
+        match may_kill(&acknowledge.actions) {
             true => self.acknowledge_failures(acknowledge).await,
             false => self.coordinators.consult(queue, acknowledge).await,
         }

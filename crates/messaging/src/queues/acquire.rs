@@ -3,20 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::sync::SemaphorePermit;
+use tokio::time::{Instant, sleep, sleep_until};
 
-use super::waiters::Looking;
-use super::{Configure, Nothing, Queues, Reserve};
+use super::exchange::Acknowledgements;
+use super::log_ends::LogEnds;
+use super::waiters::{POLL_INTERVAL, Waiters};
+use super::{Configure, IfEmpty, Queues, Reserve, Take};
 use crate::budget::Share;
 use crate::coordinators::Coordinators;
 use crate::coordinators::error::Denial;
-use crate::read::{Reader, any_changed};
+use crate::read::Reader;
 use crate::{FetchError, From, GroupError};
 use pilgrimage_core::record::{Batch, StoredRecord};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName, TopicPartition};
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName, TopicPartition};
 use pilgrimage_engine::queue::{Settings, Token};
-use pilgrimage_node::coordinator::Lost;
 use pilgrimage_node::node::Node;
 
 /// What a consumer asks a queue for.
@@ -60,8 +62,6 @@ pub struct Message {
     pub lock: Duration,
 }
 
-/// How often a consumer that waits asks a queue whose coordinator is on another node.
-const AGAIN: Duration = Duration::from_millis(500);
 /// How long it is waited for what others leave who are just taking messages, and how long until it is asked
 /// again.
 const OTHERS: Duration = Duration::from_millis(250);
@@ -75,7 +75,7 @@ pub struct Deliveries {
     pub(super) coordinators: Arc<Coordinators>,
     reader: Arc<Reader>,
     pub(super) queues: Arc<Queues>,
-    looking: Looking,
+    waiters: Waiters,
 }
 
 impl Deliveries {
@@ -90,7 +90,7 @@ impl Deliveries {
             coordinators: coordinators.clone(),
             reader: reader.clone(),
             queues: queues.clone(),
-            looking: Looking::default(),
+            waiters: Waiters::new(node, coordinators),
         })
     }
 
@@ -151,25 +151,55 @@ impl Deliveries {
         acquire: &Acquire,
         receiver: Receiver,
     ) -> Result<(Vec<Message>, Share), GroupError> {
+        let mut none = Acknowledgements::new(Vec::new());
+        self.acquire_after(queue, acquire, receiver, &mut none)
+            .await
+    }
+
+    /// Applies the acknowledgements first. They are committed before it waits or succeeds.
+    #[boxed]
+    pub(super) async fn acquire_after(
+        &self,
+        queue: &GroupName,
+        acquire: &Acquire,
+        receiver: Receiver,
+        acks: &mut Acknowledgements,
+    ) -> Result<(Vec<Message>, Share), GroupError> {
         let until = Instant::now() + acquire.wait;
-        let lock_ms = acquire.lock.map(|lock| lock.as_millis() as u32);
-        let (mut ends, mut progress) = (Vec::new(), Vec::new());
-        let (looking, mut turn) = (self.looking.of(queue), None);
-        let (mut early, mut has_existed) = (true, false);
+        let (reader, stop) = (&self.queues.message_reader, self.node.tasks().stopping());
+        let is_over = |grace: Duration| stop.is_cancelled() || until + grace <= Instant::now();
+        let make = acquire.make.as_ref().filter(|_| acks.is_empty());
+        let line = self.waiters.line(queue);
+        let mut woken = line.woken.subscribe();
+        let (mut turn, mut has_existed) = (None::<SemaphorePermit<'_>>, false);
+        // The topics whose ends the next round reads first.
+        let mut to_read: Option<Vec<(TopicId, u32)>> = None;
         loop {
+            let mut ends = None;
+            if let Some(followed) = to_read.take() {
+                ends = Some(Arc::new(LogEnds::read(reader, followed).await));
+                line.ends.store(ends.clone());
+            }
+            // An empty response needs ends of its own, because news of a write on another node may be on the way.
+            let is_last = is_over(Duration::ZERO);
+            if ends.is_none() && !is_last {
+                ends = line.ends.load_full().filter(|it| it.is_current());
+            }
             let reserve = Reserve {
                 queue: queue.clone(),
                 max: acquire.max,
-                ends: std::mem::take(&mut ends),
+                ends: ends.as_ref().map_or_else(Vec::new, |it| it.offsets.clone()),
                 runs: receiver != Receiver::Consumer,
                 uncounted: receiver == Receiver::MoveTask,
+                if_empty: Some(match ends {
+                    None => IfEmpty::Retries,
+                    Some(_) if is_last => IfEmpty::Returns,
+                    Some(_) => IfEmpty::Waits,
+                }),
             };
-            let stirred = self.coordinators.stirred(queue);
-            // A reservation is not stored, so it need not wait for the flush of other requests' changes.
-            // Taking its messages does wait, and so does an empty response.
-            let reader = &self.queues.message_reader;
-            let reserving = reader.reserve(queue, reserve, early, |it| it.as_ref().ok());
-            let reserving = match (reserving.await, &acquire.make) {
+            woken.mark_unchanged();
+            let reserving = self.reserve_after(queue, reserve, acks).await;
+            let reserving = match (reserving, make) {
                 // The caller was authorised to use the queue, and not to create it again.
                 (Err(GroupError::Denied(Denial::NoQueue(_))), Some(_)) if has_existed => {
                     return Ok(Default::default());
@@ -185,72 +215,69 @@ impl Deliveries {
                 (reserved, _) => reserved?,
             };
             has_existed = true;
-            // Somebody who asks for what is there now gets it, also if others are just at it.
-            let is_over = |patience| until + patience <= Instant::now();
-            let is_closing = self.node.is_closing();
-            let Nothing {
-                followed,
-                is_looked_at,
-                due_in_ms,
-                is_full,
-            } = match reserving.response {
+            let nothing = match reserving.response {
                 Ok(reservation) => {
                     turn = None;
-                    let taking = reader.take(queue, reservation, lock_ms, false, None);
-                    let (messages, share) = taking.await?;
+                    let mut take = Take::new(queue, reservation);
+                    take.lock_ms = acquire.lock.map(|lock| lock.as_millis() as u32);
+                    take.state_id = acks.applied_in();
+                    let (messages, share) = reader.take(take, false, None).await?;
                     reserving.give_back.dismiss();
-                    if !messages.is_empty() || is_closing || is_over(SEARCH) {
+                    if !messages.is_empty() {
+                        acks.on_commit();
                         return Ok((messages, share));
+                    }
+                    drop(share);
+                    self.commit(queue, acks).await?;
+                    if acks.has_lost() || is_over(SEARCH) {
+                        return Ok(Default::default());
                     }
                     continue;
                 }
                 Err(nothing) => nothing,
             };
-            self.queues.full.note(queue, is_full);
-            let due = Instant::now()
-                + due_in_ms
-                    .map_or(AGAIN, Duration::from_millis)
-                    .clamp(LEFT, AGAIN);
-            if progress.is_empty() {
-                // Subscribed before the look, so that what comes in between is not missed.
-                let names = self.node.names(followed.iter().map(|(topic, _)| *topic));
-                let topics = names.values().filter_map(|name| self.node.find_topic(name));
-                progress.extend(topics.map(|topic| self.reader.progress_of(&topic)));
-                ends = self.queues.message_reader.ends(&followed, &names).await;
-                if !ends.is_empty() {
-                    continue;
-                }
+            self.queues.full.note(queue, nothing.is_full);
+            let Some(ends) = ends.filter(|it| it.followed == nothing.followed) else {
+                to_read = Some(nothing.followed);
+                continue;
+            };
+            let mut nap = nothing
+                .due_in_ms
+                .map_or(POLL_INTERVAL, Duration::from_millis);
+            if !ends.is_complete() {
+                nap = nap.min(POLL_INTERVAL);
             }
-            let others = is_looked_at && !is_over(OTHERS);
-            if is_closing || (is_over(Duration::ZERO) && !others) {
-                match self.coordinators.stands(reserving.standing).await {
-                    Ok(()) => return Ok(Default::default()),
-                    Err(Lost::NotHere) => early = false,
-                    Err(lost) => return Err(GroupError::Denied(lost.into())),
-                }
+            let due = until.min(Instant::now() + nap.max(LEFT));
+            self.commit(queue, acks).await?;
+            // A consumer that asks for what is there now also gets what others are just leaving.
+            let awaits_others = nothing.is_looked_at && !is_over(OTHERS);
+            if acks.has_lost() || (is_last && !awaits_others) {
+                return Ok(Default::default());
+            }
+            if is_last {
+                sleep(LEFT).await;
                 continue;
             }
-            if turn.is_none() && !is_over(Duration::ZERO) {
-                turn = looking.clone().try_acquire_owned().ok();
+            // One that takes no message would never pass the turn on.
+            if turn.is_none() && acquire.max != 0 {
+                turn = line.turn.try_acquire().ok();
                 if turn.is_none() {
-                    let stop = self.node.tasks().stopping();
+                    drop(ends);
                     turn = tokio::select! {
-                        permit = looking.clone().acquire_owned() => permit.ok(),
+                        permit = line.turn.acquire() => permit.ok(),
                         () = stop.cancelled() => None,
-                        () = tokio::time::sleep_until(until) => None,
+                        () = sleep_until(until) => None,
                     };
-                    // What has come meanwhile is seen by a new look alone.
-                    progress.clear();
                     continue;
                 }
             }
-            progress.extend(stirred);
-            let again = match is_over(Duration::ZERO) {
-                true => Instant::now() + LEFT,
-                false => until.min(due),
-            };
-            let _ = tokio::time::timeout_at(again, any_changed(&mut progress)).await;
-            progress.clear();
+            self.waiters.listen(queue).await?;
+            tokio::select! {
+                () = ends.changed() => to_read = Some(nothing.followed),
+                _ = woken.changed() => {}
+                () = stop.cancelled() => {}
+                () = sleep_until(due) => {}
+            }
         }
     }
 }

@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 
 use super::{MessageReader, Take};
 use crate::GroupError;
-use crate::coordinators::{Question, Standing};
+use crate::coordinators::Question;
 use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::queue::Reservation;
 use pilgrimage_node::node::Node;
@@ -46,24 +46,22 @@ impl<T: Send + 'static> Drop for RunsOnDrop<T> {
 /// The response to a request that may reserve messages.
 pub(super) struct Reserving<T> {
     pub(super) response: T,
-    pub(super) standing: Option<Standing>,
     /// To be dismissed once the messages are taken.
     pub(super) give_back: RunsOnDrop<()>,
 }
 
 impl MessageReader {
-    /// Sends such a request, without waiting for a commit if it is `early`. Safe to cancel.
+    /// Sends such a request. Safe to cancel.
     pub(super) async fn reserve<Q: Question>(
         &self,
         queue: &GroupName,
         request: Q,
-        early: bool,
         reservation_of: fn(&Q::Answer) -> Option<&Reservation>,
     ) -> Result<Reserving<Q::Answer>, GroupError> {
         let (node, coordinators) = (self.node.clone(), self.coordinators.clone());
         let queue = queue.clone();
         let reserving = async move {
-            let (response, standing) = coordinators.consult_ahead(&queue, request, early).await?;
+            let response = coordinators.consult(&queue, request).await?;
             let work = reservation_of(&response).cloned().map(|reservation| {
                 let giving_back = async move {
                     let mut take = Take::new(&queue, reservation);
@@ -75,7 +73,6 @@ impl MessageReader {
             });
             Ok(Reserving {
                 response,
-                standing,
                 give_back: RunsOnDrop { node, work },
             })
         };

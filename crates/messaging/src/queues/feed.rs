@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::fair::FairnessPatch;
 use super::routing::Route;
-use super::{Configure, Message, Queues, Reserve};
+use super::{Configure, Message, Queues, Reserve, Take};
 use crate::budget::Share;
 use crate::read::any_changed;
 use crate::{From, GroupError, TopicError};
@@ -95,6 +95,7 @@ impl Feed {
                 ends: std::mem::take(&mut ends),
                 runs: false,
                 uncounted: false,
+                if_empty: None,
             };
             let mut turn = None;
             // A reservation is not stored, so there is no commit to wait for.
@@ -116,13 +117,8 @@ impl Feed {
             };
             match reserved {
                 Ok(reservation) => {
-                    let taken = self.queues.message_reader.take(
-                        &self.queue,
-                        reservation,
-                        None,
-                        self.is_early,
-                        turn,
-                    );
+                    let take = Take::new(&self.queue, reservation);
+                    let taken = self.queues.message_reader.take(take, self.is_early, turn);
                     let (messages, share) = taken.await?;
                     if !messages.is_empty() {
                         return Ok((messages, share));

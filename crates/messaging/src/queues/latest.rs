@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{MessageReader, Queues, find};
+use super::{MessageReader, Queues, Take, find};
 use crate::GroupError;
 use crate::coordinators::question;
 use pilgrimage_core::tasks::boxed;
@@ -113,11 +113,11 @@ impl MessageReader {
         let deadline = Instant::now() + SCAN_TIMEOUT;
         while self.has_scans() {
             let request = ReserveScans(queue.clone(), only_in_flight);
-            let reserving = self.reserve(queue, request, false, Option::as_ref).await?;
+            let reserving = self.reserve(queue, request, Option::as_ref).await?;
             let Some(scans) = reserving.response else {
                 break;
             };
-            Box::pin(self.take(queue, scans, None, false, None)).await?;
+            Box::pin(self.take(Take::new(queue, scans), false, None)).await?;
             reserving.give_back.dismiss();
             let state = self
                 .coordinators

@@ -17,8 +17,8 @@ use crate::coordinators::Coordinators;
 use crate::coordinators::error::Denial;
 use crate::read::Reader;
 use pilgrimage_core::record::StoredRecord;
-use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
-use pilgrimage_engine::queue::{Refusal, Reservation};
+use pilgrimage_core::types::{Offset, Partition, TopicId, TopicName};
+use pilgrimage_engine::queue::Refusal;
 use pilgrimage_node::node::Node;
 
 /// Partitions that are read at once.
@@ -44,27 +44,25 @@ impl MessageReader {
     /// The `turn` ends once the records are read.
     pub(super) async fn take(
         &self,
-        queue: &GroupName,
-        reservation: Reservation,
-        lock_ms: Option<u32>,
+        mut take: Take,
         early: bool,
         turn: Option<OwnedSemaphorePermit>,
     ) -> Result<(Vec<Message>, Share), GroupError> {
-        let wanted = reservation
+        let queue = take.queue.clone();
+        let wanted = take
+            .reservation
             .reads
             .iter()
             .map(|read| read.max_messages() as usize)
             .sum();
         let mut share = self.reader.budget.take(self.expected_bytes(wanted)).await;
-        let mut take = Take::new(queue, reservation);
-        take.lock_ms = lock_ms;
         let mut records = self.look(&mut take).await;
         drop(turn);
         share.shrink(READ_COPIES * records.values().map(memory_of).sum::<usize>());
         if !take.reservation.needs_histories.is_empty() {
             take.histories = self.key_histories(&take, &records).await;
         }
-        let leases = match self.coordinators.consult_ahead(queue, take, early).await {
+        let leases = match self.coordinators.consult_ahead(&queue, take, early).await {
             // Reservations are not stored, so a new coordinator does not know this one.
             Err(GroupError::Denied(Denial::Queue(Refusal::ReservationOver))) => Vec::new(),
             taken => taken?.0,

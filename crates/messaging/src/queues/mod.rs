@@ -9,6 +9,7 @@ pub(super) mod detached;
 mod disconnects;
 mod dry_run;
 mod due_summaries;
+pub(super) mod exchange;
 pub(super) mod exits;
 pub(super) mod fair;
 pub mod feed;
@@ -17,6 +18,7 @@ mod full;
 mod key_histories;
 pub(super) mod late_deletes;
 pub mod latest;
+mod log_ends;
 mod look;
 pub(super) mod message_error;
 mod message_reader;
@@ -29,10 +31,11 @@ pub(super) mod replay;
 pub(super) mod retention_floor;
 pub mod routing;
 mod unreadable_delays;
-pub(super) mod waiters;
+mod waiters;
 
 pub use acquire::{Acquire, Deliveries, Message, Receiver};
 pub use fair::{FairnessPatch, QueueControls};
+pub use exchange::Exchanged;
 pub use full::FullQueues;
 pub use message_reader::MessageReader;
 pub(crate) use message_reader::TAKE_BYTES;
@@ -58,8 +61,8 @@ use pilgrimage_core::types::{
     Capability, GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName, limits,
 };
 use pilgrimage_engine::queue::{
-    Action, Change, Found, KeyHistory, Lease, LockLost, Parking, Position, Queue, Reservation,
-    Settings, Standing, Token, released,
+    Action, Change, Found, KeyHistory, Lease, LockLost, Parking, Position, Queue, ReadKind,
+    Refusal, Reservation, Settings, Standing, Token, released,
 };
 use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
 use pilgrimage_node::node::Node;
@@ -72,7 +75,7 @@ pub(super) fn find<'a>(desk: &'a mut Desk<'_>, name: &GroupName) -> Result<&'a m
     queue.ok_or_else(|| Denial::NoQueue(name.clone()))
 }
 
-/// Has changes written down. Who waits for messages asks again if there may be some.
+/// Has changes written down. A stir wakes subscriptions and the copier of dead letters; acquires need none.
 pub(super) fn keep(desk: &mut Desk<'_>, name: GroupName, changes: Vec<Change>, stirs: bool) {
     if stirs {
         desk.stir();
@@ -85,12 +88,6 @@ pub(super) fn store_whole(desk: &mut Desk<'_>, name: &GroupName) -> Result<(), D
     let whole = Held::Queue(released::wrap(find(desk, name)?.stored()));
     desk.write(Subject::Group(name.clone()), Entry::Whole(whole));
     Ok(())
-}
-
-/// Whether other consumers may be waiting for what one request frees. A subscription is its queue's only consumer, and
-/// a stir costs something in every queue of the coordinator.
-fn is_shared(queue: &GroupName) -> bool {
-    queue.subscription().is_none()
 }
 
 /// A queue is made, or told to do something else.
@@ -228,6 +225,20 @@ pub(super) struct Reserve {
     /// Whether the leases count as no deliveries. Older versions ignore it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) uncounted: bool,
+    /// With it, a reservation does not wait for a commit. Older versions ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) if_empty: Option<IfEmpty>,
+}
+
+/// What an acquire does if it gets no reservation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum IfEmpty {
+    /// It asks again, with the ends of the partitions.
+    Retries,
+    /// It sleeps, and must be woken.
+    Waits,
+    /// It tells its consumer so, which must rest on committed state.
+    Returns,
 }
 
 /// There is nothing to look at.
@@ -237,7 +248,7 @@ pub(super) struct Nothing {
     followed: Vec<(TopicId, u32)>,
     /// Others are about to get messages, and may leave some.
     is_looked_at: bool,
-    /// Milliseconds until the queue's next timer.
+    /// Milliseconds until the queue's next timer, or until a waiting consumer is to ask again.
     #[serde(default)]
     due_in_ms: Option<u64>,
     /// Whether its limit of messages keeps the queue from newer ones.
@@ -293,15 +304,26 @@ impl Reserve {
             (false, true) => queue.reserve_runs(self.max, now, wall),
             (false, false) => queue.reserve(self.max, now, wall),
         };
-        let reserved = reserved.ok_or_else(|| Nothing {
+        let mut reserved = reserved.ok_or_else(|| Nothing {
             followed: queue.followed().collect(),
             is_looked_at: queue.is_looked_at(),
             is_full: queue.is_full(),
             due_in_ms: queue.due_in(now, wall),
         });
-        let stirs = !unparked.is_empty() && is_shared(&self.queue);
+        if let (Err(nothing), Some(IfEmpty::Waits)) = (&mut reserved, self.if_empty) {
+            let forecast = queue.forecast(now, wall);
+            nothing.due_in_ms = Some(forecast.until - now);
+            desk.await_messages(self.queue.clone(), forecast);
+        }
+        // A reservation is not stored, and taking its messages waits for a commit anyway.
+        if self
+            .if_empty
+            .is_some_and(|it| reserved.is_ok() || it != IfEmpty::Returns)
+        {
+            desk.defer();
+        }
         changes.extend(unparked);
-        keep(desk, self.queue, changes, stirs);
+        keep(desk, self.queue, changes, false);
         Ok(reserved)
     }
 }
@@ -325,6 +347,9 @@ pub(super) struct Take {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     histories: Vec<KeyHistory>,
     pub(super) lock_ms: Option<u32>,
+    /// The state that has the acquire's acknowledgements. No other one hands out messages. From cluster level 7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    state_id: Option<u64>,
 }
 
 impl Take {
@@ -339,11 +364,30 @@ impl Take {
             unread: Vec::new(),
             histories: Vec::new(),
             lock_ms: None,
+            state_id: None,
         }
+    }
+
+    /// Whether a log has ended within a read.
+    fn has_short_read(&self) -> bool {
+        let mut reads = self.reservation.reads.iter().zip(&self.found);
+        reads.any(|(read, found)| {
+            let end = read.from.0.saturating_add(read.max_messages().into());
+            matches!(read.kind, ReadKind::Messages(_))
+                && found.as_ref().is_some_and(|it| it.end.0 < end)
+        })
     }
 }
 
 question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
+    if asked.state_id.is_some_and(|id| id != desk.state_id) {
+        find(desk, &asked.queue)?.abandon(&asked.reservation);
+        return Err(Refusal::ReservationOver.into());
+    }
+    // The queue takes over the end of such a read, although a waiting consumer may have reported a newer one.
+    if asked.has_short_read() {
+        desk.wake_consumers(asked.queue.clone());
+    }
     let (now, wall, restored_at) = (desk.now, desk.wall, desk.restored_at);
     let (mut found, may_salt) = (asked.found, Capability::SaltedKeys.level() <= desk.level);
     let level = desk.level;
@@ -355,7 +399,7 @@ question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
         store_whole(desk, &asked.queue)?;
     }
     let queue = find(desk, &asked.queue)?;
-    let had = queue.has_messages(now, wall);
+    queue.advance(now, wall);
     queue.leave_unread(&asked.reservation, &asked.unread);
     queue.learn_histories(&asked.reservation, &asked.histories);
     queue.salt_keys(&asked.reservation, &mut found, &asked.key_tails);
@@ -370,9 +414,7 @@ question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
     for lease in &mut leases {
         lease.until = lease.until.saturating_sub(now);
     }
-    // What this one has left is for those who found nothing meanwhile.
-    let stirs = !had && queue.has_messages(now, wall) && is_shared(&asked.queue);
-    keep(desk, asked.queue, changes, stirs);
+    keep(desk, asked.queue, changes, false);
     Ok(leases)
 });
 
@@ -392,24 +434,15 @@ question!(
         let (now, wall) = (desk.now, desk.wall);
         let queue = find(desk, &asked.queue)?;
         queue.note_consumer(now);
-        // Whoever waits has found nothing: what is free now was given back, stood behind one of its
-        // key, or had no room.
-        let had = queue.has_messages(now, wall);
+        queue.advance(now, wall);
         // A subscription renews its locks for as long as its endpoint hangs. Workers' renewals are stored, because
         // their locks may be too short to wait for a confirmation while there is no controller.
-        if !is_shared(&asked.queue) && queue.renew_in_memory(&asked.actions, now, wall) {
+        if asked.queue.subscription().is_some() && queue.renew_in_memory(&asked.actions, now, wall)
+        {
             return Ok(vec![Ok(()); asked.actions.len()]);
         }
         let (answers, changes) = queue.acknowledge(&asked.actions, now, wall);
-        let stirs = !had && queue.has_messages(now, wall);
-        // Who copies dead letters waits, too.
-        let concerns_others = |(_, action): &(Token, Action)| {
-            matches!(action, Action::Release { .. } | Action::Reject { .. })
-        };
-        let stirs = match is_shared(&asked.queue) {
-            true => stirs || asked.actions.iter().any(concerns_others),
-            false => queue.has_chores() && asked.actions.iter().any(concerns_others),
-        };
+        let stirs = queue.has_chores() && acknowledge::may_kill(&asked.actions);
         keep(desk, asked.queue, changes, stirs);
         Ok(answers)
     },
@@ -621,7 +654,7 @@ impl Queues {
         } = request;
         // Before a topic is made for them.
         let sound = settings.check().and_then(|()| Settings::check_name(queue));
-        let sound = sound.map_err(pilgrimage_engine::queue::Refusal::Settings);
+        let sound = sound.map_err(Refusal::Settings);
         sound.map_err(|refusal| GroupError::Denied(refusal.into()))?;
         if settings.max_deliveries == limits::QUEUE_DELIVERIES_UNLIMITED
             && !self.topics.sqs().is_available().await

@@ -1,31 +1,138 @@
-//! Bounds how many waiting consumers of a queue look for messages at once.
+//! Lines up the consumers that wait for messages on this node, and passes the coordinators' wake-ups on to them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
-use tokio::sync::Semaphore;
+use arc_swap::ArcSwapOption;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, sleep};
 
-use pilgrimage_core::types::GroupName;
+use super::log_ends::LogEnds;
+use crate::GroupError;
+use crate::coordinators::Coordinators;
+use pilgrimage_core::record::partition_for_key;
+use pilgrimage_core::types::{GroupName, Partition};
+use pilgrimage_node::node::{Node, Topic};
 
-/// Consumers of one queue that look at the same time whether there is something new.
-const LOOKING: usize = 8;
+/// How often a consumer asks while it cannot rely on being woken.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A relay ends if no consumer has begun to sleep for this long, which is longer than any sleeps.
+const RELAY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Who waits for messages of a queue. With a thousand of them each new message would have all of them look at every
-/// partition, and one find it: so a few look, and the others stand in line.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Looking(Arc<Mutex<BTreeMap<GroupName, Weak<Semaphore>>>>);
+/// What the acquires of one queue share.
+pub(super) struct Line {
+    /// Only its holder watches for messages, so a new one wakes one consumer. It passes the turn on as soon as it has
+    /// a reservation, and the next one sees what is left.
+    pub(super) turn: Semaphore,
+    pub(super) woken: watch::Sender<()>,
+    /// The ends that were read last.
+    pub(super) ends: ArcSwapOption<LogEnds>,
+}
 
-impl Looking {
-    /// Whoever holds a permit may look. It is given up as soon as something is found, so that the next in line
-    /// sees what is left.
-    pub(crate) fn of(&self, queue: &GroupName) -> Arc<Semaphore> {
-        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = queues.get(queue).and_then(Weak::upgrade) {
+#[derive(Default)]
+struct Table {
+    lines: BTreeMap<GroupName, Weak<Line>>,
+    /// The coordinators that have a relay, and when it was last needed.
+    relays: BTreeMap<Partition, Instant>,
+}
+
+#[derive(Clone)]
+pub(super) struct Waiters {
+    node: Arc<Node>,
+    coordinators: Arc<Coordinators>,
+    table: Arc<Mutex<Table>>,
+}
+
+impl Waiters {
+    pub(super) fn new(node: &Arc<Node>, coordinators: &Arc<Coordinators>) -> Self {
+        Self {
+            node: node.clone(),
+            coordinators: coordinators.clone(),
+            table: Arc::default(),
+        }
+    }
+
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn line(&self, queue: &GroupName) -> Arc<Line> {
+        let mut table = self.table();
+        if let Some(known) = table.lines.get(queue).and_then(Weak::upgrade) {
             return known;
         }
-        queues.retain(|_, known| known.strong_count() != 0);
-        let new = Arc::new(Semaphore::new(LOOKING));
-        queues.insert(queue.clone(), Arc::downgrade(&new));
-        new
+        table.lines.retain(|_, known| known.strong_count() != 0);
+        let line = Arc::new(Line {
+            turn: Semaphore::new(1),
+            woken: watch::Sender::new(()),
+            ends: ArcSwapOption::empty(),
+        });
+        table.lines.insert(queue.clone(), Arc::downgrade(&line));
+        line
+    }
+
+    /// Makes sure that the queue's wake-ups reach its line. A new relay first wakes all its lines, so none is missed.
+    pub(super) async fn listen(&self, queue: &GroupName) -> Result<(), GroupError> {
+        let (topic, partition) = self.coordinators.coordinator_of(queue).await?;
+        let running = self.table().relays.insert(partition, Instant::now());
+        if running.is_none() {
+            let (tasks, relay) = (self.node.tasks(), self.clone().relay(topic, partition));
+            let stop = tasks.stopping();
+            tasks.spawn("queue-wakeups", async move {
+                stop.run_until_cancelled(relay).await;
+            });
+        }
+        Ok(())
+    }
+
+    async fn relay(self, topic: Arc<Topic>, partition: Partition) {
+        let mut after = None;
+        while !self.end_idle_relay(partition) {
+            // The topic has the handles of the local replicas, which may have been replaced.
+            let current = self.node.topic_by_id(topic.entry.id);
+            let topic = current.as_ref().unwrap_or(&topic);
+            let woken = self.coordinators.wakeups(topic, partition, after).await;
+            after = woken.as_ref().map(|it| it.end);
+            match woken.and_then(|it| it.queues) {
+                Some(queues) => self.wake_each(&queues),
+                None => self.wake_all(topic, partition),
+            }
+            if after.is_none() {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Forgets the relay if it is no longer needed, and returns whether it has.
+    fn end_idle_relay(&self, partition: Partition) -> bool {
+        let mut table = self.table();
+        let needed_at = table.relays.get(&partition);
+        let is_idle = needed_at.is_none_or(|at| RELAY_TIMEOUT <= at.elapsed());
+        if is_idle {
+            table.relays.remove(&partition);
+        }
+        is_idle
+    }
+
+    fn wake_each(&self, queues: &[GroupName]) {
+        let table = self.table();
+        let lines = queues.iter().filter_map(|it| table.lines.get(it));
+        lines.for_each(wake);
+    }
+
+    fn wake_all(&self, topic: &Topic, partition: Partition) {
+        let (table, partitions) = (self.table(), topic.entry.settings.partitions);
+        for (queue, line) in &table.lines {
+            if partition_for_key(queue.as_str().as_bytes(), partitions) == partition.0 {
+                wake(line);
+            }
+        }
+    }
+}
+
+fn wake(line: &Weak<Line>) {
+    if let Some(line) = line.upgrade() {
+        line.woken.send_replace(());
     }
 }

@@ -7,6 +7,7 @@ use super::classic::Waiters;
 use super::fold::{Entry, Fold, Held};
 use super::logged::{Logged, QueueChanges};
 use super::transaction::Transaction;
+use super::wakeups::Visits;
 use pilgrimage_core::types::{GroupName, LeaderEpoch, Timestamp};
 use pilgrimage_engine::group::Topics;
 use pilgrimage_engine::queue::{Change, ParkingBudget, Queue, released};
@@ -18,6 +19,8 @@ pub struct Desk<'a> {
     pub(super) waiters: &'a mut Waiters,
     pub(super) entries: Vec<(Subject, Logged)>,
     pub(super) stirs: bool,
+    pub(super) defers: bool,
+    pub(super) visits: Visits,
     /// The last unclean election of this coordinator.
     pub(super) unclean_epoch: Option<LeaderEpoch>,
     pub(super) view: Arc<View>,
@@ -35,6 +38,9 @@ pub struct Desk<'a> {
     /// The node's room for parked messages, if the request may use it.
     #[doc(hidden)]
     pub parking: Option<ParkingBudget>,
+    /// Changes whenever a coordinator loads its state. Under one id, a commit includes all earlier changes.
+    #[doc(hidden)]
+    pub state_id: u64,
 }
 
 impl Desk<'_> {
@@ -57,6 +63,7 @@ impl Desk<'_> {
     #[doc(hidden)]
     pub fn queue(&mut self, name: &GroupName) -> Option<&mut Queue> {
         let queue = self.fold.queue(&Subject::Group(name.clone()))?;
+        self.visits.add(name);
         if let Some(budget) = &self.parking {
             queue.allow_parking(budget, self.level);
         }
@@ -111,13 +118,24 @@ impl Desk<'_> {
 
     /// Forgets what went by this name.
     pub fn remove(&mut self, subject: Subject) {
+        if let Subject::Group(name) = &subject {
+            self.visits.add(name);
+        }
         self.fold.remove(&subject);
         self.write(subject, Entry::Gone);
     }
 
     /// Whether anything is to be written down.
-    pub(super) fn changes(&self) -> bool {
+    #[doc(hidden)]
+    pub fn changes(&self) -> bool {
         !self.entries.is_empty()
+    }
+
+    /// Lets the response go out before a commit, and the changes wait briefly for the append of a later request. The
+    /// caller must not rely on them until such a request has seen the same `state_id`.
+    #[doc(hidden)]
+    pub fn defer(&mut self) {
+        self.defers = true;
     }
 
     /// Has everybody who waits ask again, once this is committed.

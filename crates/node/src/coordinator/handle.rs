@@ -5,6 +5,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::Subject;
 use super::desk::Desk;
+use super::wakeups::WakeupLog;
 use crate::partition::released::AppendError;
 
 /// Why a coordinator did not answer.
@@ -70,6 +71,7 @@ pub struct Coordinator {
     pub(super) mailbox: mpsc::Sender<Work>,
     pub(super) stirred: watch::Receiver<u64>,
     pub(super) chores: watch::Receiver<bool>,
+    pub(super) wakeups: watch::Receiver<WakeupLog>,
 }
 
 impl Coordinator {
@@ -131,6 +133,12 @@ impl Coordinator {
     /// come or gone.
     pub fn stirred(&self) -> watch::Receiver<u64> {
         self.stirred.clone()
+    }
+
+    /// The queues whose waiting consumers should ask again.
+    #[doc(hidden)]
+    pub fn wakeups(&self) -> watch::Receiver<WakeupLog> {
+        self.wakeups.clone()
     }
 
     /// Returns when there is work for its background tasks: unfinished transactions, messages that are held for

@@ -30,6 +30,7 @@ mod table;
 mod task;
 mod transaction;
 mod transactional_ids;
+mod wakeups;
 
 pub use desk::Desk;
 pub use fold::{Entry, Held};
@@ -40,6 +41,7 @@ pub use subject::Subject;
 pub use table::Table;
 pub use task::{DeletesBy, spawn};
 pub use transaction::{Transaction, TransactionAppend};
+pub use wakeups::{WakeupLog, Woken};
 
 /// The internal topic that holds the state of groups, queues and transactions.
 pub const TOPIC: &str = "__groups";

@@ -20,6 +20,7 @@ use super::notes::Notes;
 use super::stopwatch::Stopwatch;
 use super::subjects::Subjects;
 use super::table::Table;
+use super::wakeups::{Visits, Wakeups};
 use crate::partition::released::AppendError;
 use crate::partition::{AppendRequest, Appended, PartitionHandle, Role};
 use pilgrimage_core::producer::memory::Kind;
@@ -48,6 +49,7 @@ pub fn spawn(
     let (mailbox, requests) = mpsc::channel(limits::COORDINATOR_WAITING);
     let (stirring, stirred) = watch::channel(0);
     let (has_chores, chores) = watch::channel(false);
+    let (waking, wakeups) = Wakeups::new();
     let restored_at = views.borrow().catalog.restored_at();
     let owner = Owner {
         unclean_epoch: None,
@@ -62,6 +64,8 @@ pub fn spawn(
         requests,
         stirring,
         has_chores,
+        wakeups: waking,
+        state_id: 0,
         memory: table.memory.clone(),
         notes: Notes::new(table),
         shortened_to: 0,
@@ -77,6 +81,7 @@ pub fn spawn(
         mailbox,
         stirred,
         chores,
+        wakeups,
     }
 }
 
@@ -92,6 +97,8 @@ struct Owner {
     requests: mpsc::Receiver<Work>,
     stirring: watch::Sender<u64>,
     has_chores: watch::Sender<bool>,
+    wakeups: Wakeups,
+    state_id: u64,
     notes: Notes,
     memory: Option<Arc<DeduplicationMemory>>,
     /// Bytes of the log when it was last trimmed: what is needed may be much by itself.
@@ -109,6 +116,8 @@ struct Gathered {
     bytes: usize,
     releases: Vec<Release>,
     stirs: bool,
+    /// Until when the append may wait for a request that needs it.
+    deferred_until: Option<Instant>,
 }
 
 /// What is being appended.
@@ -135,6 +144,8 @@ impl Flight {
     }
 }
 
+/// The longest that deferred changes wait. It passes only if their acquire is slow to read, or was cancelled.
+const MAX_DEFERRAL: Duration = Duration::from_millis(20);
 /// How long a former leader waits for the result of its last append.
 const FLIGHT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Bytes that are read at a time from the log.
@@ -183,6 +194,20 @@ impl Gathered {
             Some(flight) => flight.releases.extend(releases),
             None => releases.into_iter().for_each(|release| release(Ok(()))),
         }
+    }
+
+    /// Takes changes that no response waits for.
+    fn defer(&mut self, entries: Vec<(Subject, Logged)>) {
+        if self.entries.is_empty() && !entries.is_empty() {
+            self.deferred_until = Some(Instant::now() + MAX_DEFERRAL);
+        }
+        self.take(entries);
+    }
+
+    /// Whether an append should begin.
+    fn is_due(&self) -> bool {
+        let is_deferred = |until: Instant| self.releases.is_empty() && Instant::now() < until;
+        !self.entries.is_empty() && !self.deferred_until.is_some_and(is_deferred)
     }
 
     fn is_full(&self) -> bool {
@@ -311,6 +336,7 @@ impl Owner {
                     if !self.serve(fold, end, role.epoch, &mut roles).await {
                         return;
                     }
+                    self.wakeups.reset();
                     self.has_chores.send_replace(false);
                     self.notes.end(&self.partition).await;
                 }
@@ -365,6 +391,7 @@ impl Owner {
         epoch: LeaderEpoch,
         roles: &mut watch::Receiver<Role>,
     ) -> bool {
+        self.state_id = uuid::Uuid::new_v4().as_u64_pair().0;
         let mut gathered = Gathered::default();
         let mut flight: Option<Flight> = None;
         let mut waiters = Waiters::new(&fold);
@@ -393,7 +420,7 @@ impl Owner {
                 let (log, topics) = (&self.partition, &self.topics);
                 self.notes.take(&mut fold, log, end, topics).await;
             }
-            if flight.is_none() && !gathered.entries.is_empty() {
+            if flight.is_none() && gathered.is_due() {
                 fold.add_exits(&mut gathered.entries, self.views.borrow().catalog.level());
                 let changed = gathered.entries.iter().flatten();
                 let changed = changed.map(|(subject, _)| subject.clone());
@@ -404,10 +431,12 @@ impl Owner {
                     None => return true,
                 };
             }
-            // A reservation that comes back frees messages without a change to commit.
+            // A request may stir without a change to commit.
             if gathered.entries.is_empty() && std::mem::take(&mut gathered.stirs) {
                 self.stir();
             }
+            let deferral = gathered.deferred_until.filter(|_| flight.is_none());
+            let deferral = OptionFuture::from(deferral.map(tokio::time::sleep_until));
             let landing = OptionFuture::from(flight.as_mut().map(|flight| &mut flight.append));
             tokio::select! {
                 biased;
@@ -449,6 +478,8 @@ impl Owner {
                         return false;
                     }
                     let entries = self.look_at_topics(&mut fold, false);
+                    let (now, wall) = (self.now(), self.clock.now());
+                    self.wakeups.on_changes(&mut fold, &entries, now, wall);
                     gathered.stirs |= !entries.is_empty();
                     gathered.take_each(entries);
                 }
@@ -460,7 +491,9 @@ impl Owner {
                         None => Some(0),
                     };
                     let deletes_by = (self.deletes_by)();
-                    let ticked = fold.tick(self.now(), self.clock.now(), deletes_by, kept);
+                    let (now, wall) = (self.now(), self.clock.now());
+                    let ticked = fold.tick(now, wall, deletes_by, kept);
+                    self.wakeups.on_changes(&mut fold, &ticked, now, wall);
                     gathered.stirs |= !ticked.is_empty();
                     gathered.take_each(ticked);
                     let mut desk = self.desk(&mut fold, &mut waiters);
@@ -477,11 +510,18 @@ impl Owner {
                 work = self.requests.recv(), if !gathered.is_full() && !self.notes.are_late(&fold) => {
                     let Some(work) = work else { return false };
                     let mut desk = self.desk(&mut fold, &mut waiters);
-                    let release = work(Some(&mut desk));
+                    let mut release = work(Some(&mut desk));
+                    self.wakeups.on_request(&mut desk);
                     gathered.stirs |= desk.stirs;
-                    gathered.take(desk.entries);
+                    if desk.defers && gathered.entries.len() < GATHERED && let Some(release) = release.take() {
+                        gathered.defer(desk.entries);
+                        release(Ok(()));
+                    } else {
+                        gathered.take(desk.entries);
+                    }
                     gathered.hold(release.into_iter().chain(waiters.take_replies()), &mut flight);
                 }
+                Some(()) = deferral => {}
                 folded = audit.folded(&self.partition), if audited.is_none() => audited = folded,
             }
             alarm.hasten();
@@ -542,6 +582,9 @@ impl Owner {
             waiters,
             entries: Vec::new(),
             stirs: false,
+            defers: false,
+            visits: Visits::default(),
+            state_id: self.state_id,
             topics: self.topics.clone(),
             now: self.now(),
             wall: self.clock.now(),

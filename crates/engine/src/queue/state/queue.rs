@@ -252,6 +252,11 @@ impl Queue {
         true
     }
 
+    /// Lets the reservations, locks and pauses end whose time is over.
+    pub fn advance(&mut self, now: u64, wall: Timestamp) {
+        self.pass(Moment(now), wall);
+    }
+
     /// Whether a consumer that asks now may find something.
     pub fn has_messages(&mut self, now: u64, wall: Timestamp) -> bool {
         let now = Moment(now);

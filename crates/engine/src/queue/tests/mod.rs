@@ -9,6 +9,7 @@ mod exits;
 mod fair;
 mod filtered;
 mod filtered_keys;
+mod forecast;
 mod gaps;
 mod golden;
 mod idle;

@@ -1,0 +1,59 @@
+//! The acknowledgements that an acquire carries, and their results. The released types have no fields for them.
+
+use serde::Deserialize;
+
+use super::actions::Actions;
+use pilgrimage_api::v1::{Acknowledged, AcquireRequest};
+use pilgrimage_engine::queue::{LockLost, Token};
+use pilgrimage_render::json_out::put;
+
+/// An `AcquireRequest`. Flattening that would let unknown fields pass.
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct AcquireBody {
+    max: Option<usize>,
+    lock: Option<String>,
+    wait: Option<String>,
+    topics: Option<Vec<String>>,
+    acknowledge: Option<Actions>,
+}
+
+impl AcquireBody {
+    pub(super) fn split(self) -> (AcquireRequest, Option<Actions>) {
+        let request = AcquireRequest {
+            max: self.max,
+            lock: self.lock,
+            wait: self.wait,
+            topics: self.topics,
+        };
+        (request, self.acknowledge)
+    }
+}
+
+pub(super) fn acknowledged(tokens: &[Token], results: &[Result<(), LockLost>]) -> Acknowledged {
+    let lost = tokens.iter().zip(results).filter(|(_, it)| it.is_err());
+    let lost = Vec::from_iter(lost.map(|(token, _)| token.to_string()));
+    Acknowledged {
+        acknowledged: results.len() - lost.len(),
+        lost,
+    }
+}
+
+/// An `Acquired`, up to its first message.
+pub(super) fn head(results: Option<Acknowledged>, acquire_error: Option<String>) -> Vec<u8> {
+    let mut out = b"{".to_vec();
+    if let Some(results) = results {
+        out.extend_from_slice(b"\"acknowledged\":");
+        put(&mut out, &results.acknowledged);
+        out.extend_from_slice(b",\"lost\":");
+        put(&mut out, &results.lost);
+        out.push(b',');
+    }
+    if let Some(error) = acquire_error {
+        out.extend_from_slice(b"\"acquire_error\":");
+        put(&mut out, &error);
+        out.push(b',');
+    }
+    out.extend_from_slice(b"\"messages\":[");
+    out
+}

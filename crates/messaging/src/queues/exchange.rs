@@ -1,0 +1,198 @@
+//! Acquires that carry acknowledgements, which share one append with the new locks (PROTOCOL Q27).
+
+use serde::{Deserialize, Serialize};
+use tokio_util::sync::CancellationToken;
+
+use super::acknowledge::may_kill;
+use super::disconnects::Reserving;
+use super::{Acknowledge, Acquire, Deliveries, Message, Nothing, Receiver, Reserve, find};
+use crate::GroupError;
+use crate::budget::Share;
+use crate::coordinators::question;
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{Capability, GroupName};
+use pilgrimage_engine::queue::{Action, LockLost, Reservation, Token};
+
+/// The response is none if the acknowledgements have changed nothing, and need a request of their own. From cluster
+/// level 7.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct AcknowledgeAndReserve(Vec<(Token, Action)>, Reserve);
+
+/// A response that does not wait for a commit.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Applied {
+    state_id: u64,
+    results: Vec<Result<(), LockLost>>,
+    reserved: Result<Reservation, Nothing>,
+}
+
+question!(
+    AcknowledgeAndReserve,
+    "/queue/acknowledge-and-reserve",
+    Option<Applied>,
+    |asked, desk| {
+        let AcknowledgeAndReserve(actions, reserve) = asked;
+        let (now, queue) = (desk.now, reserve.queue.clone());
+        if may_kill(&actions) && find(desk, &queue)?.defers_deaths(now) {
+            return Ok(None);
+        }
+        let results = Acknowledge { queue, actions }.answer(desk)?;
+        // Without a change, no commit would show that this node still leads.
+        if !desk.changes() {
+            return Ok(None);
+        }
+        Ok(Some(Applied {
+            state_id: desk.state_id,
+            results,
+            reserved: reserve.answer(desk)?,
+        }))
+    }
+);
+
+/// Commits the deferred changes, and returns whether the coordinator still has this state. From cluster level 7.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct CommitDeferred(u64);
+
+question!(
+    CommitDeferred,
+    "/queue/commit-deferred",
+    bool,
+    |asked, desk| Ok(asked.0 == desk.state_id)
+);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// They were not sent, or their outcome is unknown.
+    Unconfirmed,
+    /// The coordinator's state with this id has them.
+    Applied(u64),
+    Committed,
+}
+
+/// The acknowledgements of one acquire.
+pub(super) struct Acknowledgements {
+    actions: Vec<(Token, Action)>,
+    results: Vec<Result<(), LockLost>>,
+    stage: Stage,
+}
+
+impl Acknowledgements {
+    pub(super) fn new(actions: Vec<(Token, Action)>) -> Self {
+        let stage = match actions.is_empty() {
+            true => Stage::Committed,
+            false => Stage::Unconfirmed,
+        };
+        Self {
+            actions,
+            results: Vec::new(),
+            stage,
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.actions.is_empty()
+    }
+
+    pub(super) fn has_lost(&self) -> bool {
+        self.results.iter().any(Result::is_err)
+    }
+
+    /// The id of the state in which they wait for a commit.
+    pub(super) fn applied_in(&self) -> Option<u64> {
+        match self.stage {
+            Stage::Applied(state_id) => Some(state_id),
+            Stage::Unconfirmed | Stage::Committed => None,
+        }
+    }
+
+    /// A later change of that state is committed.
+    pub(super) fn on_commit(&mut self) {
+        self.stage = Stage::Committed;
+    }
+}
+
+/// The outcome of an acquire whose acknowledgements are committed.
+#[derive(Debug)]
+pub struct Exchanged {
+    /// The result of each acknowledgement.
+    pub results: Vec<Result<(), LockLost>>,
+    /// As from [`Deliveries::acquire`].
+    pub acquired: Result<(Vec<Message>, Share), GroupError>,
+}
+
+impl Deliveries {
+    /// Acknowledges messages and acquires the next ones. It does not wait for any if a lock was lost, or after `stop`.
+    /// With acknowledgements, it creates no queue. Safe to cancel.
+    ///
+    /// # Errors
+    /// The acknowledgements may or may not have taken effect, and can be repeated.
+    #[boxed]
+    pub async fn exchange(
+        &self,
+        queue: &GroupName,
+        actions: Vec<(Token, Action)>,
+        acquire: &Acquire,
+        stop: &CancellationToken,
+    ) -> Result<Exchanged, GroupError> {
+        let mut acks = Acknowledgements::new(actions);
+        let acquired = tokio::select! {
+            acquired = self.acquire_after(queue, acquire, Receiver::Consumer, &mut acks) => acquired,
+            () = stop.cancelled() => Ok(Default::default()),
+        };
+        match acquired {
+            Err(error) if acks.is_empty() || acks.stage == Stage::Unconfirmed => Err(error),
+            acquired => {
+                self.commit(queue, &mut acks).await?;
+                let results = acks.results;
+                Ok(Exchanged { results, acquired })
+            }
+        }
+    }
+
+    /// Reserves messages once the acknowledgements are applied, because those may free some.
+    pub(super) async fn reserve_after(
+        &self,
+        queue: &GroupName,
+        reserve: Reserve,
+        acks: &mut Acknowledgements,
+    ) -> Result<Reserving<Result<Reservation, Nothing>>, GroupError> {
+        let reader = &self.queues.message_reader;
+        if acks.stage == Stage::Unconfirmed {
+            if self.node.allows(Capability::QueueExchanges) {
+                let request = AcknowledgeAndReserve(acks.actions.clone(), reserve.clone());
+                let reserving = reader.reserve(queue, request, |it| {
+                    it.as_ref().and_then(|it| it.reserved.as_ref().ok())
+                });
+                let reserving = reserving.await?;
+                if let Some(applied) = reserving.response {
+                    acks.stage = Stage::Applied(applied.state_id);
+                    acks.results = applied.results;
+                    return Ok(Reserving {
+                        response: applied.reserved,
+                        give_back: reserving.give_back,
+                    });
+                }
+            }
+            self.commit(queue, acks).await?;
+        }
+        reader.reserve(queue, reserve, |it| it.as_ref().ok()).await
+    }
+
+    /// Returns once the acknowledgements are committed. If their coordinator has dropped its state, it repeats them.
+    pub(super) async fn commit(
+        &self,
+        queue: &GroupName,
+        acks: &mut Acknowledgements,
+    ) -> Result<(), GroupError> {
+        let is_committed = match std::mem::replace(&mut acks.stage, Stage::Unconfirmed) {
+            Stage::Unconfirmed => false,
+            Stage::Applied(id) => self.coordinators.consult(queue, CommitDeferred(id)).await?,
+            Stage::Committed => true,
+        };
+        if !is_committed {
+            acks.results = self.acknowledge(queue, acks.actions.clone()).await?;
+        }
+        acks.on_commit();
+        Ok(())
+    }
+}
