@@ -92,6 +92,8 @@ def test_acknowledgements_share_requests(node, client, name):
     def record(path, body):
         if path.endswith("/acknowledge"):
             accepted.append(len(json.loads(body)["accept"]))
+        elif carried := json.loads(body).get("acknowledge"):
+            accepted.append(len(carried["accept"]))
 
     async def handle(message):
         seen.append(message.value)

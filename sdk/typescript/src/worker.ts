@@ -5,7 +5,7 @@ import { longPoll } from "./polls.js";
 import { deserialise, EXACT_VALUES, type StoredRecord } from "./records.js";
 import { Condition, type Duration, durationText, isDate, milliseconds } from "./time.js";
 import { inTraceOf } from "./trace.js";
-import type { Transport } from "./transport.js";
+import type { Call, Transport } from "./transport.js";
 import type * as wire from "./wire.js";
 
 export interface WorkOptions {
@@ -60,6 +60,10 @@ const ACQUIRE_WAIT = 2000;
 /** Keeps a request with the longest reasons below the node's limit of 1 MiB. */
 const ACKNOWLEDGEMENTS_MAX = 500;
 const REASON_BYTES = 1000;
+/** An acquire carries verdicts only if their locks leave time to send them to another node when it hangs. */
+const CARRIED_LOCK_MIN = 10_000;
+/** How long verdicts are sent separately after such an acquire has failed. Older nodes refuse all of them. */
+const CARRY_BACKOFF = 60_000;
 
 interface Held {
   token: string;
@@ -68,6 +72,8 @@ interface Held {
   lost: AbortController;
   /** Set once the handler has ended. */
   verdict?: "accept" | Retry | Reject;
+  /** Set while a request for it is under way. */
+  sending?: boolean;
 }
 
 const shortened = (reason: string): string => toText(toBytes(reason).subarray(0, REASON_BYTES));
@@ -92,12 +98,22 @@ function acknowledgements(batch: Held[]): wire.AcknowledgeRequest {
   return request;
 }
 
-/** One loop acquires messages for the free handlers. Another renews locks and sends verdicts, in shared requests. */
+/** A node that hangs must be given up while the locks still hold. */
+const timeoutFor = (batch: Held[]): number => Math.max(Math.min(...batch.map((held) => held.lock)) / 3, 1000);
+
+/**
+ * One loop acquires messages for the free handlers, and takes the verdicts along. Another renews locks, and sends the
+ * verdicts that would have to wait for an acquire.
+ */
 export class Worker<T> {
   readonly #held = new Set<Held>();
   readonly #changed = new Condition();
   #running = 0;
   #drained = false;
+  #concurrency = 0;
+  /** Whether the next acquire is sent as soon as a handler is free. */
+  #awaitsHandler = false;
+  #carriesFrom = 0;
 
   constructor(
     private readonly transport: Transport,
@@ -120,16 +136,20 @@ export class Worker<T> {
   }
 
   async #acquire({ concurrency = 1, lock, decode, signal }: WorkOptions): Promise<void> {
-    integer("concurrency", concurrency, 1, 10_000);
-    // No message is fetched ahead, so a shutdown has none to give back. Unsent verdicts are bounded too.
-    const free = () => Math.min(concurrency - this.#running, 2 * concurrency - this.#held.size);
-    const acquire = (wait: number) => {
-      const body: wire.AcquireRequest = { max: free(), wait: `${wait}ms`, lock: durationText("lock", lock) };
+    this.#concurrency = integer("concurrency", concurrency, 1, 10_000);
+    const acquire = async (wait: number): Promise<wire.Acquired> => {
+      const body: wire.AcquireRequest = { max: this.#free(), wait: `${wait}ms`, lock: durationText("lock", lock) };
       const call = { body, query: { decode }, headers: EXACT_VALUES, wait, signal, finishAttempt: true };
-      return this.transport.json<wire.Acquired>("POST", `${this.path}/acquire`, call);
+      const batch = [...this.#held].filter((held) => this.#canCarry(held)).slice(0, ACKNOWLEDGEMENTS_MAX);
+      if (batch.length === 0) return this.transport.json<wire.Acquired>("POST", `${this.path}/acquire`, call);
+      body.acknowledge = acknowledgements(batch);
+      return this.#exchange(call, batch);
     };
     for (;;) {
-      await this.#changed.until(() => free() > 0);
+      this.#awaitsHandler = true;
+      await this.#changed.until(() => this.#free() > 0);
+      this.#awaitsHandler = false;
+      this.#changed.notify();
       if (signal?.aborted) return;
       try {
         const { messages } = await longPoll(ACQUIRE_WAIT, signal, acquire, (page) => page.messages.length);
@@ -139,6 +159,40 @@ export class Worker<T> {
         await this.transport.survive(error, signal);
       }
     }
+  }
+
+  /** No message is fetched ahead, so a shutdown has none to give back. Unsent verdicts are bounded too. */
+  #free(): number {
+    return Math.min(this.#concurrency - this.#running, 2 * this.#concurrency - this.#held.size);
+  }
+
+  #canCarry({ verdict, sending, lock }: Held): boolean {
+    return verdict !== undefined && !sending && lock >= CARRIED_LOCK_MIN && this.#carriesFrom <= performance.now();
+  }
+
+  /** Makes one attempt. After an error, the separate requests retry and report it. */
+  async #exchange(call: Call, batch: Held[]): Promise<wire.Acquired> {
+    for (const held of batch) held.sending = true;
+    try {
+      const acquired = await this.transport.json<wire.Acquired>("POST", `${this.path}/acquire`, { ...call, timeout: timeoutFor(batch), retryFor: 0 });
+      for (const held of batch) {
+        this.#held.delete(held);
+        if (acquired.lost?.includes(held.token)) this.#reportLost(held);
+      }
+      return acquired;
+    } catch {
+      this.#carriesFrom = performance.now() + CARRY_BACKOFF;
+      for (const held of batch) held.sending = false;
+      this.#changed.notify();
+      return { messages: [] };
+    }
+  }
+
+  #reportLost(held: Held): void {
+    const details = { code: "lock_lost", outcome: "refused", retryable: false } as const;
+    const error = new PilgrimageError(`the lock of the message ${held.token} was lost, so it may be delivered again`, details);
+    held.lost.abort(error);
+    this.transport.report(error);
   }
 
   async #handle(message: wire.Message): Promise<void> {
@@ -161,7 +215,8 @@ export class Worker<T> {
   async #acknowledge(): Promise<void> {
     while (!this.#drained || this.#held.size > 0) {
       const now = performance.now();
-      const held = [...this.#held].sort((a, b) => a.renewAt - b.renewAt);
+      const isAboutToAcquire = this.#awaitsHandler && this.#free() > 0;
+      const held = [...this.#held].filter((held) => !held.sending && !(isAboutToAcquire && this.#canCarry(held))).sort((a, b) => a.renewAt - b.renewAt);
       const batch = held.filter(({ verdict, renewAt }) => verdict || renewAt <= now).slice(0, ACKNOWLEDGEMENTS_MAX);
       if (batch.length > 0) await this.#send(batch);
       else await this.#changed.wait(held[0] && held[0].renewAt - now);
@@ -170,25 +225,23 @@ export class Worker<T> {
 
   async #send(batch: Held[]): Promise<void> {
     const finished = batch.filter((held) => held.verdict);
-    // A node that hangs must be given up while the locks still hold.
-    const timeout = Math.max(Math.min(...batch.map((held) => held.lock)) / 3, 1000);
+    const timeout = timeoutFor(batch);
+    for (const held of batch) held.sending = true;
     const sentAt = performance.now();
     try {
       const { lost } = await this.transport.json<wire.Acknowledged>("POST", `${this.path}/acknowledge`, { body: acknowledgements(batch), timeout });
       for (const held of batch) {
         held.renewAt = sentAt + held.lock / 3;
         if (!lost.includes(held.token)) continue;
-        const details = { code: "lock_lost", outcome: "refused", retryable: false } as const;
-        const error = new PilgrimageError(`the lock of the message ${held.token} was lost, so it may be delivered again`, details);
         finished.push(held);
-        held.lost.abort(error);
-        this.transport.report(error);
+        this.#reportLost(held);
       }
     } catch (error) {
       // The retries are over. The finished messages are delivered again once their locks expire.
       this.transport.report(error);
       for (const held of batch) held.renewAt = performance.now() + held.lock / 3;
     }
+    for (const held of batch) held.sending = false;
     for (const held of finished) this.#held.delete(held);
     this.#changed.notify();
   }

@@ -3,6 +3,27 @@ import { before, describe, test } from "node:test";
 import { Client, Reject, Retry, TOMBSTONE } from "pilgrimage-client";
 import { fill, http, intercepting, losingResponses, range, sorted, start, stopNodesAfterwards, until, values } from "./support.mjs";
 
+for (const refusal of [undefined, 400, 503]) {
+  test(`verdicts go with the next acquire unless that fails: status ${refusal ?? 200}`, async () => {
+    const [stop, accepted, errors] = [new AbortController(), [], []];
+    let offset = 0;
+    /** @type {(url: string, init: RequestInit) => Promise<Response>} */
+    const fetch = async (url, init) => {
+      await new Promise(setImmediate);
+      const [route, body] = [url.split("/").pop(), JSON.parse(init.body)];
+      if (body.acknowledge && refusal) return new Response("refused", { status: refusal });
+      const tokens = (body.acknowledge ?? body).accept ?? [];
+      accepted.push(...tokens.map((token) => `${route} ${token}`));
+      const message = () => ({ token: `${offset}`, attempt: 1, lock_ms: 3_600_000, topic: "q", partition: 0, offset: offset++, timestamp: 1 });
+      return new Response(JSON.stringify({ lost: tokens.filter((token) => token === "0"), messages: route === "acquire" ? [message()] : [] }));
+    };
+    const queue = new Client("http://node.invalid", { fetch, onError: (error) => errors.push(error.code) }).queue("q");
+    await queue.work(({ token }) => token === "9" && stop.abort(), { signal: stop.signal });
+    assert.deepEqual(accepted, range(10).map((job) => `${refusal || job === 9 ? "acknowledge" : "acquire"} ${job}`));
+    assert.deepEqual(errors, ["lock_lost"]);
+  });
+}
+
 // These tests mostly wait for locks and sessions.
 describe("queues and groups", { concurrency: 4 }, () => {
   let node, client;

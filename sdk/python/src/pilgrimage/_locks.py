@@ -40,6 +40,10 @@ def _shortened(reason: object) -> str:
     return str(reason).encode(errors="replace")[:_MAX_REASON_BYTES].decode(errors="ignore")
 
 
+def _finished(request: _wire.AcknowledgeRequest) -> list[str]:
+    return [*request["accept"], *(entry["token"] for entry in request["release"]), *(entry["token"] for entry in request["reject"])]
+
+
 @dataclass
 class _Lock:
     duration: float
@@ -52,6 +56,7 @@ class Locks:
     def __init__(self) -> None:
         self._held: dict[str, _Lock] = {}
         self.results: dict[str, Retry | Reject | None] = {}
+        self._carried: dict[str, Retry | Reject | None] = {}
 
     def acquired(self, token: str, duration: float, now: float) -> None:
         self._held[token] = _Lock(duration, now + duration / 3)
@@ -69,12 +74,28 @@ class Locks:
         return min([longest, *(max(lock.duration / 3, 1) for lock in self._held.values())])
 
     def request(self, now: float) -> _wire.AcknowledgeRequest:
-        request: _wire.AcknowledgeRequest = {"accept": [], "release": [], "reject": [], "renew": []}
+        request = self._request_for_results()
         # Locks that are nearly due go along, so that renewals share requests.
         due = ((token, lock) for token, lock in self._held.items() if lock.renew_at <= now + lock.duration / 6)
         for token, lock in islice(due, _MAX_ACKNOWLEDGEMENTS):
             request["renew"].append({"token": token, "lock": duration_text(lock.duration)})
             lock.renew_at = now + lock.duration / 3
+        return request
+
+    def carry(self) -> _wire.AcknowledgeRequest:
+        """Sets results aside for an acquire, so that no other request sends them."""
+        request = self._request_for_results()
+        self._carried = {token: self.results.pop(token) for token in _finished(request)}
+        return request
+
+    def carried(self, is_confirmed: bool) -> None:
+        """That acquire has ended. Results that it has not confirmed are due again."""
+        if not is_confirmed:
+            self.results = self._carried | self.results
+        self._carried = {}
+
+    def _request_for_results(self) -> _wire.AcknowledgeRequest:
+        request: _wire.AcknowledgeRequest = {"accept": [], "release": [], "reject": [], "renew": []}
         reasons = 0
         for token, result in islice(self.results.items(), _MAX_ACKNOWLEDGEMENTS):
             reasons += isinstance(result, Reject) or bool(result and result.reason)
@@ -92,7 +113,7 @@ class Locks:
 
     def sent(self, request: _wire.AcknowledgeRequest, lost: list[str]) -> None:
         """Forgets the results of a request that has ended, and the locks that were lost."""
-        for token in (*request["accept"], *(entry["token"] for entry in request["release"]), *(entry["token"] for entry in request["reject"])):
+        for token in _finished(request):
             self.results.pop(token, None)
         for token in lost:
             self._held.pop(token, None)

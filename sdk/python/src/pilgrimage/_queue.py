@@ -18,6 +18,10 @@ from ._time import Duration, duration_text, start_text
 from ._transport import Transport, log, path
 
 _MAX_CONCURRENCY = 10_000
+# An acquire carries results only if their locks leave time to send them to another node when it hangs.
+_MIN_CARRIED_LOCK = 10.0
+# How long results are sent separately after such an acquire has failed. Older nodes refuse all of them.
+_CARRY_BACKOFF = 60.0
 
 
 class AsyncQueue(AsyncMessages):
@@ -54,7 +58,10 @@ class AsyncQueue(AsyncMessages):
 
 
 class Worker:
-    """Acquires only as many messages as it can start at once, so a shutdown has none to give back."""
+    """Acquires only as many messages as it can start at once, so a shutdown has none to give back.
+
+    Results go with the next acquire. While one is under way, they are sent separately, as renewals are.
+    """
 
     def __init__(self, queue: AsyncQueue, runner: Runner, concurrency: int, decode: bool, lock: Duration | None) -> None:
         if not 1 <= concurrency <= _MAX_CONCURRENCY:
@@ -66,6 +73,11 @@ class Worker:
         self._mutex = threading.Lock()
         self._locks = Locks()
         self._to_acknowledge, self._to_acquire = runner.event(), runner.event()
+        # Whether the next acquire is yet to be sent, and can carry results.
+        self._will_carry = False
+        self._carries_from, self._shortest_lock = 0.0, 0.0
+        self._is_acknowledging = False
+        self._handled_since_acquire = False
         self._drained = False
         self._failure: Exception | None = None
 
@@ -78,6 +90,8 @@ class Worker:
                 await self._acquire_all()
             except Exception as error:
                 self._fail(error)
+            self._will_carry = False
+            self._to_acknowledge.set()
             await self._until(lambda: not self._running)
             self._drained = True
             self._to_acknowledge.set()
@@ -93,7 +107,7 @@ class Worker:
                     await self._transport.json("POST", f"{self._route}/acknowledge", request, timeout=LAST_TIMEOUT, retry_for=0)
             raise
         finally:
-            self._drained = True
+            self._will_carry, self._drained = False, True
             self._to_acknowledge.set()
         if self._failure is not None:
             raise self._failure
@@ -117,22 +131,52 @@ class Worker:
             request: _wire.AcquireRequest = {"max": self._concurrency - len(self._running), "wait": duration_text(POLL_WAIT)}
             if self._lock is not None:
                 request["lock"] = self._lock
+            with self._mutex:
+                if self._will_carry and self._locks.results and not self._is_acknowledging:
+                    request["acknowledge"] = self._locks.carry()
+                self._will_carry = False
+            self._to_acknowledge.set()
             try:
-                acquired: _wire.Acquired = await self._transport.json(
-                    "POST",
-                    f"{self._route}/acquire",
-                    request,
-                    query={"decode": self._decode},
-                    timeout=POLL_WAIT + self._transport.timeout,
-                    until=self._runner.stopping,
-                )
+                messages = await (self._exchange(request) if "acknowledge" in request else self._acquire(request))
             except PilgrimageError as error:
                 if error.retryable:
                     return
                 raise
-            for message in acquired["messages"]:
+            self._shortest_lock = min((message["lock_ms"] / 1000 for message in messages), default=self._shortest_lock)
+            with self._mutex:
+                self._handled_since_acquire = False
+                self._will_carry = self._shortest_lock >= _MIN_CARRIED_LOCK and self._carries_from <= time.monotonic()
+            for message in messages:
                 self._begin(decode_message(message), message["lock_ms"] / 1000)
             self._to_acknowledge.set()
+
+    async def _post_acquire(self, request: _wire.AcquireRequest, timeout: float, **options: Any) -> _wire.Acquired:
+        acquired: _wire.Acquired = await self._transport.json(
+            "POST", f"{self._route}/acquire", request, query={"decode": self._decode}, timeout=POLL_WAIT + timeout, **options
+        )
+        return acquired
+
+    async def _acquire(self, request: _wire.AcquireRequest) -> list[_wire.Message]:
+        return (await self._post_acquire(request, self._transport.timeout, until=self._runner.stopping))["messages"]
+
+    async def _exchange(self, request: _wire.AcquireRequest) -> list[_wire.Message]:
+        """Makes one attempt. After an error, the separate requests retry and report it."""
+        acquired = None
+        try:
+            acquired = await self._post_acquire(request, min(self._transport.timeout, self._shortest_lock / 3), retry_for=0)
+        except PilgrimageError as error:
+            log.info("acknowledging separately for a while: %s", error)
+            self._carries_from = time.monotonic() + _CARRY_BACKOFF
+            return []
+        finally:
+            with self._mutex:
+                self._locks.carried(acquired is not None)
+        _report_lost(acquired["lost"])
+        return acquired["messages"]
+
+    def _is_about_to_carry(self) -> bool:
+        """A handler that has ended frees a place, so the next acquire follows at once."""
+        return self._will_carry and self._handled_since_acquire and len(self._locks.results) <= 2 * self._concurrency
 
     def _begin(self, message: Message, lock: float) -> None:
         with self._mutex:
@@ -152,6 +196,7 @@ class Worker:
             log.exception("attempt %d failed for %s/%d at offset %d", message.attempt, message.topic, message.partition, message.offset)
         with self._mutex:
             self._locks.handled(message.token, result)
+            self._handled_since_acquire = True
 
     def _handled(self, task: Task) -> None:
         if task.cancelled():
@@ -171,13 +216,17 @@ class Worker:
             with self._mutex:
                 now = time.monotonic()
                 wait, timeout = self._locks.wait(now), self._locks.timeout(self._transport.timeout)
+                if self._is_about_to_carry():
+                    wait = None
                 request = self._locks.request(now) if wait == 0 else None
+                self._is_acknowledging = request is not None
             if request is None:
                 await self._runner.wait(self._to_acknowledge, wait)
                 continue
             lost = await self._acknowledge(request, timeout)
             with self._mutex:
                 self._locks.sent(request, lost)
+                self._is_acknowledging = False
             self._to_acquire.set()
 
     async def _acknowledge(self, request: _wire.AcknowledgeRequest, timeout: float) -> list[str]:
@@ -188,6 +237,10 @@ class Worker:
             if not error.retryable or self._runner.stopping():
                 self._fail(error)
             return []
-        for token in response["lost"]:
-            log.warning("the lock of message %s was lost, so it may be processed twice", token)
+        _report_lost(response["lost"])
         return response["lost"]
+
+
+def _report_lost(tokens: list[str]) -> None:
+    for token in tokens:
+        log.warning("the lock of message %s was lost, so it may be processed twice", token)

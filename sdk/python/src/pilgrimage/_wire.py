@@ -95,16 +95,6 @@ class Message(GroupRecord):
     lock_ms: int
 
 
-class AcquireRequest(TypedDict):
-    max: int
-    wait: str
-    lock: NotRequired[str]
-
-
-class Acquired(TypedDict):
-    messages: list[Message]
-
-
 class Release(TypedDict):
     token: str
     delay: str | None
@@ -126,6 +116,18 @@ class AcknowledgeRequest(TypedDict):
     release: list[Release]
     reject: list[Reject]
     renew: list[Renew]
+
+
+class AcquireRequest(TypedDict):
+    max: int
+    wait: str
+    lock: NotRequired[str]
+    acknowledge: NotRequired[AcknowledgeRequest]
+
+
+class Acquired(TypedDict):
+    messages: list[Message]
+    lost: NotRequired[list[str]]
 
 
 class Acknowledged(TypedDict):
