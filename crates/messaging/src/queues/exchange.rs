@@ -1,4 +1,4 @@
-//! Acquires that carry acknowledgements, which share one append with the new locks (PROTOCOL Q27).
+//! Acquires that carry acknowledgements, which share one append with the new locks (PROTOCOL Q29).
 
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use crate::GroupError;
-use crate::queues::{MessageReader, Reserve};
+use crate::queues::{MessageReader, Reserve, Take};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::GroupName;
 
@@ -36,12 +36,13 @@ impl MessageReader {
                 runs: false,
                 // Unlike a receive, a report must not end the messages that have outlived their last lock.
                 uncounted: true,
+                if_empty: None,
             };
-            let reserving = self.reserve(queue, request, false, |it| it.as_ref().ok());
+            let reserving = self.reserve(queue, request, |it| it.as_ref().ok());
             let reserving = reserving.await?;
             match reserving.response {
                 Ok(reservation) => {
-                    self.take(queue, reservation, None, false, None).await?;
+                    self.take(Take::new(queue, reservation), false, None).await?;
                     reserving.give_back.dismiss();
                 }
                 Err(nothing) if !has_ends => {
