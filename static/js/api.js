@@ -303,6 +303,15 @@ export async function putQueue(name, settings) {
   return { created: status === 201 };
 }
 
+/**
+ * Pauses or resumes a queue.
+ * @param {string} name
+ * @param {"pause" | "resume"} action
+ */
+export async function controlQueue(name, action) {
+  await request("POST", `${queuePath(name)}/${action}`);
+}
+
 /** Forgets a queue. */
 export async function deleteQueue(name) {
   await json("DELETE", queuePath(name));

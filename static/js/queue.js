@@ -1,5 +1,6 @@
 // One queue: where its messages are, which died and why, and its settings.
 
+import { pageActions } from "./actions.js";
 import * as api from "./api.js";
 import { keySearch } from "./by_key.js";
 import { chart } from "./chart.js";
@@ -17,6 +18,7 @@ import { may } from "./session.js";
 import { facts } from "./settings.js";
 import { delayedCard, letterChooser } from "./single_messages.js";
 import { topicHref } from "./topics.js";
+import { waitingKeysCard } from "./waiting_keys.js";
 
 const EXITS = {
   dead_lettered: "Dead-lettered", dropped: "Dropped without a letter", cancelled: "Cancelled", replaced: "Replaced by key",
@@ -43,6 +45,7 @@ export function queue(root, signal, name) {
   });
   const redrive = () => redriveDialog(name, found.box, () => load());
 
+  const { pause, resume, outcome } = pageActions((route) => api.controlQueue(name, route), () => load());
   const setOffsets = button("Set offsets", { icon: "seek", onclick: () => offsetsOf() });
   const change = button("Change", { icon: "edit", onclick: () => settingsDialog(found.queue, () => load()) });
 
@@ -61,6 +64,7 @@ export function queue(root, signal, name) {
   const lettersHead = h("h2", {}, "Dead letters");
   const sendBack = button("Redrive", { icon: "refresh", onclick: redrive });
   const chooser = letterChooser("queues", name, () => load());
+  const keys = waitingKeysCard("queues", name, signal);
   const later = delayedCard("queues", name, signal, () => load());
   const byKey = keySearch("queues", name, signal, () => load());
   const all = h("a", { class: "button quiet" }, "Open the dead-letter topic");
@@ -70,9 +74,11 @@ export function queue(root, signal, name) {
   const exits = h("div", {});
   const exitsPart = h("section", { class: "card section" }, h("div", { class: "card-head" }, h("h2", {}, "Left without being accepted")), exits);
   const body = h("div", {},
+    outcome,
     health.element,
     h("dl", { class: "tiles" }, Object.values(tiles).map((one) => one.element)),
     h("div", { class: "grid-2 top-aligned" }, messages.element, reasons.element),
+    keys.element,
     byKey.element,
     later.element,
     lettersPart,
@@ -99,6 +105,9 @@ export function queue(root, signal, name) {
     const mayRedrive = mayAlter && mayOnTopics("write");
     setOffsets.hidden = !(mayAlter && mayOnTopics("read"));
     change.hidden = setOffsets.hidden || !may("create", "group", name) || (now.dead_letter !== undefined && !may("write", "topic", now.dead_letter));
+    const isPaused = now.paused ?? false;
+    pause.hidden = !mayAlter || isPaused;
+    resume.hidden = !mayAlter || !isPaused;
     health.update(queueFindings(found, report).map(({ letters: dead, ...told }) => (dead && mayRedrive ? { ...told, link: ["Redrive", redrive] } : told)));
     tiles.Ready.set(amount(now.counts.ready), "waiting for delivery");
     const locks = now.oldest_lock_ms === undefined ? "not yet acknowledged" : `oldest lock: ${span(now.oldest_lock_ms)}`;
@@ -113,6 +122,7 @@ export function queue(root, signal, name) {
     reasons.update(box);
     reasons.element.hidden = box.waiting.length === 0;
     chooser.update({ topics: now.topics, letters: box.waiting, mayAlter: may("alter", "group", name) });
+    keys.update(now, isPaused);
     later.update({ topics: now.topics, delayed: now.counts.delayed, mayAlter: may("alter", "group", name) });
     const letterTopics = now.dead_letter === undefined ? now.topics : [now.dead_letter];
     byKey.update({ topics: now.topics, letterTopics, isEmpty: now.counts.delayed + now.counts.dead + box.letters.length === 0, mayAlter });
@@ -133,6 +143,8 @@ export function queue(root, signal, name) {
     name,
     stateOf: queueStateOf,
     buttons: [
+      pause,
+      resume,
       setOffsets,
       may("delete", "group", name) && button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this queue", onclick: remove }),
     ],

@@ -5,6 +5,7 @@ import { BASE_URL } from "./base.js";
 import { FormError, formDialog } from "./dialog.js";
 import { directory } from "./directory.js";
 import { button, command, field, h, notice, toast } from "./dom.js";
+import { FAIRNESS_FIELDS, fairnessFacts } from "./fairness.js";
 import { count, exactSpan, parseSpan, plural } from "./format.js";
 import { placeOf } from "./groups.js";
 import { healthFindings } from "./health.js";
@@ -46,6 +47,7 @@ export function queueFindings({ queue, box }, health) {
 
 /** What a queue is doing: a state for colours, and words. */
 export function queueStateOf(found) {
+  if (found.queue.paused) return { state: "degraded", text: "Paused" };
   if (found.queue.warning) return { state: "degraded", text: "Full" };
   const { ready, in_flight: taken, delayed } = found.queue.counts;
   if (taken !== 0) return { state: "ready", text: "Processing" };
@@ -64,6 +66,7 @@ const FIELDS = [
   { name: "backoff", label: "Retry backoff", unset: "1 s", hint: "Doubles with each failed delivery.", read: spanText, write: exactSpan, advanced: true },
   { name: "max_backoff", label: "Maximum backoff", unset: "1 m", hint: "The upper limit of the retry backoff.", read: spanText, write: exactSpan, advanced: true },
   { name: "max_in_flight", label: "Maximum in flight", unset: "10000", hint: "Unacknowledged messages per partition.", read: readCount, write: String, mode: "numeric", advanced: true },
+  ...FAIRNESS_FIELDS,
   { name: "keep_unfinished", label: "Retention", unset: "Keeps unacknowledged messages", options: RETENTION, read: (text) => text === "true", advanced: true },
 ];
 /** What cannot be changed later. */
@@ -85,6 +88,7 @@ export function queueSettings(queue) {
     ["Dead-letter topic", queue.dead_letter ?? "None: failed messages are dropped", "dead_letter"],
     ["Retention", RETENTION[queue.keep_unfinished], "keep_unfinished"],
     ["Maximum in flight", `${count(queue.max_in_flight)} per partition`, "max_in_flight"],
+    ...fairnessFacts(queue),
   ]);
 }
 

@@ -33,6 +33,9 @@ function hexPairs(data, most) {
   return most < data.length ? `${shown} …` : shown;
 }
 
+/** How a key that is not UTF-8 is shown. */
+export const binaryKey = (/** @type {string} */ base64) => `0x ${hexPairs(fromBase64(base64), 32)}`;
+
 /**
  * A record from the JSON text that the node sent. `kind` is `json`, `text`, `bytes` or `tombstone`;
  * `text` is the value as text where it is one, `data` its bytes where it came as bytes. `schemaId` and
@@ -55,7 +58,7 @@ export function decode(raw) {
     text: null,
     data: null,
   };
-  if (found.has("key_base64")) record.key = `0x ${hexPairs(fromBase64(read("key_base64")), 32)}`;
+  if (found.has("key_base64")) record.key = binaryKey(read("key_base64"));
   if (found.has("value_base64")) {
     // Beside `value`, it is the stored text of a JSON value.
     record.kind = found.has("value") ? "json" : "bytes";

@@ -1,9 +1,10 @@
 // One schedule: its times, why it cannot write, and its settings.
 
+import { pageActions } from "./actions.js";
 import { json, request } from "./api.js";
 import { deletionDialog } from "./dialog.js";
 import { single } from "./directory.js";
-import { button, h, notice, tile, toast } from "./dom.js";
+import { button, h, tile, toast } from "./dom.js";
 import { findingsList } from "./findings.js";
 import { amount } from "./format.js";
 import { healthFindings } from "./health.js";
@@ -20,32 +21,13 @@ import { facts } from "./settings.js";
  */
 export function schedule(root, signal, name) {
   const path = `/v1/schedules/${encodeURIComponent(name)}`;
-  const outcome = h("div", { class: "outcome", "aria-live": "polite" });
   const health = findingsList({ quiet: true });
   const [next, last, written, skipped] = ["Next", "Last", "Written", "Skipped"].map((label) => tile(label));
   const settings = h("div", {});
 
-  /** @type {(label: string, icon: string, route: string, done?: string) => HTMLButtonElement} A button whose failure the page shows. */
-  const action = (label, icon, route, done) => {
-    const control = button(label, {
-      icon,
-      async onclick() {
-        control.disabled = true;
-        outcome.replaceChildren();
-        await json("POST", `${path}/${route}`).then(
-          () => done && toast(done),
-          (error) => outcome.replaceChildren(notice("error", error.denied ? "Not allowed" : "The request failed", error.message)));
-        await load();
-        control.disabled = false;
-        // A disabled or hidden button loses the keyboard focus.
-        if (document.activeElement === document.body) [control, pause, resume].find((one) => !one.hidden)?.focus();
-      },
-    });
-    return control;
-  };
-  const pause = action("Pause", "pause", "pause");
-  const resume = action("Resume", "play", "resume");
-  const run = action("Run now", "send", "run", "The record was written.");
+  const post = (/** @type {string} */ route) => json("POST", `${path}/${route}`);
+  const { pause, resume, action, outcome } = pageActions(post, () => load());
+  const run = action("Run now", "send", () => post("run").then(() => toast("The record was written.")));
   const change = button("Change", { icon: "edit" });
   const remove = button("Delete", {
     icon: "trash",

@@ -1,5 +1,6 @@
 // One push subscription: its backlog, recent attempts, dead letters and settings.
 
+import { pageActions } from "./actions.js";
 import { keySearch } from "./by_key.js";
 import { deletionDialog, formDialog } from "./dialog.js";
 import { single } from "./directory.js";
@@ -14,6 +15,7 @@ import { delayedCard, letterChooser } from "./single_messages.js";
 import { attemptsCard, resultOf } from "./subscription_attempts.js";
 import { replayDialog, rotateDialog, settingsDialog, settingsList } from "./subscription_forms.js";
 import { stateOf } from "./subscriptions.js";
+import { waitingKeysCard } from "./waiting_keys.js";
 
 /**
  * @typedef {import("./health.js").Health} Health
@@ -121,7 +123,6 @@ function lettersCard(name, signal, reload) {
 export function subscription(root, signal, name) {
   /** @type {Subscription} */
   let current;
-  const outcome = h("div", { class: "outcome", "aria-live": "polite" });
   const health = findingsList({ quiet: true });
   const [backlog, rate, failed, dead] = ["Backlog", "Records/s", "Failed requests", "Dead-lettered"].map((label) => tile(label));
   const lastError = h("p", {});
@@ -129,6 +130,7 @@ export function subscription(root, signal, name) {
   const lastErrorCard = h("section", { class: "card section last-error" }, lastErrorHeading, lastError);
   const attempts = attemptsCard(name, signal);
   const letters = lettersCard(name, signal, () => load());
+  const keys = waitingKeysCard("subscriptions", name, signal);
   const later = delayedCard("subscriptions", name, signal, () => load());
   const byKey = keySearch("subscriptions", name, signal, () => {
     letters.expire();
@@ -136,24 +138,7 @@ export function subscription(root, signal, name) {
   });
   const settings = h("div", {});
 
-  /** @type {(label: string, icon: string, work: () => Promise<unknown>) => HTMLButtonElement} A button whose failure the page shows. */
-  const action = (label, icon, work) => {
-    const control = button(label, {
-      icon,
-      async onclick() {
-        control.disabled = true;
-        outcome.replaceChildren();
-        await work().catch((error) => outcome.replaceChildren(notice("error", error.denied ? "Not allowed" : "The request failed", error.message)));
-        await load();
-        control.disabled = false;
-        // A disabled or hidden button loses the keyboard focus.
-        if (document.activeElement === document.body) [control, pause, resume].find((one) => !one.hidden)?.focus();
-      },
-    });
-    return control;
-  };
-  const pause = action("Pause", "pause", () => api.pause(name));
-  const resume = action("Resume", "play", () => api.resume(name));
+  const { pause, resume, action, outcome } = pageActions((route) => api[route](name), () => load());
   const retry = action("Retry now", "refresh", () => api.retry(name));
   const replay = button("Replay", { icon: "send", onclick: () => replayDialog(name, load) });
   const test = action("Send test", "send", async () => {
@@ -204,7 +189,7 @@ export function subscription(root, signal, name) {
     body: h("div", {},
       outcome, health.element,
       h("dl", { class: "tiles" }, [backlog, rate, failed, dead].map((one) => one.element)),
-      lastErrorCard, byKey.element, later.element, letters.element, attempts.element,
+      lastErrorCard, keys.element, byKey.element, later.element, letters.element, attempts.element,
       h("section", { class: "card section" },
         h("div", { class: "card-head" }, h("h2", {}, "Settings"), change),
         settings)),
@@ -212,6 +197,7 @@ export function subscription(root, signal, name) {
       current = await api.get(name, signal);
       paint();
       health.update(findingsOf(current, report));
+      keys.update(current, current.state === "paused");
       later.update({ topics: current.topics, delayed: current.counts?.delayed ?? 0, mayAlter: !current.redacted });
       const { topics, counts, redacted } = current;
       byKey.update({ topics, letterTopics: topics, isEmpty: !counts?.delayed && !counts?.dead, mayAlter: !redacted });

@@ -12,7 +12,8 @@ import { decode } from "./record.js";
  *   concurrency: number, rate_limit: number, key_ordered: boolean, timeout_ms: number, max_deliveries: number, backoff_ms: number,
  *   max_backoff_ms: number, header_count: number, batch: number, dead_letter: string, owner?: string, previous_secret_expires_at?: string,
  *   backlog?: number, counts?: { delayed: number, dead: number }, node?: string, delivered: number, failed: number, rate: number,
- *   latest_per_key?: boolean, stable_ids?: boolean, give_up_after_ms?: number, pause_after_ms?: number, warning?: string, last_error?: Attempt, recent_attempts?: Attempt[] }} Subscription
+ *   latest_per_key?: boolean, stable_ids?: boolean, give_up_after_ms?: number, pause_after_ms?: number, warning?: string, last_error?: Attempt, recent_attempts?: Attempt[],
+ *   fair?: boolean, key_concurrency?: number, key_rate?: string }} Subscription
  */
 
 const path = (/** @type {string} */ name) => `/v1/subscriptions/${encodeURIComponent(name)}`;

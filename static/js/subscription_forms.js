@@ -2,6 +2,7 @@
 
 import { FormError, formDialog } from "./dialog.js";
 import { button, copyText, field, h, toast } from "./dom.js";
+import { FAIRNESS_FIELDS, fairnessFacts } from "./fairness.js";
 import { count, exactSpan, parseSpan } from "./format.js";
 import { minute, textInput } from "./security.js";
 import { facts, readCount, settingsForm } from "./settings.js";
@@ -30,6 +31,7 @@ const FIELDS = [
   },
   { name: "concurrency", label: "Concurrency", unset: "16", hint: "Maximum requests in flight.", ...NUMBER },
   { name: "rate_limit", label: "Rate limit", unset: "0", hint: "Requests per second; 0 sets no limit.", ...NUMBER, advanced: true },
+  ...FAIRNESS_FIELDS,
   { name: "batch", label: "Records per request", unset: "1", hint: "With more than 1, every body is a JSON batch.", ...NUMBER, advanced: true },
   { name: "timeout", label: "Timeout", unset: "30 s", hint: "How long the endpoint has to respond.", ...DURATION, advanced: true },
   { name: "max_deliveries", label: "Maximum deliveries", unset: "10", hint: "After this many failed deliveries, a record is dead-lettered.", ...NUMBER, advanced: true },
@@ -71,6 +73,7 @@ export function settingsList(one) {
     ["Ordering", one.key_ordered ? "FIFO per key" : "Unordered", "key_ordered"],
     ["Concurrency", count(one.concurrency), "concurrency"],
     ["Rate limit", one.rate_limit === 0 ? "None" : `${count(one.rate_limit)} requests/s`, "rate_limit"],
+    ...fairnessFacts(one),
     ["Records per request", count(one.batch), "batch"],
     ["Timeout", exactSpan(one.timeout_ms), "timeout"],
     ["Maximum deliveries", count(one.max_deliveries), "max_deliveries"],

@@ -3,6 +3,7 @@
 import { param, setParams } from "./address.js";
 import { request } from "./api.js";
 import { button, denied, failure, field, h, notice, pagedTable, sentence, setText, stateDot } from "./dom.js";
+import { limitLabel } from "./fairness.js";
 import { count, plural, shortTime, time } from "./format.js";
 import { groupId } from "./group_id.js";
 import { elements, members } from "./json.js";
@@ -11,7 +12,7 @@ import { may } from "./session.js";
 
 /**
  * @typedef {{ timestamp: number, attempt: number, duration_ms: number, status?: number, error?: string }} Attempt
- * @typedef {{ kind: string, name: string, state: string, due?: number, deliveries?: number, detail?: string, attempts?: Attempt[] }} Consumer
+ * @typedef {{ kind: string, name: string, state: string, due?: number, deliveries?: number, limit?: string, detail?: string, attempts?: Attempt[] }} Consumer
  * @typedef {{ partition: number, before?: number }} Unsearched
  * @typedef {{ since?: number, attempts_since?: number, unsearched: Unsearched[] }} Search
  */
@@ -37,8 +38,8 @@ const KINDS = { group: "Consumer group", queue: "Queue", subscription: "Subscrip
 const CONTINUATIONS = 5;
 
 /** @param {Consumer} consumer */
-function stateOf({ state }) {
-  const [text, colour] = STATES[state] ?? STATES.unknown;
+function stateOf({ state, limit }) {
+  const [text, colour] = limit === undefined ? STATES[state] ?? STATES.unknown : [`Held back: ${limitLabel(limit).toLowerCase()}`, "degraded"];
   const dot = stateDot(() => ({ state: colour, text }));
   dot.set(null);
   return dot.element;

@@ -6,6 +6,7 @@ mod autoscaler;
 pub mod cluster;
 mod compaction;
 mod data;
+mod fairness;
 mod groups;
 mod kafka;
 mod lists;

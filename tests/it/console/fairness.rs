@@ -1,0 +1,41 @@
+//! An operator limits the keys of a queue and pauses it, in Chromium.
+
+use serde_json::json;
+
+use crate::console::autoscaler::fill;
+use crate::console::cluster::{says, shows};
+use crate::console::{PAYLOADS, produce, put};
+use crate::support::Node;
+use crate::support::caller::Caller;
+use crate::support::webdriver::Browser;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queue_is_limited_and_paused_and_shows_why_a_key_waits() {
+    let (node, key) = (Node::start().await, PAYLOADS[1]);
+    let api = Caller::anonymous(&node);
+    put(&node, "jobs", json!({"partitions": 1})).await;
+    api.put("/v1/queues/jobs", json!({})).await.success();
+    let browser = Browser::start().await;
+    browser.open(&format!("{}/#/queues/jobs", node.url())).await;
+
+    browser.click("main button", Some("Change")).await;
+    browser.click("dialog summary", None).await;
+    fill(&browser, "key_concurrency", "1").await;
+    browser.click("dialog button", Some("Save")).await;
+    says(&browser, ".settings dd", "Yes, because of a limit").await;
+    let record = json!({"key": key, "value": 1});
+    produce(&node, "jobs", json!([record, record, record])).await;
+    let acquire = json!({"max": 3, "wait": "30s", "lock": "10m"});
+    api.post("/v1/queues/jobs/acquire", acquire).await.success();
+
+    for (button, reason) in [("Pause", "The pause"), ("Resume", "Concurrency per key")] {
+        browser.click("main button", Some(button)).await;
+        shows(&browser, ".waiting-keys td", &[key, "2", "1", reason]).await;
+    }
+
+    let trace = format!("{}/#/topics/jobs/trace?position=0:1", node.url());
+    browser.open(&trace).await;
+    let state = "Held back: concurrency per key";
+    shows(&browser, ".timeline td[data-label=State]", &[state]).await;
+    assert_eq!(browser.troubles().await, [""; 0]);
+}
