@@ -7,8 +7,9 @@ import ast
 from random import Random
 from typing import Any, NamedTuple
 
+from model.queue import NOT_FAIR
 from operations.registry import OPERATIONS
-from world import SUBSCRIPTIONS
+from world import QUEUES, SUBSCRIPTIONS
 
 # Of the nodes' background work. The seed also shrinks their thresholds.
 INTERVAL_MS = 250
@@ -45,6 +46,20 @@ SENDING_AGAIN = [
     ("replay", {}),
     ("redrive", {}),
 ]
+# In the same way, one queue and one subscription are fair for a while.
+LIMITING_QUEUE = [
+    ("set_fairness", {}),
+    ("set_fairness", {"changes": {"key_concurrency": 2}}),
+    ("crowd_key", {}),
+    ("pause_queue", {}),
+    ("set_fairness", {}),
+    ("resume_queue", {}),
+    ("crowd_key", {}),
+    ("set_fairness", {"changes": NOT_FAIR}),
+]
+LIMITING_SUBSCRIPTION = [("set_fairness", {}), ("set_fairness", {}), ("set_fairness", {"changes": NOT_FAIR})]
+# Limits and pauses slow the other steps down or leave them without messages, so they last for only a part of a sequence.
+LIMITED_GAPS = 40
 
 
 class Step(NamedTuple):
@@ -84,15 +99,21 @@ def generate(seed: int) -> list[Step]:
             steps.append(step(name, same))
         else:
             steps.append(step(draw(weighted), {}))
-    insert_sending_again(steps, Random(f"sending again {seed}"))
+    # These have a stream of their own, so that one more at the end changes no other step of a seed.
+    random = Random(f"sending again {seed}")
+    insert(steps, SENDING_AGAIN, random.choice(SUBSCRIPTIONS), random)
+    insert(steps, LIMITING_QUEUE, random.choice(QUEUES), random, LIMITED_GAPS)
+    insert(steps, LIMITING_SUBSCRIPTION, random.choice(SUBSCRIPTIONS), random, LIMITED_GAPS)
     return steps
 
 
-def insert_sending_again(steps: list[Step], random: Random) -> None:
-    """It separates no step from one that interferes with it."""
-    queue = random.choice(SUBSCRIPTIONS)
+def insert(steps: list[Step], script: list[tuple[str, dict[str, Any]]], queue: str, random: Random, within: int | None = None) -> None:
+    """Spreads `script` over all gaps between steps, or over `within` consecutive ones. It separates no step from one that interferes with it."""
     gaps = [it for it in range(len(OPENING) + 1, len(steps)) if steps[it - 1].name not in INTERFERENCE]
-    places = sorted(random.choices(gaps, k=len(SENDING_AGAIN)))
-    for place, (name, fixed) in reversed(list(zip(places, SENDING_AGAIN, strict=True))):
+    if within:
+        first = random.randint(0, max(len(gaps) - within, 0))
+        gaps = gaps[first : first + within]
+    places = sorted(random.choices(gaps, k=len(script)))
+    for place, (name, fixed) in reversed(list(zip(places, script, strict=True))):
         drawn = {argument: random.choice(values) for argument, values in OPERATIONS[name].choices.items()}
         steps.insert(place, Step(name, drawn | fixed | {"queue": queue}))

@@ -1,4 +1,4 @@
-"""What queues and subscriptions add to a consumer: locks, delays, replacement by key and deaths."""
+"""What queues and subscriptions add to a consumer: locks, limits, delays, replacement by key and deaths."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -12,6 +12,7 @@ from model.rules import Rule, require
 CLOCK_TOLERANCE = 5
 # The same for a due time. All nodes read the machine's clock, and the shortest delay is a second.
 DELAY_TOLERANCE = 0.25
+NOT_FAIR = {"fair": False, "key_concurrency": 0, "key_rate": "none"}
 
 
 @dataclass
@@ -42,6 +43,14 @@ class Queue(Consumer):
         self.may_be_dead: set[Record] = set()
         # Until when each message that was released with a delay waits, and how many deliveries it has had.
         self.paused: dict[tuple[Record, Position | None], tuple[float, int]] = {}
+        # Whether the whole queue is paused. A subscription's pause is not modelled.
+        self.is_paused = False
+        # The records that it may have tracked without their keys before it became fair. No limit applies to them.
+        self.unlimited: set[Record] = set()
+
+    @property
+    def fairness(self) -> dict[str, Any]:
+        return {name: self.settings.get(name, default) for name, default in NOT_FAIR.items()}
 
     @property
     def keeps_unfinished(self) -> bool:
@@ -92,6 +101,7 @@ class Queue(Consumer):
 
     def lease(self, seen: Seen, attempt: int, token: str, protocol: str, lock: float, asked_at: float, now: float) -> Lease:
         record = self.receive(seen, asked_at, now)
+        require(not self.is_paused, "a paused queue delivered a message", self.name, record)
         position = seen.position or (None if record.redriven else record.position)
         self.check_delivery(record, position, asked_at)
         self.check_due(record, asked_at, now)
@@ -104,9 +114,27 @@ class Queue(Consumer):
         for earlier in [it for it in self.leases if it.record is record and (not record.redriven or (position and it.position == position))]:
             require(earlier.until - CLOCK_TOLERANCE < now, "a locked message was delivered again", self.name, record)
             self.leases.remove(earlier)
+        self.check_key_concurrency(record, now)
         self.attempts[record] = max(attempt, self.attempts.get(record, 0))
         self.leases.append(Lease(record, position, attempt, asked_at + lock, token, protocol))
         return self.leases[-1]
+
+    def note_unknown_keys(self) -> None:
+        """Runs before its fairness changes."""
+        if self.fairness == NOT_FAIR and not self.settings.get("key_ordered") and not self.settings.get("latest_per_key"):
+            self.unlimited.update(self.records())
+
+    def check_key_concurrency(self, record: Record, now: float) -> None:
+        """A lower limit takes no message back, so only a new delivery can exceed it."""
+        if (most := self.fairness["key_concurrency"]) and record.key and record not in self.unlimited:
+            held = [it.record for it in self.leases if it.record.key == record.key and self.counts_for_key(it, now)]
+            require(len(held) < most, "a key exceeded its concurrency", self.name, most, record, held)
+
+    def counts_for_key(self, lease: Lease, now: float) -> bool:
+        """A lock can end early if its record is removed, or if its topic leaves the queue."""
+        record = lease.record
+        may_be_gone = record.removable or record in self.excused or record.topic not in self.topics
+        return now < lease.until - CLOCK_TOLERANCE and not may_be_gone and record not in self.unlimited
 
     def check_due(self, record: Record, asked_at: float, now: float) -> None:
         require(record.sent_at + record.delay - DELAY_TOLERANCE < now, "a delayed message came early", self.name, record)

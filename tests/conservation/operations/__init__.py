@@ -2,6 +2,7 @@
 
 from operations import (  # noqa: F401
     draining,
+    fairness,
     groups,
     letters,
     members,

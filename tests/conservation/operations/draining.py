@@ -6,6 +6,7 @@ from drivers.waiting import eventually, expect
 from model.queue import Queue
 from world import LONG_DELAY, SUBSCRIPTIONS, Skip, World
 
+from operations.fairness import resume_queue
 from operations.letters import OWNERS, read_letters
 from operations.registry import operation
 from operations.subscriptions import control_subscription
@@ -37,6 +38,8 @@ def drain_queue(world: World, queue: Queue) -> None:
         if world.http.get(path)["state"] == "paused":
             control_subscription(world, queue.name, "resume")
     else:
+        if queue.is_paused:
+            resume_queue(world, queue.name)
         finish_held(world, queue.name, "accept")
         while work(world, queue.name, 1000, "accept"):
             pass

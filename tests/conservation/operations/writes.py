@@ -22,8 +22,10 @@ SHAPE = {"topic": TOPICS, "count": [1, 2, 5, 12, 30], "keys": [0, 1, 3, 3, 30, 1
 HEADERS = [None] * 6 + ["dead-letter-queue", "dead-letter-queue", "dead-letter-topic"]
 
 
-def new_records(world: World, topic: str, count: int = 1, keys: int = 3, size: int | None = 10, delay: int = 0, header: str | None = None) -> list[Record]:
-    """Adds records with an unknown outcome to the model. They are valid for the topic's settings."""
+def new_records(
+    world: World, topic: str, count: int = 1, keys: int = 3, size: int | None = 10, delay: int = 0, header: str | None = None, key: str | None = None
+) -> list[Record]:
+    """Adds records with an unknown outcome to the model. They are valid for the topic's settings. A `key` is used instead of `keys`."""
     world.join_writer()
     log = world.log(topic)
     if not keys and (log.compacts or size is None or topic.endswith(".fifo")):
@@ -31,7 +33,7 @@ def new_records(world: World, topic: str, count: int = 1, keys: int = 3, size: i
     if log.settings.get("retention_ms"):
         delay = 0
     ids = [next(world.ids) for _ in range(count)]
-    records = [Record(it, topic, f"k{it % keys}" if keys else None, size, delay, time.time(), header) for it in ids]
+    records = [Record(it, topic, key or (f"k{it % keys}" if keys else None), size, delay, time.time(), header) for it in ids]
     for record in records:
         log.add(record)
     return records
