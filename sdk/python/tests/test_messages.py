@@ -7,7 +7,7 @@ import threading
 import pytest
 from opentelemetry import trace
 from opentelemetry.sdk.trace import TracerProvider
-from pilgrimage import TOMBSTONE, NotFoundError, Reject, Retry
+from pilgrimage import TOMBSTONE, NotFoundError, Reject, Retry, WaitingKey, WaitingKeys
 from support import TIMEOUT, fill, running, wait_until
 
 tracer = TracerProvider().get_tracer(__name__)
@@ -54,6 +54,27 @@ def test_a_key_is_replaced_and_cancelled(client, http, name):
     for messages in (queue, hook):
         assert messages.describe()["latest_per_key"]
         assert [message.value for message in messages.delayed()] == ["new"]
+
+
+def test_keys_are_limited_and_listed_and_deliveries_are_paused(client, http, name):
+    queue, hook = client.queue(name), client.subscription(name)
+    limits = {"fair": True, "key_concurrency": 2, "key_rate": "1/1h"}
+    queue.configure(**limits)
+    # The node refuses a POST to this route, so the first message waits for its retry.
+    hook.configure(topics=[name], url=f"{http.base_url}/healthz", backoff="1h", max_backoff="1h", **limits)
+    for value in range(3):
+        client.publish(name, value, key=b"\xff")
+    http.post(f"/v1/queues/{name}/acquire", json={"wait": "30s", "lock": "10m"}).raise_for_status()
+    wait_until(lambda: queue.keys() == WaitingKeys([WaitingKey(b"\xff", waiting=2, in_flight=1, limit="key_rate")], []))
+    wait_until(lambda: [(it.key, it.limit) for it in hook.keys().keys] == [(b"\xff", "key_rate")])
+
+    for messages in (queue, hook):
+        assert limits.items() <= messages.describe().items()
+        messages.pause()
+    assert queue.describe()["paused"] and hook.describe()["state"] == "paused"
+    for messages in (queue, hook):
+        messages.resume()
+    assert not queue.describe().get("paused") and hook.describe()["state"] != "paused"
 
 
 def test_messages_are_found_by_key_and_a_redrive_warns_of_the_rest(client, name, caplog):

@@ -6,7 +6,7 @@ export type { ConsumeOptions, Group, ProcessOptions, Transaction } from "./group
 export { LiveStream } from "./live.js";
 export type { LiveStreamOptions } from "./live.js";
 export type { ConsumerTrace, Trace, TracedRecord, TraceOptions } from "./message_traces.js";
-export type { DeadLetterOptions, DelayedMessage, Messages } from "./messages.js";
+export type { DeadLetterOptions, DelayedMessage, Messages, WaitingKey, WaitingKeys } from "./messages.js";
 export type { Delivery, Producer, ProducerOptions } from "./producer.js";
 export { verifyPush } from "./push.js";
 export type { Queue, QueueInfo, QueueSettings } from "./queue.js";

@@ -1,5 +1,5 @@
 import { integer, onlyOptions } from "./options.js";
-import { deserialise, EXACT_VALUES, type StoredRecord } from "./records.js";
+import { deserialise, EXACT_VALUES, keyOf, type StoredRecord } from "./records.js";
 import type { Transport } from "./transport.js";
 import type * as wire from "./wire.js";
 
@@ -18,12 +18,28 @@ export interface DelayedMessage<T = unknown> extends StoredRecord<T> {
   attempts: number;
 }
 
+/** The unfinished messages of one key, without the delayed ones. */
+export interface WaitingKey {
+  /** Bytes if it is not UTF-8, and `undefined` for the messages without a known key. */
+  key: string | Uint8Array | undefined;
+  waiting: number;
+  inFlight: number;
+  /** `"key_concurrency"` or `"key_rate"`, if that setting holds the waiting messages back. */
+  limit: string | undefined;
+}
+
+/** The keys with the most waiting messages, longest first. `warnings` say what may be missing. */
+export interface WaitingKeys {
+  keys: WaitingKey[];
+  warnings: string[];
+}
+
 type Letters = ReadonlyArray<wire.DeadLetterId>;
 
 /** @internal */
 export const PAGE_MAX = 1000;
 
-/** The single messages and dead letters of a queue or a push subscription. */
+/** The pause, keys, single messages and dead letters of a queue or a push subscription. */
 export class Messages {
   readonly #transport: Transport;
   readonly #path: string;
@@ -32,6 +48,23 @@ export class Messages {
   constructor(transport: Transport, path: string) {
     this.#transport = transport;
     this.#path = path;
+  }
+
+  /** Stops deliveries until `resume`. Writes and acknowledgements continue, and a queue looks empty to its workers. */
+  async pause(): Promise<void> {
+    await this.#transport.send("POST", `${this.#path}/pause`);
+  }
+
+  /** Ends a pause. */
+  async resume(): Promise<void> {
+    await this.#transport.send("POST", `${this.#path}/resume`);
+  }
+
+  /** The 100 keys with the most waiting messages in a fair queue or subscription, and the limits that hold them back. */
+  async keys(): Promise<WaitingKeys> {
+    const found = await this.#transport.json<wire.KeyBacklogs>("GET", `${this.#path}/keys`);
+    const keys = found.keys.map((it) => ({ key: keyOf(it), waiting: it.waiting, inFlight: it.in_flight, limit: it.limit ?? undefined }));
+    return { keys, warnings: found.warnings ?? [] };
   }
 
   /** Cancels a waiting or delayed message. Rejects with `ConflictError` if it is in flight, and `NotFoundError` if it is finished. */

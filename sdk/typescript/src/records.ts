@@ -76,15 +76,19 @@ export function serialise(value: unknown, options: RecordOptions, encode: boolea
   return stringify(record);
 }
 
+/** A key of a response, which is bytes only if it is not UTF-8. */
+export function keyOf({ key, key_base64 }: Pick<wire.Record, "key" | "key_base64">): string | Uint8Array | undefined {
+  return key_base64 == null ? (key ?? undefined) : fromBase64(key_base64);
+}
+
 /** Converts a record of a response that was requested with `EXACT_VALUES`. */
 export function deserialise<T>(topic: string, record: wire.Record): StoredRecord<T> {
-  const { partition, offset, timestamp, key_base64, value_base64 } = record;
+  const { partition, offset, timestamp, value_base64 } = record;
   let value = record.value;
   if (value === undefined) value = fromBase64(value_base64 ?? "");
   else if (value === null && value_base64 == null) value = TOMBSTONE;
   const rawHeaders = (record.headers ?? []).map(([name, text]): [string, HeaderValue] =>
     name.endsWith(";base64") && text.startsWith("base64:") ? [name.slice(0, -7), fromBase64(text.slice(7))] : [name, text],
   );
-  const key = key_base64 == null ? (record.key ?? undefined) : fromBase64(key_base64);
-  return { topic, partition, offset, timestamp, key, value: value as T, headers: Object.fromEntries(rawHeaders), rawHeaders };
+  return { topic, partition, offset, timestamp, key: keyOf(record), value: value as T, headers: Object.fromEntries(rawHeaders), rawHeaders };
 }

@@ -46,6 +46,29 @@ describe("single messages and trace context", () => {
     }
   });
 
+  test("keys are limited and listed, and deliveries are paused", async () => {
+    const [queue, hook, key] = [client.queue("fair"), client.subscription("fair"), Uint8Array.of(255)];
+    const limits = { fair: true, keyConcurrency: 2, keyRate: "1/1h" };
+    await queue.configure(limits);
+    // The node refuses a POST to this route, so the first message waits for its retry.
+    await hook.configure({ topics: ["fair"], url: `${node.url}/healthz`, backoff: "1h", maxBackoff: "1h", ...limits });
+    for (const value of [1, 2, 3]) await client.publish("fair", value, { key });
+    await http(node, "POST", "/v1/queues/fair/acquire", { wait: "30s", lock: "10m" });
+    await until("the queue's backlog", async () => (await queue.keys()).keys[0]?.waiting === 2);
+    assert.deepEqual(await queue.keys(), { keys: [{ key, waiting: 2, inFlight: 1, limit: "key_rate" }], warnings: [] });
+    await until("the subscription's limit", async () => (await hook.keys()).keys[0]?.limit === "key_rate");
+
+    for (const messages of [queue, hook]) {
+      const { fair, keyConcurrency, keyRate } = await messages.describe();
+      assert.deepEqual({ fair, keyConcurrency, keyRate }, limits);
+      await messages.pause();
+    }
+    const paused = async () => [(await queue.describe()).paused ?? false, (await hook.describe()).state === "paused"];
+    assert.deepEqual(await paused(), [true, true]);
+    for (const messages of [queue, hook]) await messages.resume();
+    assert.deepEqual(await paused(), [false, false]);
+  });
+
   test("messages are found by key, and a redrive warns of the rest", async (context) => {
     const [queue, stop] = [client.queue("found"), new AbortController()];
     await queue.configure({});

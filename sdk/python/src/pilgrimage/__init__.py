@@ -11,6 +11,7 @@ from ._errors import (
     UnavailableError,
 )
 from ._group import AsyncGroup, Transaction
+from ._keys import WaitingKey, WaitingKeys
 from ._locks import Reject, Retry
 from ._message_traces import Trace, TracedRecord
 from ._messages import AsyncMessages
@@ -85,5 +86,7 @@ __all__ = [
     "TracedRecord",
     "Transaction",
     "UnavailableError",
+    "WaitingKey",
+    "WaitingKeys",
     "verify_push",
 ]

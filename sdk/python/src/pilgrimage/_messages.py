@@ -1,9 +1,10 @@
-"""Single messages and dead letters of a queue or a push subscription."""
+"""What queues and push subscriptions have in common."""
 
 from collections.abc import Iterable
 from urllib.parse import quote
 
 from . import _wire
+from ._keys import WaitingKeys, decode_keys
 from ._records import Delayed, Record, decode_delayed, decode_record
 from ._transport import Transport
 
@@ -11,10 +12,22 @@ _PAGE_MAX = 1000
 
 
 class AsyncMessages:
-    """The single messages and dead letters of a queue or a push subscription."""
+    """The pause, keys, single messages and dead letters of a queue or a push subscription."""
 
     def __init__(self, transport: Transport, route: str) -> None:
         self._transport, self._route = transport, route
+
+    async def pause(self) -> None:
+        """Stops deliveries until `resume`. Writes and acknowledgements continue, and a queue looks empty to its workers."""
+        await self._transport.json("POST", f"{self._route}/pause")
+
+    async def resume(self) -> None:
+        """Ends a pause."""
+        await self._transport.json("POST", f"{self._route}/resume")
+
+    async def keys(self) -> WaitingKeys:
+        """The 100 keys with the most waiting messages in a fair queue or subscription, and the limits that hold them back."""
+        return decode_keys(await self._transport.json("GET", f"{self._route}/keys"))
 
     async def cancel(self, topic: str, partition: int, offset: int) -> None:
         """Cancels a waiting or delayed message. Raises `ConflictError` if it is in flight, and `NotFoundError` if it is finished."""

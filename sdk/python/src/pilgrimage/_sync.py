@@ -9,6 +9,7 @@ from ._client import AsyncTopics
 from ._group import AsyncGroup, Member, Transaction
 from ._handlers import Stop, ThreadRunner
 from ._http import BlockingHttp, client_options
+from ._keys import WaitingKeys
 from ._message_traces import Trace, trace
 from ._messages import AsyncMessages
 from ._producer import Producer, Producers, publish
@@ -99,10 +100,22 @@ class Schedules:
 
 
 class Messages:
-    """The single messages and dead letters of a queue or a push subscription."""
+    """The pause, keys, single messages and dead letters of a queue or a push subscription."""
 
     def __init__(self, messages: AsyncMessages) -> None:
         self._messages = messages
+
+    def pause(self) -> None:
+        """Stops deliveries until `resume`. Writes and acknowledgements continue, and a queue looks empty to its workers."""
+        finish(self._messages.pause())
+
+    def resume(self) -> None:
+        """Ends a pause."""
+        finish(self._messages.resume())
+
+    def keys(self) -> WaitingKeys:
+        """The 100 keys with the most waiting messages in a fair queue or subscription, and the limits that hold them back."""
+        return finish(self._messages.keys())
 
     def cancel(self, topic: str, partition: int, offset: int) -> None:
         """Cancels a waiting or delayed message. Raises `ConflictError` if it is in flight, and `NotFoundError` if it is finished."""

@@ -170,6 +170,9 @@ class QueuePatch(TypedDict, total=False):
     max_in_flight: int
     keep_unfinished: bool
     latest_per_key: bool
+    fair: bool
+    key_concurrency: int
+    key_rate: str
 
 
 class QueueSettings(TypedDict):
@@ -222,11 +225,28 @@ class Queue(QueueSettings):
     counts: QueueCounts
     partitions: list[QueuePartition]
     latest_per_key: NotRequired[bool]
+    fair: NotRequired[bool]
+    key_concurrency: NotRequired[int]
+    key_rate: NotRequired[str]
     warning: NotRequired[str | None]
+    paused: NotRequired[bool]
     dying: NotRequired[int]
     dead_letter_error: NotRequired[str | None]
     exits: NotRequired[QueueExits]
     oldest_lock_ms: NotRequired[int | None]
+
+
+class KeyBacklog(TypedDict):
+    key: NotRequired[str | None]
+    key_base64: NotRequired[str | None]
+    waiting: int
+    in_flight: int
+    limit: NotRequired[str | None]
+
+
+class KeyBacklogs(TypedDict):
+    keys: list[KeyBacklog]
+    warnings: NotRequired[list[str]]
 
 
 class SubscriptionFilter(TypedDict, total=False):
@@ -251,6 +271,9 @@ class SubscriptionPatch(TypedDict, total=False):
     batch: int
     key_ordered: bool
     latest_per_key: bool
+    fair: bool
+    key_concurrency: int
+    key_rate: str
     timeout: Duration
     max_deliveries: int
     backoff: Duration
@@ -276,6 +299,9 @@ class Subscription(TypedDict):
     batch: int
     key_ordered: bool
     latest_per_key: NotRequired[bool]
+    fair: NotRequired[bool]
+    key_concurrency: NotRequired[int]
+    key_rate: NotRequired[str]
     timeout_ms: int
     max_deliveries: int
     backoff_ms: int
@@ -425,6 +451,7 @@ class ConsumerTrace(TypedDict):
     due: NotRequired[int | None]
     deliveries: NotRequired[int | None]
     detail: NotRequired[str | None]
+    limit: NotRequired[str | None]
     letter: NotRequired[DeadLetterId | None]
     attempts: NotRequired[list[DeliveryAttempt]]
 
