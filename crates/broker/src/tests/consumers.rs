@@ -2,8 +2,8 @@
 
 mod classic;
 mod consumer;
-mod fairness;
 mod exchanges;
+mod fairness;
 mod harm;
 mod letters;
 mod operators;

@@ -2,8 +2,8 @@
 
 mod actions;
 mod event_id;
-pub(super) mod fairness;
 mod exchange;
+pub(super) mod fairness;
 pub(super) mod group_sse;
 pub(super) mod groups;
 pub(super) mod messages;

@@ -34,8 +34,8 @@ mod unreadable_delays;
 mod waiters;
 
 pub use acquire::{Acquire, Deliveries, Message, Receiver};
-pub use fair::{FairnessPatch, QueueControls};
 pub use exchange::Exchanged;
+pub use fair::{FairnessPatch, QueueControls};
 pub use full::FullQueues;
 pub use message_reader::MessageReader;
 pub(crate) use message_reader::TAKE_BYTES;

@@ -42,7 +42,8 @@ impl MessageReader {
             let reserving = reserving.await?;
             match reserving.response {
                 Ok(reservation) => {
-                    self.take(Take::new(queue, reservation), false, None).await?;
+                    self.take(Take::new(queue, reservation), false, None)
+                        .await?;
                     reserving.give_back.dismiss();
                 }
                 Err(nothing) if !has_ends => {
