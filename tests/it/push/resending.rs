@@ -133,6 +133,17 @@ async fn an_event_keeps_its_id_and_is_replayed_once_and_its_delivery_settles_its
     is_fixed.store(true, Ordering::SeqCst);
     caller.act_on("t", "messages/t/0/0/resend").await.success();
     assert_eq!(pending().await, 1);
+    let traced = async |offset: usize| {
+        let trace = caller.get("/v1/topics/t/trace?key=k").await.json();
+        trace["records"][offset]["consumers"][0].clone()
+    };
+    wait_until("the resend in the trace", || async {
+        traced(0).await["state"] == "done"
+    })
+    .await;
+    assert_eq!(traced(1).await["state"], "dead");
+    let copy = traced(2).await;
+    assert!(copy["detail"].as_str().unwrap().contains("a replay sends"));
     replay(&caller, "t", "earliest").await.success();
     assert_eq!(caller.act_on("t", "redrive").await.json()["redriven"], 0);
     caller.drained("t").await;

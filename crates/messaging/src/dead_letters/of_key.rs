@@ -32,7 +32,7 @@ pub(crate) struct FoundLetter {
     pub(crate) at: (Partition, Offset),
     pub(crate) deliveries: Option<u32>,
     pub(crate) reason: String,
-    /// Whether it was redriven or discarded.
+    /// Whether it was redriven, discarded or settled.
     pub(crate) is_handled: bool,
 }
 

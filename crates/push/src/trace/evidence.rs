@@ -1,6 +1,6 @@
 //! Corrects the state that a subscription's queue has reported, so that it claims no request without evidence.
 
-use pilgrimage_api::v1::{ConsumerTrace, MessageState as State};
+use pilgrimage_api::v1::{ConsumerTrace, DeliveryAttempt, MessageState as State};
 use pilgrimage_core::types::Timestamp;
 use pilgrimage_engine::queue::{Outcome, Status};
 
@@ -19,6 +19,7 @@ pub(super) struct Evidence {
     pub(super) status: Status,
     pub(super) asked_at: Timestamp,
     pub(super) appended: Timestamp,
+    pub(super) replayed_at: Option<Timestamp>,
     /// None if the filter could not be applied.
     pub(super) is_admitted: Option<bool>,
     pub(super) filter_changed_at: Option<Timestamp>,
@@ -28,14 +29,24 @@ pub(super) struct Evidence {
 }
 
 impl Evidence {
+    /// An attempt from before a replay says nothing about that replay.
+    fn is_current(&self, attempt: &DeliveryAttempt) -> bool {
+        self.replayed_at.is_none_or(|at| at.0 <= attempt.timestamp)
+    }
+
     pub(super) fn refine(&self, trace: &mut ConsumerTrace) {
         // The queue also counts the leases that sent nothing.
         trace.deliveries = None;
-        let has_succeeded = trace.attempts.iter().any(|it| it.error.is_none());
+        let has_succeeded = trace
+            .attempts
+            .iter()
+            .any(|it| it.error.is_none() && self.is_current(it));
         let may_be_filtered = self.is_admitted == Some(false) || self.filter_changed_at.is_some();
         match (self.status, trace.state) {
-            // It may also have been resent, or sent before a replay excluded it.
-            (Status::AcceptedOrExcluded | Status::Ended(Outcome::Excluded), _) if has_succeeded => {
+            // The queue does not learn of a resend.
+            (Status::AcceptedOrExcluded | Status::Ended(_) | Status::Forgotten, state)
+                if has_succeeded && state != State::Cancelled && trace.letter.is_none() =>
+            {
                 trace.set(State::Done, None);
             }
             (Status::Ended(Outcome::Excluded), _) if trace.detail.is_none() && may_be_filtered => {
@@ -82,7 +93,7 @@ impl Evidence {
 
     /// A runner acquires records before it can send them, and gives them back when it stops.
     fn refine_acquired(&self, trace: &mut ConsumerTrace) {
-        let last = trace.attempts.last();
+        let last = trace.attempts.last().filter(|it| self.is_current(it));
         let has_failed = last.is_some_and(|it| it.error.is_some());
         let ended = last.map(|it| it.timestamp.saturating_add_unsigned(it.duration_ms));
         if has_failed {
@@ -101,13 +112,14 @@ impl Evidence {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pilgrimage_api::v1::{ConsumerKind, DeliveryAttempt, DeliveryAttemptFields};
+    use pilgrimage_api::v1::{ConsumerKind, DeliveryAttemptFields};
 
     const NOW: Timestamp = Timestamp(1_000_000);
     const PLAIN: Evidence = Evidence {
         status: Status::AcceptedOrExcluded,
         asked_at: NOW,
         appended: Timestamp(100_000),
+        replayed_at: None,
         is_admitted: Some(true),
         filter_changed_at: None,
         is_open: Some(false),
@@ -153,6 +165,34 @@ mod tests {
             it.status = Status::Ended(Outcome::Accepted);
             assert_eq!(refined(it, State::Done, &[]), State::Done);
         }
+    }
+
+    #[test]
+    fn a_successful_resend_makes_a_finished_record_done() {
+        for (outcome, reported) in [
+            (Outcome::Dead, State::Dead),
+            (Outcome::Skipped, State::Skipped),
+            (Outcome::Replaced, State::Replaced),
+        ] {
+            let status = Status::Ended(outcome);
+            let it = Evidence { status, ..PLAIN };
+            assert_eq!(refined(it, reported, &[500]), reported);
+            assert_eq!(refined(it, reported, &[500, 204]), State::Done);
+        }
+    }
+
+    #[test]
+    fn attempts_from_before_a_replay_are_no_evidence() {
+        let mut it = PLAIN;
+        it.replayed_at = Some(NOW);
+        it.status = Status::Ended(Outcome::Excluded);
+        assert_eq!(refined(it, State::Excluded, &[204]), State::Excluded);
+        it.status = Status::Ended(Outcome::Dead);
+        assert_eq!(refined(it, State::Dead, &[204]), State::Dead);
+        it.status = Status::InFlight(1);
+        assert_eq!(refined(it, State::InFlight, &[500]), State::NotReached);
+        it.replayed_at = Some(it.appended);
+        assert_eq!(refined(it, State::InFlight, &[500]), State::Retrying);
     }
 
     #[test]

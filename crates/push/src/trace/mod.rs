@@ -183,20 +183,22 @@ impl Subscriptions {
             let (filter, open) = (self.filter_of(of).ok(), requests.open.get(&of.queue));
             let traces = traced.consumers.get_mut(&of.queue).into_iter().flatten();
             let statuses = traced.statuses.get(&of.queue).into_iter().flatten();
+            let mut replays = traced.replayed_at.get(&of.queue).into_iter().flatten();
             for ((trace, status), record) in traces.zip(statuses).zip(&traced.records) {
+                let replayed_at = replays.next().copied().flatten();
+                let pending_from = replayed_at.unwrap_or(record.appended).max(of.created_at);
                 let filter = filter.as_ref().filter(|_| Instant::now() < deadline);
                 let place = (topic, record.partition, record.stored.offset);
                 let evidence = Evidence {
                     status: *status,
                     asked_at: requests.asked_at,
                     appended: record.appended,
+                    replayed_at,
                     is_admitted: filter
                         .map(|it| it.admits(topic, record.partition, &record.stored)),
                     filter_changed_at: of.filter_changed_at,
                     is_open: open.map(|it| it.contains(&place)),
-                    has_all_attempts: requests
-                        .kept_from
-                        .is_some_and(|from| from <= record.appended.max(of.created_at)),
+                    has_all_attempts: requests.kept_from.is_some_and(|from| from <= pending_from),
                 };
                 evidence.refine(trace);
                 if trace.state.is_unfinished() {

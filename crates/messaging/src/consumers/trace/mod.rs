@@ -24,7 +24,7 @@ use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicId, TopicName};
 use pilgrimage_engine::group::{Group, REDRIVE, is_kafka_group};
-use pilgrimage_engine::queue::{Outcome, Status};
+use pilgrimage_engine::queue::{Outcome, Position, Queue, Status};
 use pilgrimage_node::coordinator::Held;
 
 /// How long the dead letters of all consumers are searched.
@@ -80,6 +80,8 @@ pub struct Traced {
     pub consumers: BTreeMap<GroupName, Vec<ConsumerTrace>>,
     /// For each queue, the statuses from which those states follow.
     pub statuses: BTreeMap<GroupName, Vec<Status>>,
+    /// For each queue, when each record was last replayed. The list is empty if there was no replay.
+    pub replayed_at: BTreeMap<GroupName, Vec<Option<Timestamp>>>,
     /// The queues that have limits for each key.
     limited: Vec<GroupName>,
     /// How far back the search went.
@@ -104,6 +106,7 @@ question!(
         let queues = desk.queues().filter_map(|(name, queue)| {
             let progress = QueueProgress {
                 statuses: queue.statuses(asked.0, &asked.1, desk.now, desk.wall)?,
+                replayed_at: asked.replayed_at(queue),
                 key_ordered: queue.settings().key_ordered,
                 latest_per_key: queue.is_latest_per_key(),
                 dead_letter: queue.settings().dead_letter.clone(),
@@ -118,6 +121,19 @@ question!(
 );
 
 impl FindProgress {
+    fn replayed_at(&self, queue: &Queue) -> Vec<Option<Timestamp>> {
+        if queue.replay_bytes() == 0 {
+            return Vec::new();
+        }
+        let positions = Vec::from_iter(self.1.iter().map(|&(partition, offset)| Position {
+            topic: self.0,
+            partition,
+            offset,
+        }));
+        let replays = queue.replay_report(&positions).messages.into_iter();
+        replays.map(|last| last.map(|it| it.at)).collect()
+    }
+
     fn of_group(&self, name: &GroupName, group: &Group) -> Option<Progress> {
         let described = group.describe();
         let (members, offsets) = (&described.members, described.offsets.get(&self.0));
@@ -184,6 +200,7 @@ impl Consumers {
             records,
             consumers,
             statuses: BTreeMap::new(),
+            replayed_at: BTreeMap::new(),
             limited: Vec::new(),
             search: searches.summary(),
             warnings,
@@ -195,6 +212,8 @@ impl Consumers {
             };
             let statuses = &queue.statuses[surplus..];
             traced.statuses.insert(name.clone(), statuses.to_vec());
+            let times = queue.replayed_at.iter().skip(surplus).copied();
+            traced.replayed_at.insert(name.clone(), times.collect());
             traced
                 .limited
                 .extend(queue.has_limits.then(|| name.clone()));
@@ -254,6 +273,10 @@ impl Consumers {
             .await;
         for (name, letters) in found {
             missing -= usize::from(letters.is_ok());
+            let how = match name.subscription() {
+                Some(_) => "its letter was redriven, discarded, or settled by a replay or a resend",
+                None => "its letter was redriven or discarded",
+            };
             for letter in letters.unwrap_or_default() {
                 let index = origins.iter().position(|it| *it == letter.origin);
                 let traces = traced.consumers.get_mut(name);
@@ -264,9 +287,7 @@ impl Consumers {
                 trace.deliveries = letter.deliveries;
                 trace.letter =
                     (!letter.is_handled).then(|| DeadLetterId::new(partition.0, offset.0));
-                let handled = letter
-                    .is_handled
-                    .then_some("its letter was redriven or discarded");
+                let handled = letter.is_handled.then_some(how);
                 let reason = Some(letter.reason.as_str()).filter(|it| !it.is_empty());
                 let parts = Vec::from_iter(reason.into_iter().chain(handled));
                 trace.detail = (!parts.is_empty()).then(|| parts.join("; "));

@@ -4,12 +4,13 @@ use serde::{Deserialize, Serialize};
 
 use super::FoundRecord;
 use pilgrimage_api::v1::{ConsumerKind, ConsumerTrace, MessageState};
-use pilgrimage_core::record::{RedrivenCopy, due};
+use pilgrimage_core::record::{Lineage, RedrivenCopy, due};
 use pilgrimage_core::types::{GroupName, Offset, Timestamp, TopicId, TopicName};
 use pilgrimage_engine::queue::{Outcome, Status};
 
 const FOREIGN_COPY: &str = "it is a copy that was redriven for another consumer";
-const REPLAYED_COPY: &str = "it is a redriven copy, and a replay sends its original instead";
+const REPLAYED_COPY: &str =
+    "it is a redriven copy, and a replay sends its event from an earlier record";
 
 /// What a coordinator knows of one consumer. The lists have an item for each record.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -25,6 +26,9 @@ pub(crate) enum Progress {
 pub(crate) struct QueueProgress {
     #[serde(rename = "fates")]
     pub(super) statuses: Vec<Status>,
+    /// When each record was last replayed. Empty if there was no replay, and below cluster level 7.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) replayed_at: Vec<Option<Timestamp>>,
     pub(super) key_ordered: bool,
     pub(super) latest_per_key: bool,
     pub(super) dead_letter: Option<TopicName>,
@@ -72,10 +76,15 @@ impl Progress {
                     );
                 }
                 Self::Queue(queue) => {
-                    let exclusion = match copy.filter(|_| record.is_redriven) {
-                        Some(copy) if !copy.is_for(name) => Some(FOREIGN_COPY),
-                        Some(_) if kind == ConsumerKind::Subscription => Some(REPLAYED_COPY),
-                        _ => None,
+                    let has_lineage = Lineage::of_copy(topic, &record.stored.record).is_some();
+                    let is_replayed = queue.replayed_at.get(index).is_some_and(Option::is_some);
+                    let (may_be_excluded, exclusion) = match copy.filter(|_| record.is_redriven) {
+                        Some(copy) if !copy.is_for(name) => (true, Some(FOREIGN_COPY)),
+                        // The queue may have forgotten a replay.
+                        Some(_) if has_lineage && kind == ConsumerKind::Subscription => {
+                            (true, is_replayed.then_some(REPLAYED_COPY))
+                        }
+                        _ => (false, None),
                     };
                     queue.apply(&mut trace, records, index, now);
                     match (queue.statuses[index], trace.state) {
@@ -84,7 +93,7 @@ impl Progress {
                         }
                         // The queue may have read a replica on which compaction had already removed the record.
                         (Status::AcceptedOrExcluded, MessageState::Done)
-                            if exclusion.is_some() || is_compacted =>
+                            if may_be_excluded || is_compacted =>
                         {
                             let why = "it is finished, but may have been left out as a redriven or compacted record";
                             trace.set(MessageState::Unknown, Some(why));
@@ -235,6 +244,7 @@ mod tests {
             };
             let progress = Progress::Queue(QueueProgress {
                 statuses: vec![status],
+                replayed_at: Vec::new(),
                 key_ordered: false,
                 latest_per_key: false,
                 dead_letter: None,
