@@ -160,6 +160,32 @@ async fn an_event_keeps_its_id_and_is_replayed_once_and_its_delivery_settles_its
 }
 
 #[tokio::test]
+async fn a_chosen_letter_is_not_copied_if_a_replay_is_about_to_send_its_record() {
+    let (node, receiver) = (Node::start().await, Receiver::start(|_| status(422)));
+    let caller = Caller::anonymous(&node);
+    caller.topic("t", &[]).await;
+    let settings = json!({"key_ordered": true, "max_deliveries": 1});
+    caller.subscribe("t", &receiver, settings).await.success();
+    let events = ["created", "paid"];
+    caller
+        .append("t", events.map(|it| json!({"key": "k", "value": it})))
+        .await;
+    caller
+        .subscription_with("t", "/counts/dead", json!(2))
+        .await;
+    caller.act_on("t", "pause").await.success();
+    replay(&caller, "t", "earliest").await.success();
+
+    let route = format!("{}/dead-letters/redrive", path("t"));
+    let chosen = json!({"letters": [{"partition": 0, "offset": 1}]});
+    assert_eq!(caller.post(&route, chosen).await.json()["redriven"], 0);
+    caller.act_on("t", "resume").await.success();
+    receiver.wait("/t", 4).await;
+    caller.drained("t").await;
+    assert_eq!(bodies(&receiver.at("/t")), events.repeat(2));
+}
+
+#[tokio::test]
 async fn a_replayed_record_is_not_given_up_before_its_request() {
     let (node, receiver) = (Node::start().await, Receiver::start(|_| status(204)));
     let caller = Caller::anonymous(&node);

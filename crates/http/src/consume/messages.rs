@@ -275,15 +275,23 @@ pub(crate) async fn redrive_letters(
     caller: Caller,
     Json(chosen): Json<ChosenLetters>,
 ) -> Result<axum::Json<Redriven>, ApiError> {
+    let subscription = match &consumer {
+        Consumer::Queue(_) => None,
+        Consumer::Subscription(name) => Some(name.clone()),
+    };
     let (messages, topics) = consumer.open(&app, &caller, Purpose::ChangeLetters).await?;
     for topic in &topics {
         let topic = Resource::Topic(topic.clone());
         caller.require(Operation::Write, topic).await?;
     }
+    let chosen = letters(&chosen)?;
+    if let Some(name) = &subscription {
+        app.subscriptions.settle_chosen(name, &chosen).await?;
+    }
     // A producer to the dead-letter topic can forge a letter that names any topic.
     let is_own = |topic: &TopicName| topics.contains(topic);
     let permit = Authenticated::redrive_permit(caller.user(), is_own);
-    match messages.redrive_where(&letters(&chosen)?, &permit).await {
+    match messages.redrive_where(&chosen, &permit).await {
         Err(MessageError::Queue(GroupError::Topic(TopicError::NotFound(topic))))
             if !is_own(&topic) =>
         {

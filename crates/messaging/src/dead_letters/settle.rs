@@ -1,6 +1,6 @@
 //! Reads a queue's pending letters, and settles those whose events were sent in another way (PROTOCOL Q26).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -50,6 +50,7 @@ pub struct LetterScan {
     queue: GroupName,
     topic: Arc<Topic>,
     handled: HandledLetters,
+    chosen: Option<BTreeSet<(Partition, Offset)>>,
     later_partitions: Range<u32>,
     partition: Partition,
     log_start: Offset,
@@ -76,6 +77,7 @@ impl DeadLetters {
             later_partitions: 0..topic.entry.settings.partitions,
             topic,
             handled,
+            chosen: None,
             partition: Partition(0),
             log_start: Offset::ZERO,
             unread: Offset::ZERO..Offset::ZERO,
@@ -84,6 +86,20 @@ impl DeadLetters {
 }
 
 impl LetterScan {
+    /// Skips all other letters.
+    pub fn restrict_to(&mut self, letters: &[(Partition, Offset)]) {
+        self.chosen = Some(letters.iter().copied().collect());
+    }
+
+    /// The first offset of the current partition, from `from` on, that is not skipped.
+    fn next_chosen(&self, from: Offset) -> Option<Offset> {
+        let Some(chosen) = &self.chosen else {
+            return Some(from);
+        };
+        let &(partition, offset) = chosen.range((self.partition, from)..).next()?;
+        (partition == self.partition).then_some(offset)
+    }
+
     /// The next letters, which are of one partition. A page may be empty before the end.
     pub async fn next_page(&mut self) -> Result<Option<Vec<ScannedLetter>>, GroupError> {
         let (reader, topic) = (&self.letters.reader, &self.topic.entry.name);
@@ -92,7 +108,7 @@ impl LetterScan {
                 .handled
                 .removed
                 .next_remaining(self.partition, self.unread.start);
-            if at < self.unread.end {
+            if let Some(at) = self.next_chosen(at).filter(|it| *it < self.unread.end) {
                 break at;
             }
             let Some(partition) = self.later_partitions.next().map(Partition) else {
@@ -110,7 +126,9 @@ impl LetterScan {
         };
         self.unread.start = if at < next { next } else { self.unread.end };
         records.retain(|it| {
-            is_letter_of(&self.queue, it) && !self.handled.contains(self.partition, it.offset)
+            is_letter_of(&self.queue, it)
+                && self.next_chosen(it.offset) == Some(it.offset)
+                && !self.handled.contains(self.partition, it.offset)
         });
         Ok(Some(
             records

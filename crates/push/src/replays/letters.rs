@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::ancestors::{Descendant, Takeover, has_contents};
-use crate::{Definition, Endpoint, SubscriptionError, Subscriptions};
+use crate::{Definition, Endpoint, SubscriptionError, Subscriptions, store};
 use pilgrimage_core::record::{Record, RecordId};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::TopicName;
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName};
 use pilgrimage_messaging::GroupError;
 
 /// The bounds of the interval between passes over the letters, which grows with the duration of the replay.
@@ -20,10 +20,12 @@ const RESEND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why the letters are read.
 #[derive(Clone, Copy)]
-enum Pass {
+enum Pass<'a> {
     Background,
     /// So many are about to be redriven.
     BeforeRedrive(usize),
+    /// These are about to be redriven.
+    Chosen(&'a [(Partition, Offset)]),
 }
 
 impl Subscriptions {
@@ -59,11 +61,25 @@ impl Subscriptions {
         }
     }
 
+    /// Keeps a redrive of these letters from copying the events that a replay has sent, or is about to send. The caller
+    /// must have checked the right to redrive them.
+    #[boxed]
+    pub async fn settle_chosen(
+        self: &Arc<Self>,
+        name: &GroupName,
+        letters: &[(Partition, Offset)],
+    ) -> Result<(), SubscriptionError> {
+        let catalog = self.node.latest_catalog().await;
+        let of = Arc::new(store::existing(&catalog, name)?);
+        self.settle_replayed(&of, Pass::Chosen(letters)).await?;
+        Ok(())
+    }
+
     /// Returns whether another pass may settle more.
     async fn settle_replayed(
         self: &Arc<Self>,
         of: &Arc<Definition>,
-        pass: Pass,
+        pass: Pass<'_>,
     ) -> Result<bool, SubscriptionError> {
         let report = self.queues.replay_report(&of.queue, Vec::new()).await?;
         if !report.has_replays {
@@ -72,6 +88,9 @@ impl Subscriptions {
         let Some(mut scan) = self.dead_letters.scan(&of.queue).await? else {
             return Ok(false);
         };
+        if let Pass::Chosen(letters) = pass {
+            scan.restrict_to(letters);
+        }
         let endpoint = Endpoint::new(self, of)?;
         let (mut kept, mut is_waiting) = (0, false);
         while let Some(page) = scan.next_page().await? {
