@@ -146,7 +146,7 @@ impl From<ClientError> for Failure {
     }
 }
 
-fn exit_of(code: Code) -> Exit {
+pub(crate) fn exit_of(code: Code) -> Exit {
     match code.status() {
         404 => Exit::NotFound,
         // It did happen, by an earlier request.

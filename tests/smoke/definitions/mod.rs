@@ -97,10 +97,15 @@ subscriptions: {hook: {topics: [t], start: latest, url: {file: url}, headers: {a
     team.write("url", &format!("{}?planted", team.endpoint()));
     team.write("token", "planted-second");
     let applied = team.run_as(&pipeline, "apply -f d.yaml");
-    for field in ["password", "url", "headers"] {
+    for field in ["url", "headers"] {
         assert_says(applied.text(), &format!("{field}: (secret) ->"));
     }
     assert!(!applied.text().contains("planted"));
+    assert_says(&applied.err, "user u: its password differs");
+    admin.login("u", "planted-first").await.success();
+    assert_eq!(team.run("diff -f d.yaml --check").code, Some(6));
+    team.run_as(&pipeline, "apply -f d.yaml --update-secrets")
+        .ok();
     admin.login("u", "planted-second").await.success();
 
     let reader = admin.user("reader", &["viewer", "consumer"]).await;
@@ -242,10 +247,49 @@ async fn a_start_overwrites_no_secret() {
         endpoint.url()
     );
     std::fs::write(dir.path().join("d.yaml"), text).unwrap();
-    std::fs::write(dir.path().join("s.secret"), "kept").unwrap();
-    let line = "start --listen 0 --apply d.yaml --secrets-out .";
-    let started = shell::run(dir.path(), &Vec::from_iter(line.split(' ')));
-    assert_eq!(started.code, Some(2));
-    assert_says(&started.err, "s.secret exists");
-    assert_eq!(std::fs::read(dir.path().join("s.secret")).unwrap(), b"kept");
+    let out = dir.path().join("out");
+    std::fs::create_dir(&out).unwrap();
+    std::fs::write(out.join("s.secret"), "kept").unwrap();
+    let mut start = shell::command(dir.path());
+    start.args("start --apply d.yaml --secrets-out out".split(' '));
+    let _node = Node::start_as(start, &dir.path().join("data"), ANY_PORT).await;
+    let files = out.read_dir().unwrap().map(|it| it.unwrap().path());
+    let mut texts = Vec::from_iter(files.map(|it| std::fs::read_to_string(it).unwrap()));
+    texts.sort();
+    let new = std::fs::read_to_string(out.join("s.secret")).unwrap();
+    assert!(new.starts_with("whsec_"));
+    assert_eq!(texts, ["kept", new.as_str()]);
+}
+
+#[tokio::test]
+async fn definitions_get_the_exit_codes_of_the_last_release() {
+    let shell = Shell::start(&[]).await;
+    let run = |command: &str, text: &str| shell.feed(&[command, "-f", "-"], text.as_bytes());
+    let versions = |first: &str, last: &str| {
+        format!(
+            r#"schemas: {{s: {{versions: [{{schema: '"{first}"'}}, {{schema: '"{last}"'}}]}}}}"#
+        )
+    };
+    run("apply", &versions("int", "long")).ok();
+    let misordered = versions("long", "int");
+    let invalid = "queues: {q: {max_deliveries: 0}}";
+    let automatic = "topics: {a: {auto_replication: true, replication_factor: 3}}";
+    let misplaced = "schedules: {j: {topic: a, every: 300d, record: {partition: 7, value: 1}}}";
+    for (text, codes, says) in [
+        (invalid, [2, 2], "must be between"),
+        ("topics: {t: {tiered: true}}", [0, 4], "object store"),
+        (automatic, [0, 0], "replication_factor may not last"),
+        (misplaced, [0, 3], "no partition 7"),
+        (misordered.as_str(), [0, 0], "oldest first"),
+    ] {
+        for (command, code) in ["diff", "apply"].into_iter().zip(codes) {
+            let ran = run(command, text);
+            assert_eq!(ran.code, Some(code), "{command} {text}: {}", ran.err);
+            assert_says(&ran.err, says);
+        }
+    }
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("d.yaml"), invalid).unwrap();
+    let started = shell::run(dir.path(), &["start", "--listen", "0", "--apply", "d.yaml"]);
+    assert_eq!(started.code, Some(4));
 }

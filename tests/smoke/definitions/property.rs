@@ -144,9 +144,16 @@ fn apply(
         let ran = team.run(&line);
         println!("{objects:?}\n{}", ran.err);
         if ran.code == Some(0) {
+            if ran.err.contains("its password differs") {
+                // Only the users, so that the other secrets must have been noticed by the first run.
+                let mut users = objects.clone();
+                users.retain(|id, _| id.0 == "users");
+                write(team, &users, acls);
+                team.run("apply -f d.yaml --update-secrets").ok();
+            }
             return ran.err;
         }
-        assert!(matches!(ran.code, Some(2 | 4)), "{}", ran.err);
+        assert!(matches!(ran.code, Some(2..=4)), "{}", ran.err);
         assert_eq!(team.run("export -o json").json(), *before);
         for named in ran.err.split("d.yaml:").skip(1) {
             let number: usize = named.split(':').next().unwrap().parse().unwrap();

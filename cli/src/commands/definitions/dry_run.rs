@@ -3,24 +3,85 @@
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use pilgrimage::api::v1::{DryRun, DryRunAction, DryRunResult, DryRunStep};
+use pilgrimage::api::v1::{DryRun, DryRunAction, DryRunRefusal, DryRunResult, DryRunStep};
 use pilgrimage::client::{Client, ClientError};
 use pilgrimage::types::{Code, limits};
 use serde_json::value::to_raw_value;
 use serde_json::{Value, json};
 
 use super::cluster::{self, REQUESTS_AT_ONCE};
-use super::model::{Definitions, Exact, Id, Kind, Settings, State, field, items, mistake, refusal};
+use super::model::{
+    Definitions, Exact, Id, Kind, Mistake, Settings, State, field, items, mistake, refusal,
+};
 use super::plan::Step;
 use super::reconcile::Plan;
+use super::rights::FIRST_USER;
 use super::uses::prerequisites;
-use crate::failure::{Exit, Failure};
+use crate::failure::{Exit, Failure, exit_of};
 
-/// What happens if the caller lacks a right that a step needs.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum MissingRight {
-    Warns,
-    Fails,
+/// The refusals that a plan would meet.
+#[derive(Default)]
+#[must_use]
+pub(super) struct Refusals {
+    all: Vec<Mistake>,
+    /// The exit code of the first refused request.
+    first: Option<Exit>,
+    /// Whether one of them is a mistake in the file.
+    pub(super) has_mistake: bool,
+}
+
+impl Refusals {
+    fn add(&mut self, refused: Mistake, exit: Exit) {
+        self.all.push(refused);
+        self.first = self.first.or(Some(exit));
+    }
+
+    pub(super) fn add_mistakes(&mut self, mistakes: Vec<Mistake>) {
+        self.has_mistake |= !mistakes.is_empty();
+        self.all.extend(mistakes);
+    }
+
+    pub(super) fn require_none(self) -> Result<(), Failure> {
+        match self.has_mistake.then_some(Exit::Usage).or(self.first) {
+            Some(exit) => Err(Failure::new(exit, refusal(self.all).message)),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let all = self.all.iter();
+        all.map(|it| format!("{it}; `apply` with your rights would be refused"))
+            .collect()
+    }
+}
+
+/// Whether a refusal is a mistake in the file, and does not depend on the cluster. Exit codes follow from it, so it
+/// draws the line where version 0.5.0 does.
+fn is_mistake(step: &Step, refused: &DryRunRefusal) -> bool {
+    let is_invalid = matches!(
+        refused.code,
+        Code::InvalidRequest
+            | Code::InvalidBody
+            | Code::InvalidName
+            | Code::InvalidSettings
+            | Code::TooLarge
+    );
+    if step.delete || !is_invalid {
+        return false;
+    }
+    match step.kind {
+        // The plan has already applied the rules that hold in every cluster.
+        Kind::Topic | Kind::Acl => false,
+        Kind::Schema => {
+            let mut versions = items(field(&step.body, "versions")).iter();
+            let keeps_config = step.body.keys().all(|it| it == "versions");
+            (step.create || keeps_config) && versions.all(|it| items(&it["references"]).is_empty())
+        }
+        Kind::User => step.name != FIRST_USER,
+        Kind::Queue | Kind::Subscription | Kind::Schedule => {
+            refused.field.as_deref() != Some("url")
+        }
+    }
 }
 
 enum Response {
@@ -118,18 +179,17 @@ async fn try_step(
     Ok((send(client, request).await?, earlier))
 }
 
-/// Fails with every refusal that the plan would meet. Otherwise, it adds the topics that steps create implicitly.
+/// Returns every refusal that the plan would meet, and adds the topics that steps create implicitly.
 pub(super) async fn check(
     client: &Client,
     definitions: &Definitions,
     plan: &mut Plan,
-    missing_right: MissingRight,
-) -> Result<(), Failure> {
+) -> Result<Refusals, Failure> {
     let whole = &*plan;
     let responses = stream::iter(0..whole.steps.len()).map(|at| try_step(client, whole, at));
     let responses: Vec<_> = responses.buffered(REQUESTS_AT_ONCE).try_collect().await?;
-    let (mut mistakes, mut refused, mut untried) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
-    let mut exit = Exit::Refused;
+    let (mut refused, mut untried) = (BTreeSet::new(), BTreeSet::new());
+    let mut refusals = Refusals::default();
     for (position, (response, earlier)) in responses.into_iter().enumerate() {
         let step = &mut plan.steps[position];
         match response {
@@ -138,26 +198,15 @@ pub(super) async fn check(
             Response::Tried(DryRunResult {
                 refusal: Some(it), ..
             }) => {
+                refusals.has_mistake |= is_mistake(step, &it);
                 let field = it.field.unwrap_or_default();
-                // These depend on the cluster, and are no mistakes in the file.
-                let is_of_cluster = step.delete
-                    || field == "url"
-                    || matches!(it.code, Code::Conflict | Code::LimitReached);
-                if !is_of_cluster {
-                    exit = Exit::Usage;
-                }
-                mistakes.push(mistake(definitions, &step.id(), &field, &it.detail));
+                let named = mistake(definitions, &step.id(), &field, &it.detail);
+                refusals.add(named, exit_of(it.code));
                 refused.insert(position);
             }
             Response::Tried(result) => step.creates_topics = result.creates_topics,
             Response::Denied(why) => {
-                let denial = mistake(definitions, &step.id(), "", &why);
-                match missing_right {
-                    MissingRight::Warns => plan
-                        .warnings
-                        .push(format!("{denial}, so this change is not checked")),
-                    MissingRight::Fails => mistakes.push(denial),
-                }
+                refusals.add(mistake(definitions, &step.id(), "", &why), Exit::Refused);
                 refused.insert(position);
             }
             Response::Untried(why) => {
@@ -169,8 +218,5 @@ pub(super) async fn check(
         plan.warnings
             .push(format!("not every change is checked in advance: {why}"));
     }
-    match mistakes.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::new(exit, refusal(mistakes).message)),
-    }
+    Ok(refusals)
 }

@@ -31,15 +31,14 @@ use clap::Args;
 use crate::connection::target::Target;
 use crate::failure::{Exit, Failure};
 use crate::output::{self, Output};
-use dry_run::MissingRight;
 use format::Format;
-use model::{Exact, Kind, Settings, refusal};
+use model::{Exact, Kind, Settings};
 use plan::{Options, Step};
 use prune::Scope;
 use reconcile::Plan;
 
 pub(crate) use reconcile::File;
-pub(crate) use signing::SecretsOut;
+pub(crate) use signing::{ExistingSecret, SecretsOut};
 
 /// Print the topics, queues, subscriptions, schedules, schemas, users and ACLs as a file for `apply`.
 #[derive(Debug, Args)]
@@ -54,7 +53,7 @@ pub(crate) struct ExportArgs {
 pub(crate) struct DiffArgs {
     #[command(flatten)]
     source: Source,
-    /// Exit with code 6 if there are changes, or differences that need --prune.
+    /// Exit with code 6 if there are changes, or differences that need --prune or --update-secrets.
     #[arg(long)]
     check: bool,
     /// Also name the cluster's objects that the file does not have.
@@ -83,7 +82,7 @@ struct Source {
     /// A definitions file in YAML or JSON, a directory of them, or - for standard input. Can be repeated.
     #[arg(long, short, required = true, num_args = 1..)]
     file: Vec<PathBuf>,
-    /// Treat all URLs, headers and passwords as changed. Nodes up to version 0.5.0 cannot compare them.
+    /// Treat all URLs, headers and passwords as changed. Without it, no password is replaced.
     #[arg(long)]
     update_secrets: bool,
     /// Let the file's subscriptions and schedules run with your credential, for example a new API key.
@@ -165,8 +164,12 @@ pub(crate) async fn diff(args: DiffArgs, target: &Target, output: Output) -> Res
     let client = target.client()?;
     let mut file = File::read(&args.source.file)?;
     let mut plan = file.plan(&client, args.source.options()).await?;
-    // A pipeline may show the plan with a key that can only look.
-    dry_run::check(&client, &file.definitions, &mut plan, MissingRight::Warns).await?;
+    let refusals = dry_run::check(&client, &file.definitions, &mut plan).await?;
+    if refusals.has_mistake {
+        return refusals.require_none();
+    }
+    // A pipeline may show the plan with a key that can only look, or before the cluster is prepared for it.
+    plan.warnings.extend(refusals.warnings());
     print(&plan, &plan.steps, "to apply", output)?;
     if args.all {
         for id in cluster::list(&client, &Kind::ALL).await? {
@@ -187,19 +190,20 @@ pub(crate) async fn apply(args: ApplyArgs, target: &Target, output: Output) -> R
     let (client, options) = (target.client()?, args.source.options());
     let mut file = File::read(&args.source.file)?;
     let mut plan = file.plan(&client, options).await?;
-    dry_run::check(&client, &file.definitions, &mut plan, MissingRight::Fails).await?;
+    let mut refusals = dry_run::check(&client, &file.definitions, &mut plan).await?;
     let secrets = SecretsOut {
         dir: args.secrets_out.as_deref(),
         is_required: true,
-        overwrites: args.overwrite_secrets,
+        existing: match args.overwrite_secrets {
+            true => ExistingSecret::Overwrite,
+            false => ExistingSecret::Refuse,
+        },
     };
-    let mut mistakes = secrets.check(&file.definitions, &plan.steps)?;
+    refusals.add_mistakes(secrets.check(&file.definitions, &plan.steps)?);
     if !args.allow_loss {
-        mistakes.extend(report::losses(&file.definitions, &plan.steps));
+        refusals.add_mistakes(report::losses(&file.definitions, &plan.steps));
     }
-    if !mistakes.is_empty() {
-        return Err(refusal(mistakes));
-    }
+    refusals.require_none()?;
     let mut done = 0;
     let applied = file
         .carry_out(&client, &plan, options, secrets, |_| done += 1)

@@ -83,6 +83,12 @@ pub(super) struct Wanted {
 }
 
 impl Wanted {
+    /// Whether the file leaves this setting to the controller, which may then replace a stated value.
+    pub(super) fn is_automatic(&self, name: &str) -> bool {
+        matches!(name, "replication_factor" | "min_insync_replicas")
+            && *field(&self.settings, "auto_replication") == true
+    }
+
     pub(super) fn mistake(&self, (kind, name): &Id, field: &str, why: &str) -> Mistake {
         let line = self.lines.get(field).copied().unwrap_or(self.line);
         Mistake::new(line, format!("{kind} {name}: {why}")).in_file(&self.file)
@@ -125,6 +131,17 @@ impl Found {
     /// The numbers of a subject's versions, in ascending order.
     pub(super) fn version_numbers(&self) -> Vec<u32> {
         typed(&self.description["numbers"]).unwrap_or_default()
+    }
+
+    /// Why the file's last version cannot be the latest while the subject has the file's other versions.
+    pub(super) fn misordered_versions(&self) -> Option<String> {
+        let last = self.registered.last().copied()??;
+        let mut all = self.registered.iter();
+        all.any(|it| it.is_none_or(|number| last < number)).then(|| {
+            format!(
+                "versions must be oldest first, but the last one is version {last} and another is newer: to go back, remove the newer ones"
+            )
+        })
     }
 
     /// Those that are later than the file's last version.

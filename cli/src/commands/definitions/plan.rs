@@ -14,6 +14,9 @@ use super::secrets::{masked, public_part};
 use super::uses::{bound_subjects, put_referenced_subjects_first};
 use super::{loss, rights};
 
+pub(super) const MAY_NOT_LAST: &str =
+    "may not last, because auto_replication is on: state only one of the two";
+
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Options<'a> {
     /// Leave existing objects as they are, except that subjects get their missing versions.
@@ -198,6 +201,9 @@ fn step(
         public_part(url).map_err(|why| ("url".to_owned(), format!("url: {why}")))?;
     }
     for (name, new) in &wanted.settings {
+        if options.prune && wanted.is_automatic(name) {
+            refuse(name, MAY_NOT_LAST)?;
+        }
         if found.is_none_or(|found| differs(name, wanted, found, options)) {
             step.set(name, old, new.clone());
         }
@@ -244,7 +250,8 @@ fn differs(name: &str, wanted: &Wanted, found: &Found, options: Options<'_>) -> 
         _ if options.only_missing => false,
         // `start` applies only to a new topic, and `complete_subject` compares the versions.
         ("start" | "versions", _) => false,
-        _ if found.differs(name) == Some(true) => true,
+        // Its user may have changed a password, and would be locked out by the file's.
+        _ if name != "password" && found.differs(name) == Some(true) => true,
         ("partitions", _) if found.settings.contains_key("autoscaling") => {
             old.as_u64() < new.as_u64()
         }
@@ -297,17 +304,8 @@ fn complete_subject(
             _ => Ok(()),
         };
     };
-    if let Some(Some(last)) = found.registered.last().copied()
-        && !options.only_missing
-        && found
-            .registered
-            .iter()
-            .any(|it| it.is_none_or(|number| last < number))
-    {
-        let why = format!(
-            "must be oldest first, but the last one is version {last} and another is newer: to go back, remove the newer ones"
-        );
-        return refuse("versions", &why);
+    if let Some(why) = found.misordered_versions().filter(|_| options.prune) {
+        return Err(("versions".into(), why));
     }
     let missing = versions
         .iter()

@@ -82,7 +82,9 @@ pub(super) fn surplus(definitions: &Definitions, state: &State) -> Vec<String> {
             );
             lines.push(wanted.mistake(id, "", &why).to_string());
         }
-        if let Some(latest) = found.later_versions().last() {
+        if let Some(why) = found.misordered_versions() {
+            lines.push(wanted.mistake(id, "versions", &why).to_string());
+        } else if let Some(latest) = found.later_versions().last() {
             let why = format!(
                 "its latest version, {latest}, is later than the file's: `apply --prune --allow-loss` goes back"
             );

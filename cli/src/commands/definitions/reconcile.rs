@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use pilgrimage::client::Client;
-use serde_json::Value;
+use pilgrimage::types::Secret;
+use serde_json::json;
 
-use super::dry_run::{self, MissingRight};
-use super::format::{Format, SECRETS};
+use super::format::Format;
 use super::model::{Definitions, Id, Kind, State, Wanted, mistake, refusal};
 use super::plan::{self, Options, Step};
 use super::signing::SecretsOut;
-use super::{cluster, prune, report, rights, secrets, sources, uses, warn_of};
+use super::{cluster, dry_run, prune, report, rights, sources, uses, warn_of};
 use crate::failure::Failure;
 use crate::output;
 
@@ -31,7 +31,7 @@ pub(crate) struct File {
 pub(crate) struct Plan {
     pub(super) state: State,
     pub(super) steps: Vec<Step>,
-    /// The differences that only `--prune` removes.
+    /// The differences that the steps leave, because removing them needs an option.
     pub(super) surplus: Vec<String>,
     /// What could not be compared or checked, and what stays although the file might suggest otherwise.
     pub(super) warnings: Vec<String>,
@@ -76,19 +76,11 @@ impl File {
             .collect()
     }
 
-    /// Changes with every edit. It is stored in the clear, so it covers no secret.
-    pub(crate) fn digest(&self) -> u64 {
-        let mut text = String::new();
-        for ((kind, name), wanted) in &self.definitions {
-            let mut settings = wanted.settings.clone();
-            for (field, value) in &mut settings {
-                if SECRETS.contains(&field.as_str()) {
-                    *value = secrets::masked(field, value);
-                }
-            }
-            text += &format!("{kind} {name} {}\n", Value::from(settings));
-        }
-        hash(&text)
+    /// Everything that the file states, with the values of its secrets.
+    pub(crate) fn content(&self) -> Secret {
+        let all = self.definitions.iter();
+        let all = Vec::from_iter(all.map(|(id, it)| (id, &it.settings, &it.secrets)));
+        json!(all).to_string().into()
     }
 
     /// The plan that creates what the cluster lacks.
@@ -103,11 +95,11 @@ impl File {
         mut plan: Plan,
         secrets: SecretsOut<'_>,
     ) -> Result<(), Failure> {
-        dry_run::check(client, &self.definitions, &mut plan, MissingRight::Fails).await?;
-        let mistakes = secrets.check(&self.definitions, &plan.steps)?;
-        if !mistakes.is_empty() {
-            return Err(refusal(mistakes));
-        }
+        let mut refusals = dry_run::check(client, &self.definitions, &mut plan).await?;
+        // A start exits with the code of the node's refusal, whatever has caused it.
+        refusals.has_mistake = false;
+        refusals.add_mistakes(secrets.check(&self.definitions, &plan.steps)?);
+        refusals.require_none()?;
         let log = |it: &Step| tracing::info!("applied the definition of {} {}", it.kind, it.name);
         self.carry_out(client, &plan, Options::only_missing(), secrets, log)
             .await
@@ -166,6 +158,7 @@ impl File {
         } else {
             surplus = prune::surplus(definitions, &state);
         }
+        surplus.extend(report::kept_passwords(definitions, &state, &steps));
         rights::mark_widening(&state, &mut steps);
         warnings.extend(rights::unstated_rules(definitions, &state, &steps));
         warnings.extend(report::doubts(definitions, &state, &steps));
@@ -204,7 +197,12 @@ impl File {
         let (others, own) = plan.steps.split_at(count);
         self.send(client, others, secrets, &mut done).await?;
         if !others.is_empty() {
-            Box::pin(self.read_back(client, others, options)).await?;
+            let mut surplus = Box::pin(self.read_back(client, others, options)).await?;
+            // A start names them afterwards, and the caller's own step has yet to remove one.
+            if !options.only_missing && own.is_empty() {
+                surplus.retain(|it| !plan.surplus.contains(it));
+                warn_of(&surplus);
+            }
         }
         self.send(client, own, secrets, &mut done).await
     }
@@ -233,13 +231,13 @@ impl File {
         Ok(())
     }
 
-    /// Fails if the cluster differs from the file after these steps.
+    /// Fails if the cluster differs from the file after these steps. Returns the differences that need an option.
     async fn read_back(
         &mut self,
         client: &Client,
         sent: &[Step],
         options: Options<'_>,
-    ) -> Result<(), Failure> {
+    ) -> Result<Vec<String>, Failure> {
         let options = Options {
             update_secrets: false,
             take_over: false,
@@ -255,8 +253,15 @@ impl File {
             plan.steps
                 .retain(|it| !it.delete || sent.contains(&it.id()));
             plan.steps.retain(|it| !is_own(it, plan.caller.as_deref()));
+            for step in &mut plan.steps {
+                if let Some(wanted) = self.definitions.get(&step.id()) {
+                    step.changes.retain(|it| !wanted.is_automatic(&it.field));
+                }
+            }
+            plan.steps
+                .retain(|it| it.create || it.delete || !it.changes.is_empty());
             if plan.steps.is_empty() {
-                return Ok(());
+                return Ok(plan.surplus);
             }
             if retries == READ_BACK_RETRIES {
                 let all = plan

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::model::{Definitions, Kind, Mistake, State, mistake};
 use super::plan::{self, Step};
 
-/// The plan as it is printed. `surplus` counts the differences that need `--prune`.
+/// The plan as it is printed. `surplus` counts the differences that the steps leave.
 pub(super) fn lines(steps: &[Step], summary: &str, surplus: usize) -> Vec<String> {
     let mut lines = Vec::new();
     let marked = |how: &str| format!("  (--allow-loss: {how})");
@@ -32,8 +32,8 @@ pub(super) fn lines(steps: &[Step], summary: &str, surplus: usize) -> Vec<String
     }
     lines.push(match (steps.len(), surplus) {
         (0, 0) => "No changes.".into(),
-        (0, 1) => "1 difference needs --prune.".into(),
-        (0, _) => format!("{surplus} differences need --prune."),
+        (0, 1) => "1 difference remains.".into(),
+        (0, _) => format!("{surplus} differences remain."),
         (1, _) => format!("1 change {summary}."),
         (count, _) => format!("{count} changes {summary}."),
     });
@@ -75,16 +75,36 @@ pub(super) fn difference(definitions: &Definitions, step: &Step) -> Mistake {
     mistake(definitions, &step.id(), "", &why)
 }
 
-/// Names the values that are neither compared nor sent, and the objects that will not be running.
+/// Names the passwords that differ from the file's and are not replaced.
+pub(super) fn kept_passwords(
+    definitions: &Definitions,
+    state: &State,
+    steps: &[Step],
+) -> Vec<String> {
+    let why = "its password differs from the file's: `apply --update-secrets` replaces it";
+    let mut lines = Vec::new();
+    for (id, found) in state {
+        let sends_it = |it: &Step| it.body.contains_key("password") && it.id() == *id;
+        if found.differs("password") == Some(true) && !steps.iter().any(sends_it) {
+            lines.push(mistake(definitions, id, "password", why).to_string());
+        }
+    }
+    lines
+}
+
+/// Names the values that may not hold after the steps, and the objects that will not be running.
 pub(super) fn doubts(definitions: &Definitions, state: &State, steps: &[Step]) -> Vec<String> {
     let steps = BTreeMap::from_iter(steps.iter().map(|it| (it.id(), it)));
     let mut lines = Vec::new();
     for (id, wanted) in definitions {
-        let Some(found) = state.get(id) else { continue };
         let step = steps.get(id).copied();
         let is_sent = |name: &str| step.is_some_and(|it| it.body.contains_key(name));
         let mut say =
             |field: &str, why: String| lines.push(wanted.mistake(id, field, &why).to_string());
+        for name in wanted.settings.keys().filter(|it| wanted.is_automatic(it)) {
+            say(name, format!("{name} {}", plan::MAY_NOT_LAST));
+        }
+        let Some(found) = state.get(id) else { continue };
         let uncompared = found.comparison.as_ref().and_then(|it| it.as_ref().err());
         for (name, secret) in wanted.secrets.iter().filter(|(name, _)| !is_sent(name)) {
             let why = match (secret, uncompared) {

@@ -1,6 +1,6 @@
 //! The files that get the signing secrets of new subscriptions.
 
-use std::io::Write;
+use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
@@ -20,7 +20,29 @@ pub(crate) struct SecretsOut<'a> {
     pub(crate) dir: Option<&'a Path>,
     /// Whether a new subscription is refused without a directory.
     pub(crate) is_required: bool,
-    pub(crate) overwrites: bool,
+    pub(crate) existing: ExistingSecret,
+}
+
+/// What happens if a secret's file exists.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ExistingSecret {
+    Refuse,
+    Rename,
+    Overwrite,
+}
+
+/// Gives a file a name that no other has, if it exists.
+fn rename_existing(path: &Path) -> io::Result<()> {
+    if path.symlink_metadata().is_ok() {
+        let kept = path.with_extension(format!("secret.{}", uuid::Uuid::now_v7().simple()));
+        std::fs::rename(path, &kept)?;
+        output::warn(&format!(
+            "the earlier {} is kept as {}",
+            path.display(),
+            kept.display()
+        ));
+    }
+    Ok(())
 }
 
 fn has_signing_secret(step: &Step) -> bool {
@@ -45,10 +67,15 @@ impl SecretsOut<'_> {
                     "name a directory for its signing secret with --secrets-out".to_owned()
                 }
                 // It may be the only copy of another cluster's secret.
-                Some(path) if !self.overwrites && path.symlink_metadata().is_ok() => format!(
-                    "{} exists: move it, name another --secrets-out, or add --overwrite-secrets",
-                    path.display()
-                ),
+                Some(path)
+                    if self.existing == ExistingSecret::Refuse
+                        && path.symlink_metadata().is_ok() =>
+                {
+                    format!(
+                        "{} exists: move it, name another --secrets-out, or add --overwrite-secrets",
+                        path.display()
+                    )
+                }
                 _ => {
                     self.prepare(step)?;
                     continue;
@@ -88,9 +115,13 @@ impl SecretsOut<'_> {
         let written =
             writeln!(file, "{}", secret.expose()).and_then(|()| file.as_file().sync_all());
         let stored = written.and_then(|()| {
-            let moved = match self.overwrites {
-                true => file.persist(path),
-                false => file.persist_noclobber(path),
+            let moved = match self.existing {
+                ExistingSecret::Refuse => file.persist_noclobber(path),
+                ExistingSecret::Rename => {
+                    rename_existing(&path)?;
+                    file.persist_noclobber(path)
+                }
+                ExistingSecret::Overwrite => file.persist(path),
             };
             moved.map(drop).map_err(|it| it.error)
         });

@@ -6,6 +6,9 @@ use std::io::{self, ErrorKind, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
+use argon2::Argon2;
+use argon2::password_hash::phc::PasswordHash;
+use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use clap::Args;
 use pilgrimage::api::v1::NewApiKey;
 use pilgrimage::client::{Client, Credentials};
@@ -13,7 +16,7 @@ use pilgrimage::config::NodeConfig;
 use pilgrimage::server::{Running, ServerError};
 
 use super::{ADMIN_PASSWORD, reachable};
-use crate::commands::definitions::{File, SecretsOut};
+use crate::commands::definitions::{ExistingSecret, File, SecretsOut};
 use crate::failure::Failure;
 use crate::output;
 
@@ -45,7 +48,7 @@ pub(super) struct DefinitionsArgs {
         requires = "apply"
     )]
     secrets_out: Option<PathBuf>,
-    /// Replace a NAME.secret that exists.
+    /// Replace a NAME.secret that exists, instead of keeping it under another name.
     #[arg(long, requires = "secrets_out")]
     overwrite_secrets: bool,
 }
@@ -76,15 +79,16 @@ impl DefinitionsArgs {
         let list = config.base.storage.join(APPLIED);
         let of_list = |error: io::Error| Failure::failed(format!("{}: {error}", list.display()));
         let mut marks = read_marks(&list).map_err(of_list)?;
-        let (mut new, digest) = (file.clone(), format!("{EQUALLED}{:016x}", file.digest()));
+        let mut new = file.clone();
         let new_marks = new.skip_applied(&marks);
         let has_new = !new_marks.is_empty();
-        if !has_new && marks.contains(&digest) {
+        if !has_new && marks.iter().any(|it| is_digest_of(it, &file)) {
             tracing::info!(
-                "the definitions are unchanged; `pilgrimage diff` finds rotated secrets and changes by hand"
+                "the definitions are unchanged; `pilgrimage diff` finds changes by hand"
             );
             return Ok(None);
         }
+        let digest = digest(&file)?;
         marks.retain(|it| !it.starts_with(EQUALLED));
         marks.extend(new_marks);
         let listen = config.base.listen;
@@ -95,7 +99,11 @@ impl DefinitionsArgs {
         let secrets = SecretsOut {
             dir: self.secrets_out.as_deref(),
             is_required: false,
-            overwrites: self.overwrite_secrets,
+            // A node whose data was reset must start, although its earlier secrets are still there.
+            existing: match self.overwrite_secrets {
+                true => ExistingSecret::Overwrite,
+                false => ExistingSecret::Rename,
+            },
         };
         let applied = match create_and_compare(new, file, config, &running, secrets).await {
             Ok(is_equal) => {
@@ -114,6 +122,24 @@ impl DefinitionsArgs {
         stopped?;
         Ok(password_file)
     }
+}
+
+/// The entry for a file that the node equals. It covers the file's secrets, so it is hashed as a password is.
+fn digest(file: &File) -> Result<String, Failure> {
+    let hash: PasswordHash = Argon2::default()
+        .hash_password(file.content().expose().as_bytes())
+        .map_err(|error| Failure::failed(format!("hash the definitions: {error}")))?;
+    Ok(format!("{EQUALLED}{hash}"))
+}
+
+fn is_digest_of(mark: &str, file: &File) -> bool {
+    let Some(Ok(hash)) = mark.strip_prefix(EQUALLED).map(PasswordHash::new) else {
+        return false;
+    };
+    let content = file.content();
+    Argon2::default()
+        .verify_password(content.expose().as_bytes(), &hash)
+        .is_ok()
 }
 
 fn read_marks(list: &Path) -> io::Result<BTreeSet<String>> {
@@ -218,4 +244,23 @@ async fn create_and_compare(
         tracing::warn!("the API key {key} of --apply stays until it expires in an hour: {error}");
     }
     applied
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rotated_secret_counts_as_an_edit() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = [dir.path().join("d.yaml")];
+        std::fs::write(&paths[0], "users: {u: {password: {file: token}}}").unwrap();
+        let with = |secret: &str| {
+            std::fs::write(dir.path().join("token"), secret).unwrap();
+            File::read(&paths).unwrap()
+        };
+        let mark = digest(&with("first-secret")).unwrap();
+        assert!(is_digest_of(&mark, &with("first-secret")));
+        assert!(!is_digest_of(&mark, &with("second-secret")));
+    }
 }

@@ -194,6 +194,7 @@ impl GroupError {
         match self {
             Self::Denied(Denial::Queue(queue::Refusal::Settings(it))) => Some(&*it.setting),
             Self::Denied(Denial::LatestPerKey(_)) => Some("latest_per_key"),
+            Self::Denied(Denial::Queue(queue::Refusal::KeyOrderIsFixed)) => Some("key_ordered"),
             _ => None,
         }
     }

@@ -1,6 +1,7 @@
 //! Checks a queue's settings without storing them.
 
 use super::{Queues, refuse};
+use crate::coordinators::error::Denial;
 use crate::{From, GroupError};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code, GroupName};
@@ -33,18 +34,14 @@ impl Queues {
         };
         let was_latest = self.queue_details(queue).await?.0;
         let is_busy = standings.iter().any(|it| it.counts.known() != 0);
-        for (mode, was_on, is_on) in [
-            ("key_ordered", before.key_ordered, settings.key_ordered),
-            (
-                "latest_per_key",
-                was_latest,
-                latest_per_key.unwrap_or(was_latest),
-            ),
-        ] {
-            if was_on != is_on && (was_on || is_busy) {
-                let why = "cannot be turned off, and can be turned on only while no message is unfinished";
-                return Err(GroupError::Denied(refuse(mode, why)));
-            }
+        let is_refused = |was_on: bool, is_on: bool| was_on != is_on && (was_on || is_busy);
+        if is_refused(before.key_ordered, settings.key_ordered) {
+            return Err(GroupError::Denied(Refusal::KeyOrderIsFixed.into()));
+        }
+        if is_refused(was_latest, latest_per_key.unwrap_or(was_latest)) {
+            let why =
+                "cannot be turned off, and can be turned on only while no message is unfinished";
+            return Err(GroupError::Denied(Denial::LatestPerKey(why.into())));
         }
         Ok(())
     }

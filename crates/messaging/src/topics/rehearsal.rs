@@ -7,46 +7,9 @@ use super::Topics;
 use super::changes::refusal;
 use crate::objects::Purpose;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{
-    InvalidSettings, Partition, TopicConfigPatch, TopicName, TopicPatch, TopicSettings,
-};
+use pilgrimage_core::types::{Partition, TopicConfigPatch, TopicName};
 use pilgrimage_metadata::{ApplyError, Rejected, ReplicaChange, TopicChange, View};
-use pilgrimage_node::controller;
 use pilgrimage_node::node::{Topic, TopicError};
-
-/// Refuses numbers of replicas that the controller would replace a moment later.
-fn check_lasting(view: &View, name: &TopicName, patch: &TopicPatch) -> Result<(), InvalidSettings> {
-    let Some(topic) = view.topic(name).filter(|it| it.settings.auto_replication) else {
-        return Ok(());
-    };
-    let mut automatic = TopicSettings::default();
-    controller::spread(&mut automatic, view, false);
-    let settled = topic.settings.with(&TopicPatch {
-        replication_factor: Some(automatic.replication_factor),
-        ..TopicPatch::default()
-    })?;
-    for (setting, stated, lasting) in [
-        (
-            "replication_factor",
-            patch.replication_factor,
-            settled.replication_factor,
-        ),
-        (
-            "min_insync_replicas",
-            patch.min_insync_replicas,
-            settled.min_insync_replicas,
-        ),
-    ] {
-        if stated.is_some_and(|it| it != lasting) {
-            let why = format!(
-                "would become {lasting}, because auto_replication is on: state only one of the two"
-            );
-            let setting = setting.into();
-            return Err(InvalidSettings { setting, why });
-        }
-    }
-    Ok(())
-}
 
 impl Topics {
     /// A copy of the latest metadata, for a dry run to change. It is never stored.
@@ -69,7 +32,6 @@ impl Topics {
         } else {
             self.view_with(draft, name, patch).await?
         };
-        check_lasting(&after, name, &patch.settings)?;
         self.check_memory(name, (&*draft, &after)).await?;
         *draft = after;
         Ok(())
