@@ -293,3 +293,30 @@ async fn definitions_get_the_exit_codes_of_the_last_release() {
     let started = shell::run(dir.path(), &["start", "--listen", "0", "--apply", "d.yaml"]);
     assert_eq!(started.code, Some(4));
 }
+
+#[tokio::test]
+async fn limits_for_each_key_are_checked_and_compared_and_a_paused_queue_is_named() {
+    let team = Team::start().await;
+    team.write("url", &team.endpoint());
+    let apply = |first: &str, second: &str| {
+        let both = format!("topics: [t], start: latest, {first},\n  {second}");
+        let text = format!(
+            "queues: {{q: {{{both}}}}}\nsubscriptions: {{s: {{url: {{file: url}}, {both}}}}}"
+        );
+        team.write("d.yaml", &text);
+        team.run("apply -f d.yaml --secrets-out out")
+    };
+    for invalid in ["key_concurrency: 2", "key_rate: 1/2h"] {
+        let refused = apply("key_ordered: true", invalid);
+        refused.failed(2, "d.yaml:2: queue q: key_");
+        refused.failed(2, "d.yaml:4: subscription s: key_");
+    }
+    apply("fair: true", "key_rate: 100/m").ok();
+    team.run("queue pause q").ok();
+    let again = apply("fair: true", "key_rate: 100/60s");
+    assert_eq!(again.text(), "No changes.");
+    assert_says(&again.err, "queue q: it stays paused");
+    let exported = team.run("export -o json");
+    assert_eq!(exported.json()["queues"]["q"]["key_rate"], "100/1m");
+    assert_says(&exported.err, "the pause of queue q");
+}

@@ -40,6 +40,8 @@ impl Generator {
             ("every", _) => json!(["300d", "366d"]),
             ("filter", _) => json!([{}, {"key": "k"}, {"any_json": ["/a:1", "/a:2"]}]),
             ("headers", _) => json!([{}, {"a": SECRETS[0]}, {"a": SECRETS[1]}]),
+            ("key_concurrency", _) => json!([0, 1, 3]),
+            ("key_rate", _) => json!(["none", "100/1m", "3/90s"]),
             ("limits", _) => json!([{}, {"requests_per_second": 500}]),
             ("password", _) => json!(secrets),
             ("record", _) => {

@@ -28,7 +28,7 @@ pub(super) fn omissions(state: &State, registry: RegistryConfig) -> Vec<String> 
         if let Some(Err(why)) = &found.comparison {
             unknown.insert(why);
         }
-        if found.description["state"] == "paused" {
+        if found.is_paused() {
             parts.push("pause".into());
         }
         let numbers = found.version_numbers();

@@ -18,9 +18,12 @@ fn harmless(kind: Kind) -> &'static str {
         }
         Kind::User => "limits password roles",
         Kind::Acl => "effect kafka_operation name operations principal resource",
-        Kind::Queue => "backoff key_ordered lock max_backoff max_in_flight start",
+        Kind::Queue => {
+            "backoff fair key_concurrency key_ordered key_rate lock max_backoff max_in_flight start"
+        }
         Kind::Subscription => {
-            "backoff batch concurrency headers key_ordered max_backoff rate_limit stable_ids start timeout url"
+            "backoff batch concurrency fair headers key_concurrency key_ordered key_rate max_backoff rate_limit \
+             stable_ids start timeout url"
         }
         Kind::Schedule => "cron encode every record timezone topic",
     }

@@ -119,6 +119,10 @@ impl Found {
         Some(self.compared()?.differs.iter().any(|it| it == name))
     }
 
+    pub(super) fn is_paused(&self) -> bool {
+        self.description["state"] == "paused" || self.description["paused"] == true
+    }
+
     /// Why its owner can no longer run it.
     pub(super) fn stopped(&self) -> Option<&str> {
         let error = &self.description["error"];

@@ -179,7 +179,12 @@ pub(super) fn hidden_values(definitions: &Definitions, state: &State) -> Vec<(Id
 
 /// The settings that version 0.5.0 refuses, with their defaults. An export states them, but they are sent only if needed.
 fn later_settings() -> Vec<(&'static str, Value)> {
-    vec![("stable_ids", json!(false))]
+    vec![
+        ("fair", json!(false)),
+        ("key_concurrency", json!(0)),
+        ("key_rate", json!("none")),
+        ("stable_ids", json!(false)),
+    ]
 }
 
 /// A field, and what is wrong with it.

@@ -123,7 +123,7 @@ pub(super) fn doubts(definitions: &Definitions, state: &State, steps: &[Step]) -
         let description = &found.description;
         let reason = description["paused_reason"].as_str();
         let is_resumed = reason.is_some() && step.is_some_and(|it| it.resumes.as_deref() == reason);
-        if description["state"] == "paused" && !is_resumed {
+        if found.is_paused() && !is_resumed {
             say(
                 "",
                 format!(

@@ -1,6 +1,7 @@
 //! Spells a file's values as a node stores them, so that equal values compare as equal.
 
 use pilgrimage::api::v1::ScheduleSettings;
+use pilgrimage::broker::{FairnessPatch, QueueControls};
 use serde_json::Value;
 
 use super::format::sort_sets;
@@ -29,6 +30,13 @@ pub(super) fn normalize(kind: Kind, settings: &mut Settings) {
         for binding in bindings.values_mut() {
             let stored = Value::from(binding["subject"].as_str().map(subject));
             binding["subject"] = stored;
+        }
+    }
+    if let Some(Value::String(rate)) = settings.get_mut("key_rate") {
+        let patch = FairnessPatch::new(None, None, Some(rate.clone()));
+        // The dry run names an invalid rate.
+        if let Ok(fairness) = patch.apply(Default::default(), false) {
+            *rate = QueueControls::new(fairness, false).key_rate;
         }
     }
     if kind == Kind::Schedule {

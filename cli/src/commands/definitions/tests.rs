@@ -104,6 +104,16 @@ fn a_setting_that_older_nodes_refuse_is_sent_only_if_it_matters() {
 }
 
 #[test]
+fn the_defaults_of_fairness_are_sent_only_to_turn_it_off() {
+    let off = json!({"fair": false, "key_concurrency": 0, "key_rate": "none"});
+    let on = json!({"fair": true, "key_concurrency": 2, "key_rate": "1/1s"});
+    let text = format!("queues: {{x: {off}, y: {off}}}");
+    let steps = plan(&text, Kind::Queue, on).unwrap();
+    let bodies = Vec::from_iter(steps.into_iter().map(|it| Value::from(it.body)));
+    assert_eq!(bodies, [off, json!({})]);
+}
+
+#[test]
 fn a_stated_replication_factor_stops_being_automatic() {
     let state = cluster("topics: {x: {replication_factor: 1, auto_replication: true}}");
     let lines = pruned("topics: {x: {replication_factor: 1}}", &state, &[]);

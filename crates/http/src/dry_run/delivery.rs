@@ -10,8 +10,8 @@ use crate::consume::reminders::ReminderTopics;
 use crate::error::{ApiError, in_field};
 use crate::extract::{group_name, parse};
 use pilgrimage_api::v1::SubscriptionPatch;
-use pilgrimage_broker::GroupError;
 use pilgrimage_broker::subscriptions::PutSubscription;
+use pilgrimage_broker::{FairnessPatch, GroupError};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{GroupName, TopicName};
 
@@ -47,7 +47,11 @@ impl Trial {
         let (app, patch, latest) = (&self.app, &all.settings, all.latest_per_key);
         let (_, wanted, _) = authorized_settings(app, &queue, &self.caller, patch, latest).await?;
         let from = start(patch.start.as_deref(), app).map_err(in_field("start"))?;
-        let checked = app.queues.check_put(&queue, &wanted, from, latest).await;
+        let fairness = FairnessPatch::new(all.fair, all.key_concurrency, all.key_rate.clone());
+        let checked = app
+            .queues
+            .check_put(&queue, &wanted, from, latest, &fairness)
+            .await;
         checked.map_err(queue_refusal)?;
         self.use_topics(&wanted.topics).await
     }

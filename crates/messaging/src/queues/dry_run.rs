@@ -1,11 +1,11 @@
 //! Checks a queue's settings without storing them.
 
-use super::{Queues, refuse};
+use super::{FairnessPatch, Queues, refuse};
 use crate::coordinators::error::Denial;
 use crate::{From, GroupError};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code, GroupName};
-use pilgrimage_engine::queue::{Refusal, Settings};
+use pilgrimage_engine::queue::{Fairness, Refusal, Settings};
 
 impl Queues {
     /// Refuses what [`put_queue`](Self::put_queue) would refuse now, apart from missing topics.
@@ -16,6 +16,7 @@ impl Queues {
         settings: &Settings,
         start: From,
         latest_per_key: Option<bool>,
+        fairness: &FairnessPatch,
     ) -> Result<(), GroupError> {
         let valid = settings.check().and_then(|()| Settings::check_name(queue));
         valid.map_err(|error| GroupError::Denied(Refusal::Settings(error).into()))?;
@@ -24,14 +25,22 @@ impl Queues {
             let why = "needs cluster level 4: run `pilgrimage cluster finalize`";
             return Err(GroupError::Denied(refuse("latest_per_key", why)));
         }
+        self.check_fairness(fairness).await?;
+        let check_limits = |before: Fairness| match fairness.apply(before, settings.key_ordered) {
+            Ok(_) => Ok(()),
+            Err(invalid) => Err(GroupError::Denied(Refusal::Settings(invalid).into())),
+        };
         self.check_topic_change(queue, &settings.topics, start)
             .await?;
         self.check_reminder_settings(queue, settings, start, latest_per_key)
             .await?;
         let (before, standings) = match self.coordinated_state(queue).await {
-            Err(error) if error.code() == Code::GroupNotFound => return Ok(()),
+            Err(error) if error.code() == Code::GroupNotFound => {
+                return check_limits(Fairness::default());
+            }
             state => state?,
         };
+        check_limits(self.message_reader.state(queue).await?.fairness)?;
         let was_latest = self.queue_details(queue).await?.0;
         let is_busy = standings.iter().any(|it| it.counts.known() != 0);
         let is_refused = |was_on: bool, is_on: bool| was_on != is_on && (was_on || is_busy);

@@ -14,7 +14,9 @@ use pilgrimage_api::v1::{DryRunResult, SubscriptionPatch};
 use pilgrimage_core::auth::Operation;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Secret};
+use pilgrimage_engine::queue::Fairness;
 use pilgrimage_messaging::auth::Authenticated;
+use pilgrimage_messaging::queues::FairnessPatch;
 
 /// Compares digests, so that the time taken says nothing about a common prefix.
 fn is_same(given: &str, stored: &str) -> bool {
@@ -77,7 +79,10 @@ impl Subscriptions {
                 return Some(field);
             }
         }
-        None
+        // This field can be valid alone, and still contradict `key_ordered`.
+        let limit = FairnessPatch::new(None, request.patch.key_concurrency, None);
+        let invalid = limit.apply(Fairness::default(), true).err()?;
+        (invalid.to_string() == refusal.to_string()).then(|| invalid.setting.to_string())
     }
 
     /// Checks a request that may lack the fields which a new subscription needs.
