@@ -1,6 +1,6 @@
 //! Checks a queue's settings without storing them.
 
-use super::{FairnessPatch, Queues, refuse};
+use super::{FairnessPatch, Queues};
 use crate::coordinators::error::Denial;
 use crate::{From, GroupError};
 use pilgrimage_core::tasks::boxed;
@@ -23,7 +23,7 @@ impl Queues {
         if latest_per_key == Some(true) && !self.node.allows_by_now(Capability::LatestPerKey).await
         {
             let why = "needs cluster level 4: run `pilgrimage cluster finalize`";
-            return Err(GroupError::Denied(refuse("latest_per_key", why)));
+            return Err(GroupError::Denied(Denial::LatestPerKey(why.into())));
         }
         self.check_fairness(fairness).await?;
         let check_limits = |before: Fairness| match fairness.apply(before, settings.key_ordered) {
