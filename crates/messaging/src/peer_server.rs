@@ -184,6 +184,7 @@ carried!(
     queues::replay::ReportReplays,
     queues::replay::Rewind,
     queues::DescribeQueue,
+    queues::read_settings::ReadSettings,
     DescribeRetained,
     queues::exits::DeleteQueue,
     queues::acknowledge::Exclude,

@@ -134,7 +134,7 @@ impl Authenticated {
         let directory = self.access.directory();
         let subject = self.subject_in(&directory)?;
         let made = acquire.make.as_ref().map(|(settings, _)| settings);
-        let existing = match self.access.queues.queue_settings(queue).await {
+        let existing = match self.access.queues.uncommitted_settings(queue).await {
             Ok(settings) => Some(settings),
             Err(error) if error.code() == Code::GroupNotFound => None,
             Err(error) => return Err(AccessError::Broker(error)),
@@ -182,7 +182,7 @@ impl Authenticated {
         let settings = self
             .access
             .queues
-            .queue_settings(queue)
+            .uncommitted_settings(queue)
             .await
             .map_err(AccessError::Broker)?;
         Ok(self

@@ -25,6 +25,7 @@ mod message_reader;
 mod moved_keys;
 pub(super) mod read_cache;
 mod read_failures;
+pub(super) mod read_settings;
 pub mod record_cursor;
 mod reminder_topics;
 pub(super) mod replay;
@@ -730,11 +731,6 @@ impl Queues {
         self.coordinators
             .consult(queue, DescribeQueue(queue.clone()))
             .await
-    }
-
-    /// The settings of a queue, without the cost of counting its messages.
-    pub async fn queue_settings(&self, queue: &GroupName) -> Result<Settings, GroupError> {
-        Ok(self.coordinated_state(queue).await?.0)
     }
 
     /// What a queue does and where it stands.

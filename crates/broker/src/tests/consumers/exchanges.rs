@@ -113,6 +113,36 @@ async fn deferred_changes_are_committed_even_if_no_request_follows() {
 }
 
 #[tokio::test]
+async fn reading_the_settings_for_an_authorisation_forces_no_flush() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = open(dir.path()).await;
+    let queue = ordered(&broker, 1).await;
+    let (log, coordinator) = coordinator_of(&broker, &queue).await;
+    let queues = &broker.features.queues;
+    // On a busy machine, some deferrals end before the settings are read.
+    let overtaking = async {
+        loop {
+            let committed = queues.queue_settings(&queue).await.unwrap();
+            let before = log.reader().high_watermark();
+            let deferring = coordinator.ask(|desk| {
+                desk.remove(pilgrimage_node::coordinator::Subject::Transaction(0));
+                desk.defer();
+            });
+            deferring.await.unwrap();
+            assert_eq!(
+                queues.uncommitted_settings(&queue).await.unwrap(),
+                committed
+            );
+            if log.reader().high_watermark() == before {
+                break;
+            }
+        }
+    };
+    timeout(PATIENCE, overtaking).await.unwrap();
+    broker.close().await;
+}
+
+#[tokio::test]
 async fn accepting_a_message_wakes_the_queue_of_a_consumer_that_waits_for_its_key() {
     let dir = tempfile::tempdir().unwrap();
     let broker = open(dir.path()).await;
