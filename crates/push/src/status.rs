@@ -251,12 +251,11 @@ impl Subscriptions {
         let with_attempts = request.with_attempts;
         let found = request.queues.into_iter().filter_map(|queue| {
             let running = all.get(&queue)?;
-            let is_fair = !running.definition.settings.fairness.is_off();
             let mut activity = running.activity.borrow().clone();
             activity.warning = self
                 .queues
                 .full
-                .warning(&queue, is_fair)
+                .warning(&queue)
                 .or_else(|| activity.outage_warning())
                 .or_else(|| activity.shortage_warning())
                 .or_else(|| activity.hold_warning(self.node.now()));

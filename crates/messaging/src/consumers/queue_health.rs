@@ -129,12 +129,9 @@ impl Consumers {
         lane.has_consumer = counts.in_flight + counts.waiting != 0;
 
         (sample.lost, sample.dead_letters) = (counts.expired, counts.dying);
-        sample.states.extend(
-            self.queues
-                .full
-                .warning(queue, false)
-                .map(|_| HealthState::Full),
-        );
+        sample
+            .states
+            .extend(self.queues.full.warning(queue).map(|_| HealthState::Full));
         let counted = async {
             if self.queues.message_reader.has_scans()
                 && counts.in_flight + counts.waiting + counts.delayed != 0

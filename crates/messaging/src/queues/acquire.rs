@@ -236,7 +236,7 @@ impl Deliveries {
                 }
                 Err(nothing) => nothing,
             };
-            self.queues.full.note(queue, nothing.is_full);
+            self.queues.full.note(queue, &nothing);
             let Some(ends) = ends.filter(|it| it.followed == nothing.followed) else {
                 to_read = Some(nothing.followed);
                 continue;

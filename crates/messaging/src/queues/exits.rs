@@ -255,7 +255,7 @@ impl Queues {
             deleted,
             Ok(()) | Err(GroupError::Denied(Denial::NoQueue(_)))
         ) {
-            self.full.note(queue, false);
+            self.full.forget(queue);
             Box::pin(self.topics.sqs().clear(queue.as_str())).await?;
         }
         deleted

@@ -129,7 +129,7 @@ impl Feed {
                     is_refreshed = true;
                 }
                 Err(nothing) => {
-                    self.queues.full.note(&self.queue, nothing.is_full);
+                    self.queues.full.note(&self.queue, &nothing);
                     let longest = match self.is_incomplete {
                         _ if nothing.is_looked_at => SCAN_INTERVAL,
                         true => POLL_INTERVAL,

@@ -7,15 +7,21 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::Nothing;
 use pilgrimage_core::tuning::{self, RarePath};
 use pilgrimage_core::types::GroupName;
 
 /// How long a report lasts. An idle subscription asks once a minute.
 const MAX_AGE: Duration = Duration::from_secs(90);
 
-/// When each was last found full.
+struct Report {
+    at: Instant,
+    is_fair: bool,
+}
+
+/// The last report about each.
 #[derive(Default)]
-pub struct FullQueues(Mutex<BTreeMap<GroupName, Instant>>);
+pub struct FullQueues(Mutex<BTreeMap<GroupName, Report>>);
 
 /// What users call a queue, which may be that of a subscription.
 pub(super) fn kind_and_name(queue: &GroupName) -> (&'static str, &str) {
@@ -24,7 +30,6 @@ pub(super) fn kind_and_name(queue: &GroupName) -> (&'static str, &str) {
         .map_or(("queue", queue.as_str()), |name| ("subscription", name))
 }
 
-/// Unless the queue is known to be fair, the text is one that holds for every queue.
 pub(super) fn warning(queue: &GroupName, is_fair: bool) -> String {
     let (kind, name) = kind_and_name(queue);
     if is_fair {
@@ -40,33 +45,60 @@ pub(super) fn warning(queue: &GroupName, is_fair: bool) -> String {
 }
 
 impl FullQueues {
-    fn full(&self) -> MutexGuard<'_, BTreeMap<GroupName, Instant>> {
+    fn full(&self) -> MutexGuard<'_, BTreeMap<GroupName, Report>> {
         let mut full = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        full.retain(|_, at| at.elapsed() < MAX_AGE);
+        full.retain(|_, it| it.at.elapsed() < MAX_AGE);
         full
     }
 
-    pub(super) fn note(&self, queue: &GroupName, is_full: bool) {
-        tuning::report(RarePath::FullQueue, || is_full);
-        if !is_full {
-            self.full().remove(queue);
-        } else if self.full().insert(queue.clone(), Instant::now()).is_none() {
-            tracing::warn!("{}", warning(queue, false));
+    pub(super) fn note(&self, queue: &GroupName, nothing: &Nothing) {
+        tuning::report(RarePath::FullQueue, || nothing.is_full);
+        let report = Report {
+            at: Instant::now(),
+            is_fair: nothing.is_fair,
+        };
+        if !nothing.is_full {
+            self.forget(queue);
+        } else if self.full().insert(queue.clone(), report).is_none() {
+            tracing::warn!("{}", warning(queue, nothing.is_fair));
         }
     }
 
-    pub fn warning(&self, queue: &GroupName, is_fair: bool) -> Option<String> {
-        self.full()
-            .contains_key(queue)
-            .then(|| warning(queue, is_fair))
+    pub(super) fn forget(&self, queue: &GroupName) {
+        self.full().remove(queue);
+    }
+
+    pub fn warning(&self, queue: &GroupName) -> Option<String> {
+        self.full().get(queue).map(|it| warning(queue, it.is_fair))
     }
 
     /// The health findings about the first few.
     pub fn problems(&self) -> Vec<String> {
         self.full()
-            .keys()
+            .iter()
             .take(5)
-            .map(|it| warning(it, false))
+            .map(|(queue, it)| warning(queue, it.is_fair))
             .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_finding_says_whether_the_full_queue_is_fair() {
+        let (full, queue) = (FullQueues::default(), "jobs".parse::<GroupName>().unwrap());
+        for is_fair in [true, false] {
+            let nothing = Nothing {
+                followed: Vec::new(),
+                is_looked_at: false,
+                due_in_ms: None,
+                is_full: true,
+                is_fair,
+            };
+            full.note(&queue, &nothing);
+            assert_eq!(full.problems(), [warning(&queue, is_fair)]);
+        }
     }
 }

@@ -77,7 +77,7 @@ impl Queues {
         queue: &GroupName,
     ) -> Result<(bool, Option<String>), GroupError> {
         if !self.message_reader.has_scans() {
-            return Ok((false, self.full.warning(queue, false)));
+            return Ok((false, self.full.warning(queue)));
         }
         let state = self.message_reader.state(queue).await?;
         let is_fair = !state.fairness.is_off();

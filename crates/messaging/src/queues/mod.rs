@@ -255,6 +255,9 @@ pub(super) struct Nothing {
     /// Whether its limit of messages keeps the queue from newer ones.
     #[serde(default)]
     is_full: bool,
+    /// Older versions ignore it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_fair: bool,
 }
 
 question!(
@@ -309,6 +312,7 @@ impl Reserve {
             followed: queue.followed().collect(),
             is_looked_at: queue.is_looked_at(),
             is_full: queue.is_full(),
+            is_fair: !queue.fairness().is_off(),
             due_in_ms: queue.due_in(now, wall),
         });
         if let (Err(nothing), Some(IfEmpty::Waits)) = (&mut reserved, self.if_empty) {
