@@ -128,7 +128,7 @@ async fn a_paused_queue_looks_empty_until_it_is_resumed() {
     );
     assert_eq!(acquire(&api.caller, 1, "0s").await, "");
     assert_eq!(api.put(QUEUE, json!({"fair": true})).await["paused"], true);
-    assert_eq!(api.get("/v1/queues").await["queues"][0]["paused"], true);
+    assert_eq!(shell.line("queue list -o json").json()[0]["paused"], true);
     api.shows(KEYS, "/keys/0/key", json!("b")).await;
     let resume = async {
         let trace = api.get("/v1/topics/jobs/trace?key=b").await;

@@ -2,8 +2,8 @@
 
 use clap::{Args, Subcommand};
 use pilgrimage::api::v1::{
-    self, DeadLetterId, GroupOffset, QueueConfigPatch, QueueDetails, QueueList, QueuePatch,
-    QueueSummary, ReleaseWithReason,
+    self, DeadLetterId, GroupOffset, QueueConfigPatch, QueueDetails, QueueItem, QueueItems,
+    QueuePatch, ReleaseWithReason,
 };
 use pilgrimage::types::{GroupName, TopicName, limits};
 use serde::Serialize;
@@ -152,9 +152,9 @@ pub(crate) async fn run(args: QueueArgs, target: &Target, output: Output) -> Res
     let client = target.client()?;
     match args.action {
         Action::List => {
-            let QueueList {
+            let QueueItems {
                 queues, missing, ..
-            } = client.queues().await?;
+            } = client.queue_items().await?;
             if let Some(missing) = missing {
                 output::remark(&format!("the list may be incomplete: {missing}"));
             }
@@ -306,15 +306,21 @@ fn list_letters(letters: &[v1::Record], redriven: &[GroupOffset]) -> String {
     )
 }
 
-fn list(queues: &[QueueSummary]) -> String {
+fn state(is_paused: bool) -> String {
+    if is_paused { "paused" } else { "active" }.into()
+}
+
+fn list(queues: &[QueueItem]) -> String {
     let rows = queues.iter().map(|queue| {
-        let counts = &queue.counts;
+        let counts = &queue.summary.counts;
         let counts = [counts.ready, counts.in_flight, counts.delayed, counts.dead];
-        let name = std::iter::once(queue.queue.clone());
-        name.chain(counts.map(|count| count.to_string())).collect()
+        let name = std::iter::once(queue.summary.queue.clone());
+        name.chain(counts.map(|count| count.to_string()))
+            .chain([state(queue.paused)])
+            .collect()
     });
     output::table(
-        &["NAME", "READY>", "IN FLIGHT>", "DELAYED>", "DEAD>"],
+        &["NAME", "READY>", "IN FLIGHT>", "DELAYED>", "DEAD>", "STATE"],
         rows.collect(),
     )
 }
@@ -330,10 +336,7 @@ fn describe(details: &QueueDetails) -> String {
     let (settings, counts) = (&queue.settings, &queue.counts);
     let mut fields = vec![
         ("Queue", queue.queue.clone()),
-        (
-            "State",
-            if details.paused { "paused" } else { "active" }.into(),
-        ),
+        ("State", state(details.paused)),
         ("Topics", settings.topics.join(", ")),
         ("Lock", millis(settings.lock_ms.into())),
         (

@@ -7,7 +7,7 @@ use reqwest::Method;
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
     AcknowledgeRequest, Acknowledged, AcquireRequest, Acquired, DeadLetters, Queue,
-    QueueConfigPatch, QueueDetails, QueueList, QueuePatch, RedriveRequest, Redriven,
+    QueueConfigPatch, QueueDetails, QueueItems, QueueList, QueuePatch, RedriveRequest, Redriven,
     ReleaseWithReason, ResetRequest, ResetResult,
 };
 use pilgrimage_core::types::GroupName;
@@ -133,9 +133,22 @@ impl Client {
     /// # Errors
     /// Any [`ClientError`].
     pub async fn queues(&self) -> Result<QueueList, ClientError> {
-        let mut all: QueueList = self.page("/v1/queues", None).await?;
+        let all = self.queue_items().await?;
+        Ok(QueueList {
+            queues: all.queues.into_iter().map(|it| it.summary).collect(),
+            next_page_token: None,
+            missing: all.missing,
+        })
+    }
+
+    /// As [`queues`](Self::queues), and says which ones are paused.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn queue_items(&self) -> Result<QueueItems, ClientError> {
+        let mut all: QueueItems = self.page("/v1/queues", None).await?;
         while let Some(token) = all.next_page_token {
-            let page: QueueList = self.page("/v1/queues", Some(token)).await?;
+            let page: QueueItems = self.page("/v1/queues", Some(token)).await?;
             all.queues.extend(page.queues);
             all.missing = all.missing.or(page.missing);
             all.next_page_token = page.next_page_token;

@@ -10,11 +10,11 @@ use utoipa::openapi::schema::{
 use utoipa::openapi::{Object, OpenApi, Ref, RefOr};
 use utoipa::{IntoParams, PartialSchema, ToSchema};
 
-use super::consume::queues::QueueItem;
 use super::error::ProblemMembers;
 use pilgrimage_api::v1::{
     Ack, CompactionStatus, ObjectStoreState, PartitionTiers, Produced, ProducedBatches,
-    QueueConfigPatch, QueueDetails, QueueExits, RedriveOutcome, ReleaseWithReason, StreamAck,
+    QueueConfigPatch, QueueDetails, QueueExits, QueueItem, RedriveOutcome, ReleaseWithReason,
+    StreamAck,
 };
 
 use pilgrimage_core::types::{

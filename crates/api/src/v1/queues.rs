@@ -141,6 +141,34 @@ pub struct QueueList {
     pub missing: Option<String>,
 }
 
+/// A [`QueueSummary`] with the field that it cannot gain.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
+#[non_exhaustive]
+pub struct QueueItem {
+    /// Its name and counts.
+    #[serde(flatten)]
+    pub summary: QueueSummary,
+    /// Present and true if the queue is paused.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
+}
+
+/// A [`QueueList`] of such items.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[macro_rules_derive(Fields!)]
+#[non_exhaustive]
+pub struct QueueItems {
+    /// The queues, by name.
+    pub queues: Vec<QueueItem>,
+    /// Send this as `page_token` to get the next page; absent on the last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_page_token: Option<String>,
+    /// Why the list may be incomplete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing: Option<String>,
+}
+
 /// A request to acquire messages. A missing queue is created, consuming the given topics or the topic with
 /// its name.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]

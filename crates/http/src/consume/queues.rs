@@ -9,8 +9,8 @@ use axum::http::header::{self, HeaderMap, HeaderValue};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-use utoipa::{IntoParams, ToSchema};
+use serde::Deserialize;
+use utoipa::IntoParams;
 
 use super::actions::{Actions, actions};
 use super::exchange::{AcquireBody, acknowledged, head};
@@ -31,9 +31,10 @@ use crate::schemas::ValuesHeader;
 use crate::warnings::Warning;
 use pilgrimage_api::v1::{
     self, AcknowledgeRequest, Acknowledged, AcquireRequest, Acquired, DeadLetters, Problem,
-    QueueConfigPatch, QueueCounts, QueueDetails, QueueDetailsFields, QueueExitsFields, QueueList,
-    QueuePartition, QueuePatch, QueueSettings, QueueSummary, RedriveOutcome, RedriveOutcomeFields,
-    RedriveRequest, Redriven, ResetRequest, ResetResult,
+    QueueConfigPatch, QueueCounts, QueueDetails, QueueDetailsFields, QueueExitsFields,
+    QueueItemFields, QueueItems, QueueItemsFields, QueueList, QueuePartition, QueuePatch,
+    QueueSettings, QueueSummary, RedriveOutcome, RedriveOutcomeFields, RedriveRequest, Redriven,
+    ResetRequest, ResetResult,
 };
 use pilgrimage_broker::{
     Acquire, Authenticated, FairnessPatch, GroupError, ListedQueue, Message, QueueDescription,
@@ -316,26 +317,6 @@ pub(crate) async fn get_queue(
     described(&app, &queue).await
 }
 
-/// A [`QueueSummary`] with the field that it cannot gain.
-#[derive(Serialize, ToSchema)]
-pub(crate) struct QueueItem {
-    #[serde(flatten)]
-    summary: QueueSummary,
-    /// Present and true if the queue is paused.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    paused: bool,
-}
-
-/// A [`QueueList`] of such items.
-#[derive(Serialize)]
-pub(crate) struct QueueItems {
-    queues: Vec<QueueItem>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    next_page_token: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    missing: Option<String>,
-}
-
 /// Lists queues by name, page by page.
 #[utoipa::path(get, path = "/v1/queues", tag = "Queues", params(PageParams), responses(
     (status = 200, body = QueueList),
@@ -353,18 +334,18 @@ pub(crate) async fn list_queues(
     let last = listed.all.last().filter(|_| listed.more);
     let next_page_token = last.map(|last| last.name.to_string());
     let (queues, missing) = known(listed)?;
-    let queues = queues.into_iter().map(|queue| QueueItem {
+    let queues = queues.into_iter().map(|queue| QueueItemFields {
         summary: QueueSummary {
             queue: queue.name.to_string(),
             counts: counts_of(&queue),
         },
         paused: paused.all.binary_search(&queue.name).is_ok(),
     });
-    Ok(axum::Json(QueueItems {
-        queues: queues.collect(),
+    Ok(axum::Json(QueueItems::from(QueueItemsFields {
+        queues: queues.map(Into::into).collect(),
         missing: missing.or_else(|| paused.missing.as_ref().map(ToString::to_string)),
         next_page_token,
-    }))
+    })))
 }
 
 /// Deletes a queue. Its topics and their messages are kept.
