@@ -106,8 +106,8 @@ export function queue(root, signal, name) {
     setOffsets.hidden = !(mayAlter && mayOnTopics("read"));
     change.hidden = setOffsets.hidden || !may("create", "group", name) || (now.dead_letter !== undefined && !may("write", "topic", now.dead_letter));
     const isPaused = now.paused ?? false;
-    pause.hidden = !mayAlter || isPaused;
-    resume.hidden = !mayAlter || !isPaused;
+    pause.hidden = setOffsets.hidden || isPaused;
+    resume.hidden = setOffsets.hidden || !isPaused;
     health.update(queueFindings(found, report).map(({ letters: dead, ...told }) => (dead && mayRedrive ? { ...told, link: ["Redrive", redrive] } : told)));
     tiles.Ready.set(amount(now.counts.ready), "waiting for delivery");
     const locks = now.oldest_lock_ms === undefined ? "not yet acknowledged" : `oldest lock: ${span(now.oldest_lock_ms)}`;

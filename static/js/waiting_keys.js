@@ -69,7 +69,7 @@ export function waitingKeysCard(kind, name, signal) {
     try {
       /** @type {{ keys: KeyBacklog[], warnings?: string[] }} */
       const { keys, warnings = [] } = (await json("GET", `${pathOf(kind, name)}/keys`, { signal })).body;
-      const notices = warnings.map((text) => notice("warning", "The list is incomplete", sentence(text)));
+      const notices = warnings.map((text) => notice("warning", sentence(text)));
       if (state === wanted) show(keys.filter(({ waiting }) => waiting !== 0), notices);
     } catch (error) {
       if (state === wanted) show([], [failure("The keys could not be read", error)]);
