@@ -115,7 +115,7 @@ async fn support_sees_the_timeline_of_a_hostile_key_and_cannot_consume() {
         .await;
 
     // The warning names none of the hidden consumers.
-    says(&browser, ".trace .notice", "Some consumers are not shown").await;
+    says(&browser, ".trace .notice p", "Some consumers are not shown").await;
     assert!(!support.get(&path).await.body.contains("secret"));
 
     browser.type_into("[name=trace-position]", "0:1").await;

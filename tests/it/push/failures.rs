@@ -58,10 +58,11 @@ async fn a_refused_record_is_retried_dies_and_is_redriven_to_its_subscription_on
     assert!(letters.body.contains("the endpoint responded 422"));
 
     // The letter names the queue, which is of no use to a client.
-    let queue = letters.json()["records"][0]["headers"][0][1]
+    let letters = letters.json();
+    let mut headers = letters["records"][0]["headers"].as_array().unwrap().iter();
+    let queue = headers.find(|it| it[0] == "dead-letter-queue").unwrap()[1]
         .as_str()
-        .unwrap()
-        .to_owned();
+        .unwrap();
     let acquired = caller
         .post(&format!("/v1/queues/{queue}/acquire"), json!({}))
         .await;

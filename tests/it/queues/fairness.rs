@@ -9,7 +9,7 @@ use crate::support::cluster::{Cluster, NODES};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pause_and_a_keys_concurrency_outlast_their_coordinator() {
     let mut cluster = Cluster::start().await;
-    cluster.topic("t", 2).await;
+    cluster.topic("t", 3).await;
     let api = Api::of(&cluster.nodes[0]);
     api.put("/v1/queues/t", json!({"key_concurrency": 2, "lock": "1h"}))
         .await;
