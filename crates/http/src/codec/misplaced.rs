@@ -36,6 +36,10 @@ impl RouteOptions {
             }
         }
         let body = serde_json::to_string(&operation.request_body).unwrap_or_default();
+        // The released type lacks this field, which only the finished document has.
+        if body.contains("/schemas/AcquireRequest\"") {
+            self.0.push(("acknowledge".to_owned(), "the body"));
+        }
         for (name, schema) in schemas {
             if let RefOr::T(Schema::Object(object)) = schema
                 && body.contains(&format!("/schemas/{name}\""))
