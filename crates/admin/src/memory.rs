@@ -12,7 +12,6 @@ use pilgrimage_api::v1::{
     AccountPart, AccountPartFields, ClusterMemory, ClusterMemoryFields, NodeMemory,
     NodeMemoryFields, PartUserFields,
 };
-use pilgrimage_core::producer::memory::Kind;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::Capability;
 use pilgrimage_core::types::memory::Pressure;
@@ -114,23 +113,30 @@ impl Admin {
         ClusterMemoryFields { nodes }.into()
     }
 
-    /// The windows of deduplication that this node has had to shorten, in milliseconds.
-    pub fn shortened_windows(&self) -> Vec<(Kind, u64)> {
-        let memory = self.node.deduplication();
-        memory.map_or_else(Vec::new, |it| it.shortened_windows(self.node.now()))
+    /// The windows of deduplication that this node has had to shorten, each with its real and its full length.
+    pub fn shortened_windows(&self) -> Vec<(&'static str, (Duration, Duration))> {
+        let memory = self.node.deduplication().into_iter();
+        let stored = memory.flat_map(|it| it.shortened_windows(self.node.now()));
+        let stored = stored.map(|(kind, ms)| {
+            let full = Duration::from_millis(kind.full_window_ms().unsigned_abs());
+            (kind.name(), (Duration::from_millis(ms), full))
+        });
+        let overtaken = self.replicas.shortened_overtaken_window();
+        stored
+            .chain(overtaken.map(|it| ("overtaken_keys", it)))
+            .collect()
     }
 
     pub(super) fn window_problems(&self) -> impl Iterator<Item = String> {
-        self.shortened_windows().into_iter().map(|(kind, ms)| {
-            let length = match ms / 1000 {
+        self.shortened_windows().into_iter().map(|(kind, (real, full))| {
+            let [real, full] = [real, full].map(|length| match length.as_secs() {
                 seconds @ ..120 => format!("{seconds} s"),
                 seconds @ ..7200 => format!("{} min", seconds / 60),
                 seconds => format!("{} h", seconds / 3600),
-            };
+            });
             format!(
-                "it remembers {} for only {length} instead of {} h, so it does not recognise a later retry; raise memory_limit",
-                kind.name().replace('_', " "),
-                kind.full_window_ms() / 3_600_000
+                "it remembers {} for only {real} instead of {full}, so it does not recognise a later retry; raise memory_limit",
+                kind.replace('_', " "),
             )
         })
     }

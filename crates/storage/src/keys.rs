@@ -1,86 +1,122 @@
 //! Idempotency keys in the logs of a node, for all partitions of a topic at once.
 
+use std::hash::BuildHasher;
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use foldhash::fast::RandomState;
-use quick_cache::UnitWeighter;
-use quick_cache::sync::{Cache, DefaultLifecycle};
+use hashbrown::HashTable;
 
 use super::encryption::KeySource;
 use super::log::PartitionLog;
 use pilgrimage_account::Meter;
 use pilgrimage_core::producer::{EXPIRE_KEYS_MS, Producers};
 use pilgrimage_core::record::{Key, Mark};
-use pilgrimage_core::types::memory::MemoryPlan;
 use pilgrimage_core::types::{Timestamp, TopicId};
 
 /// How many keys are known across partitions.
 const KEYS: usize = 100_000;
-/// An entry, with its part of the index and of the hashes that the cache keeps of evicted entries.
-const KEY_BYTES: usize = 128;
+/// An entry, with its part of the index.
+const KEY_BYTES: usize = size_of::<Sent>() + 14;
 
 /// What was sent under the last idempotency keys, whichever partitions of a topic took it. Each log
 /// remembers its own keys for longer; only here it shows that a key was used for records of another
 /// partition.
+#[derive(Default)]
 pub struct KnownKeys {
-    sent: Cache<(TopicId, [u8; 16]), Sent, UnitWeighter, RandomState>,
+    sent: Mutex<Ring>,
     /// Fingerprints that come from an encrypted log are masked. The source is only read, and the released type is
     /// unwind safe.
     key_source: Option<AssertUnwindSafe<Arc<dyn KeySource>>>,
 }
 
-/// The fingerprint of a request, and when it arrived.
-type Sent = ([u8; 16], Timestamp);
+/// A key in a topic.
+type Id = [u8; 16];
 
-impl Default for KnownKeys {
-    fn default() -> Self {
-        Self::within(MemoryPlan::default())
+fn id_of(topic: TopicId, key: &Key) -> Id {
+    // The hash is already uniform.
+    (u128::from_le_bytes(key.hash) ^ topic.0.as_u128()).to_le_bytes()
+}
+
+#[derive(Clone, Copy)]
+struct Sent {
+    id: Id,
+    fingerprint: [u8; 16],
+    arrived: Timestamp,
+}
+
+/// The last [`KEYS`] keys. A new one overwrites the oldest.
+#[derive(Default)]
+struct Ring {
+    entries: Vec<Sent>,
+    next_slot: usize,
+    slots: HashTable<u32>,
+    hasher: RandomState,
+}
+
+impl Ring {
+    fn get(&self, id: Id) -> Option<Sent> {
+        let has_id = |slot: &u32| self.entries[*slot as usize].id == id;
+        let slot = self.slots.find(self.hasher.hash_one(id), has_id)?;
+        Some(self.entries[*slot as usize])
+    }
+
+    fn insert(&mut self, sent: Sent) {
+        // A request is noted once for each partition that it wrote to.
+        let is_same = |it: Sent| (it.fingerprint, it.arrived) == (sent.fingerprint, sent.arrived);
+        if self.get(sent.id).is_some_and(is_same) {
+            return;
+        }
+        let slot = self.next_slot;
+        self.next_slot = (slot + 1) % KEYS;
+        if let Some(oldest) = self.entries.get_mut(slot) {
+            let hash = self.hasher.hash_one(std::mem::replace(oldest, sent).id);
+            if let Ok(indexed) = self.slots.find_entry(hash, |it| *it as usize == slot) {
+                indexed.remove();
+            }
+        } else {
+            self.entries.reserve_exact(KEYS - slot);
+            self.entries.push(sent);
+        }
+        let id_at = |slot: &u32| self.entries[*slot as usize].id;
+        let hash_at = |slot: &u32| self.hasher.hash_one(id_at(slot));
+        let hash = self.hasher.hash_one(sent.id);
+        let indexed = self.slots.entry(hash, |it| id_at(it) == sent.id, hash_at);
+        indexed.insert(slot as u32);
     }
 }
 
 impl Meter for KnownKeys {
     fn size(&self) -> usize {
-        self.sent.capacity() as usize * KEY_BYTES
+        KEYS * KEY_BYTES
     }
 
     fn used(&self) -> usize {
-        self.sent.len() * KEY_BYTES
+        self.sent().entries.len() * KEY_BYTES
     }
 }
 
 impl KnownKeys {
-    fn within(plan: MemoryPlan) -> Self {
-        let keys = plan.recent_keys(KEY_BYTES).map_or(KEYS, |it| it.min(KEYS));
-        let sent = Cache::with(
-            keys,
-            keys as u64,
-            UnitWeighter,
-            RandomState::default(),
-            DefaultLifecycle::default(),
-        );
+    #[doc(hidden)]
+    pub fn with_key_source(source: Arc<dyn KeySource>) -> Self {
         Self {
-            sent,
-            key_source: None,
+            key_source: Some(AssertUnwindSafe(source)),
+            ..Self::default()
         }
     }
 
-    #[doc(hidden)]
-    pub fn with_key_source(source: Arc<dyn KeySource>, plan: MemoryPlan) -> Self {
-        Self {
-            key_source: Some(AssertUnwindSafe(source)),
-            ..Self::within(plan)
-        }
+    fn sent(&self) -> MutexGuard<'_, Ring> {
+        self.sent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether something else was sent under the key, to any partition of the topic.
     pub fn is_reused(&self, topic: TopicId, key: &Key) -> bool {
-        let known = self.sent.get(&(topic, key.hash));
-        known.is_some_and(|(fingerprint, at)| {
-            let age = key.arrived.0.saturating_sub(at.0);
-            !key.is_of_same_request(&fingerprint)
+        let known = self.sent().get(id_of(topic, key));
+        known.is_some_and(|sent| {
+            let age = key.arrived.0.saturating_sub(sent.arrived.0);
+            !key.is_of_same_request(&sent.fingerprint)
                 && age <= EXPIRE_KEYS_MS
-                && !self.may_be_masked(topic, key, &fingerprint)
+                && !self.may_be_masked(topic, key, &sent.fingerprint)
         })
     }
 
@@ -97,8 +133,11 @@ impl KnownKeys {
 
     /// This was appended under the key, or may have been.
     pub fn note(&self, topic: TopicId, key: &Key) {
-        let sent = (key.fingerprint, key.arrived);
-        self.sent.insert((topic, key.hash), sent);
+        self.sent().insert(Sent {
+            id: id_of(topic, key),
+            fingerprint: key.fingerprint,
+            arrived: key.arrived,
+        });
     }
 }
 
@@ -130,17 +169,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn known_keys_stay_within_their_part_of_the_limit() {
-        let known = KnownKeys::within(MemoryPlan::new(Some(192 << 20)).unwrap());
-        for number in 0..40_000_u128 {
-            let key = Key {
-                hash: number.to_le_bytes(),
-                fingerprint: [1; 16],
-                arrived: Timestamp(1),
-            };
-            known.note(TopicId(uuid::Uuid::nil()), &key);
+    fn the_newest_keys_are_known_within_the_memory_that_is_charged() {
+        let (known, topic) = (KnownKeys::default(), TopicId(uuid::Uuid::nil()));
+        let key = |number: usize, request| Key {
+            hash: (number as u128).to_le_bytes(),
+            fingerprint: [request; 16],
+            arrived: Timestamp(1),
+        };
+        for number in 0..3 * KEYS {
+            known.note(topic, &key(number, 1));
+            known.note(topic, &key(number, 1));
         }
-        assert_eq!(known.size(), 3 << 20);
-        assert!((known.size() / 2..=known.size()).contains(&known.used()));
+        let reused = (0..3 * KEYS).filter(|number| known.is_reused(topic, &key(*number, 2)));
+        assert!(reused.eq(2 * KEYS..3 * KEYS));
+        assert!(!known.is_reused(topic, &key(2 * KEYS, 1)));
+        assert!(!known.is_reused(TopicId(uuid::Uuid::max()), &key(2 * KEYS, 2)));
+
+        // A key that is used again outlasts its first entry.
+        known.note(topic, &key(2 * KEYS + 1, 2));
+        known.note(topic, &key(0, 1));
+        assert!(known.is_reused(topic, &key(2 * KEYS + 1, 1)));
+
+        let (charged, ring) = (known.used(), known.sent());
+        assert!(
+            ring.entries.capacity() * size_of::<Sent>() + ring.slots.allocation_size() <= charged
+        );
     }
 }

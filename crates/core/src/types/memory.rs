@@ -206,8 +206,8 @@ impl MemoryPlan {
         Some(self.limit? / 8)
     }
 
-    /// How many entries of `bytes` each a table of recent idempotency keys has. Not bounded without a limit.
-    pub fn recent_keys(self, bytes: usize) -> Option<usize> {
+    /// How many entries of `bytes` each the table of overtaken idempotency keys has. Not bounded without a limit.
+    pub fn overtaken_keys(self, bytes: usize) -> Option<usize> {
         self.part(32 * bytes)
     }
 

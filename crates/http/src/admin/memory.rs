@@ -31,7 +31,7 @@ pub(super) fn shown_users(app: &AdmittedApp) -> ShownUsers {
 
 pub(super) fn put_metrics(text: &mut String, app: &AdmittedApp, memory: &NodeMemory) {
     let windows = app.admin.shortened_windows().into_iter();
-    let windows = windows.map(|(kind, ms)| (format!("{{kind=\"{}\"}}", kind.name()), ms / 1000));
+    let windows = windows.map(|(kind, (real, _))| (format!("{{kind=\"{kind}\"}}"), real.as_secs()));
     put_gauge(text, DEDUPLICATION_WINDOW, windows);
     let gauges = [
         (MEMORY_RESIDENT, Some(memory.resident)),

@@ -47,6 +47,8 @@ struct Entries {
     all: BTreeSet<Id>,
     /// In the order of the questions.
     asked: VecDeque<(Instant, Id)>,
+    /// The time of the newest entry that was dropped.
+    dropped_through: Option<Instant>,
 }
 
 impl Forbidden {
@@ -57,7 +59,13 @@ impl Forbidden {
 
     /// The one that the partitions of a node share; none without a memory limit.
     pub(crate) fn within(plan: MemoryPlan) -> Option<Arc<Self>> {
-        plan.recent_keys(ENTRY_BYTES).map(Self::new)
+        plan.overtaken_keys(ENTRY_BYTES).map(Self::new)
+    }
+
+    /// How far back all entries are known, and how far they should be, if some were dropped early.
+    pub(crate) fn shortened_window(&self, now: Instant) -> Option<(Duration, Duration)> {
+        let length = now.duration_since(self.at(now).dropped_through?);
+        (length < LASTS).then_some((length, LASTS))
     }
 
     /// The entries that have not expired, with room for one more.
@@ -68,6 +76,7 @@ impl Forbidden {
         {
             entries.all.remove(&id);
             entries.asked.pop_front();
+            entries.dropped_through = Some(at);
         }
         if entries.asked.is_empty() {
             entries.asked.shrink_to_fit();
@@ -174,6 +183,11 @@ mod tests {
             ids.map(|id| shared.at(now).all.contains(&id)),
             [false, false, true, true]
         );
+        assert_eq!(
+            shared.shortened_window(now + LASTS / 2),
+            Some((LASTS / 2, LASTS))
+        );
+        assert_eq!(shared.shortened_window(now + 2 * LASTS), None);
         assert_eq!(shared.at(now + 2 * LASTS).asked.capacity(), 0);
     }
 }

@@ -115,10 +115,7 @@ impl Replicas {
         let damaged = watch::Sender::default();
         let replicas = Arc::new(Self {
             node: node.clone(),
-            keys: Arc::new(KnownKeys::with_key_source(
-                node.keyring().clone(),
-                node.memory(),
-            )),
+            keys: Arc::new(KnownKeys::with_key_source(node.keyring().clone())),
             forbidden: Forbidden::within(node.memory()),
             snapshots: Gauge::new(node.memory().replication()),
             group_commit: GroupCommit::start(journal, node.stats().clone(), node.files().clone()),
@@ -179,6 +176,13 @@ impl Replicas {
         if let Some(forbidden) = &self.forbidden {
             account.add(part("overtaken_keys"), forbidden.clone());
         }
+    }
+
+    /// How long overtaken keys are kept, and how long they should be, while the memory limit shortens that.
+    pub fn shortened_overtaken_window(&self) -> Option<(std::time::Duration, std::time::Duration)> {
+        self.forbidden
+            .as_ref()?
+            .shortened_window(tokio::time::Instant::now())
     }
 
     /// The idempotency keys in the logs here.

@@ -198,6 +198,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/messaging/src/objects/mod.rs", 1),
     // The keys that partitions refuse after a topic has grown: they share one bound, and lock it only then.
     ("crates/node/src/partition/sought.rs", 1),
+    // The recent idempotency keys of a node: requests and logs each hold it for one lookup.
+    ("crates/storage/src/keys.rs", 1),
     // The memory for deduplication, and the free slots of its file: every log uses them from its blocking thread.
     ("crates/storage/src/deduplication.rs", 2),
     ("crates/storage/src/key_pages.rs", 2),
