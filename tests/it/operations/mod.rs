@@ -7,6 +7,7 @@ mod lost_volumes;
 mod memory;
 mod moves;
 mod nodes;
+mod outcomes;
 mod overload;
 mod passing_conditions;
 mod procedures;

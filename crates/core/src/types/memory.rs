@@ -138,6 +138,11 @@ impl MemoryPlan {
         Some((size.saturating_sub(objects) / 3 * 2).max(size / 8))
     }
 
+    /// For what queues know about how their messages ended. Not bounded in sum without a limit.
+    pub fn outcomes(self) -> Option<usize> {
+        self.part(16)
+    }
+
     /// For the indexes of active segments, which take up to 9 MiB for each GiB of those. Not bounded without a limit.
     pub fn active_indexes(self) -> Option<usize> {
         self.part(12)

@@ -7,17 +7,19 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::{Books, NoRoom, Objects, Purpose};
-use pilgrimage_account::Charge;
 use pilgrimage_account::objects::{Source, Tally};
+use pilgrimage_account::{Charge, Meter};
 use pilgrimage_core::producer::memory::Extent;
 use pilgrimage_core::types::memory::cost;
-use pilgrimage_core::types::{GroupName, Partition, TopicName};
+use pilgrimage_core::types::{GroupName, Partition, TopicName, limits};
 use pilgrimage_engine::group::{self, Group, Topics, footprint};
 use pilgrimage_engine::queue::{Settings, released};
 use pilgrimage_node::coordinator::{Desk, Held, Subject};
 
 /// How long a count waits for a coordinator. One that is late is counted when its turn comes.
 const COUNT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The most queues of a coordinator that forget outcomes in one count. Each writes a checkpoint for that.
+const HALVED_QUEUES: usize = 8;
 
 /// What a request is about to add to a group or a queue.
 pub struct Growth {
@@ -111,6 +113,8 @@ pub(super) struct Counted {
     ended_transactions: Extent,
     /// These have a part of their own, because no user can delete them to make room.
     _idle_ids: Option<Charge>,
+    /// Likewise.
+    _outcomes: Option<Charge>,
 }
 
 impl Counted {
@@ -186,7 +190,31 @@ impl Objects {
             .collect()
     }
 
-    pub(crate) fn count_desk(&self, partition: Partition, desk: &Desk<'_>) {
+    /// Charges the outcomes of a coordinator's queues. If the node has too many, and this coordinator more than its
+    /// share, its largest queues forget their older ones.
+    fn charge_outcomes(&self, desk: &mut Desk<'_>) -> Charge {
+        let total = |desk: &Desk<'_>| desk.queues().map(|(_, it)| it.outcome_bytes()).sum();
+        let (size, mut bytes): (_, usize) = (self.outcomes.size(), total(desk));
+        if self.is_limited()
+            && size < self.outcomes.used()
+            && size / (limits::GROUPS_PARTITIONS as usize) < bytes
+        {
+            let sizes = desk
+                .queues()
+                .map(|(name, it)| (it.outcome_bytes(), name.clone()));
+            let mut sizes = Vec::from_iter(sizes);
+            sizes.sort_unstable();
+            let largest = sizes.last().map_or(0, |(bytes, _)| *bytes);
+            sizes.retain(|(bytes, _)| largest / 2 < *bytes);
+            for (_, name) in sizes.into_iter().rev().take(HALVED_QUEUES) {
+                desk.halve_outcomes(name);
+            }
+            bytes = total(desk);
+        }
+        Charge::new(&self.outcomes, bytes)
+    }
+
+    pub(crate) fn count_desk(&self, partition: Partition, desk: &mut Desk<'_>) {
         // Only this coordinator's task uses its creators, so the lock is not held for the count.
         let creators = self.books().map(|mut books| {
             std::mem::take(&mut books.coordinators.entry(partition).or_default().creators)
@@ -195,6 +223,7 @@ impl Objects {
         let (mut tally, mut counted) = (Tally::default(), Counted::default());
         counted.ended_transactions = desk.ended_transactions();
         counted._idle_ids = Some(Charge::new(&self.idle_ids, desk.idle_id_bytes()));
+        counted._outcomes = Some(self.charge_outcomes(desk));
         for (name, held) in desk.groups() {
             let bytes = match held {
                 Held::Group(group) => {
@@ -207,7 +236,7 @@ impl Objects {
                 Held::Queue(queue) => {
                     counted.follow(&queue.settings().topics, cost::QUEUE_PARTITION);
                     queue_cost(queue.settings(), &desk.topics)
-                        + released::inner(queue).outcome_bytes()
+                        + released::inner(queue).cancellation_bytes()
                         + released::inner(queue).replay_bytes()
                 }
                 Held::Transaction(_) | Held::Aborted(_) => continue,
@@ -219,6 +248,9 @@ impl Objects {
         if let Some(mut books) = self.books() {
             books.ledger.replace(Source::Coordinator(partition), tally);
             books.coordinators.insert(partition, counted);
+            if self.outcomes.size() < self.outcomes.used() {
+                self.touch();
+            }
         }
     }
 }

@@ -32,6 +32,7 @@ use self::entries::EntryCosts;
 use crate::budget::{Exhausted, Holder, Part, PartUsage};
 use pilgrimage_account::objects::{Lack, Ledger, Source, Tally};
 use pilgrimage_account::{Account, Gauge, Meter};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::memory::cost;
 use pilgrimage_core::types::{Incarnation, NodeId, Partition};
 use pilgrimage_node::coordinator::Coordinator;
@@ -42,6 +43,7 @@ use pilgrimage_node::partition::PartitionHandle;
 pub(crate) type Hosted = BTreeMap<Partition, (PartitionHandle, Coordinator)>;
 
 const PART: Part = Part::memory("objects", Exhausted::Requests);
+const OUTCOMES: Part = Part::memory("outcomes", Exhausted::Requests);
 const IDLE_IDS: Part = Part::memory("transactional_ids", Exhausted::Requests);
 /// The shortest time between two counts in the background.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
@@ -147,6 +149,7 @@ pub(crate) struct Objects {
     /// None without a memory limit.
     books: Option<Arc<SharedBooks>>,
     idle_ids: Gauge,
+    outcomes: Gauge,
     costs: ArcSwap<EntryCosts>,
     /// Whether groups or queues may have changed since their last count.
     is_stale: AtomicBool,
@@ -170,15 +173,21 @@ impl Objects {
         });
         let books = books.map(|it| Arc::new(SharedBooks(it.into())));
         let idle_ids = Gauge::new(node.memory().idle_id_bytes().unwrap_or(0));
+        let outcomes = Gauge::new(tuning::chosen(
+            "outcome_bytes",
+            node.memory().outcomes().unwrap_or(0),
+        ));
         if let Some(books) = &books {
             account.add(PART, books.clone());
             account.add(IDLE_IDS, Arc::new(idle_ids.clone()));
+            account.add(OUTCOMES, Arc::new(outcomes.clone()));
         }
         let objects = Arc::new(Self {
             node: node.clone(),
             hosted: hosted.clone(),
             books,
             idle_ids,
+            outcomes,
             costs: ArcSwap::default(),
             is_stale: AtomicBool::new(true),
             counting: Semaphore::new(1),

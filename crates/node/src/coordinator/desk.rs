@@ -88,6 +88,17 @@ impl Desk<'_> {
         }
     }
 
+    /// Has a queue forget the older half of how its messages ended.
+    #[doc(hidden)]
+    pub fn halve_outcomes(&mut self, name: GroupName) {
+        let subject = Subject::Group(name);
+        if let Some(queue) = self.fold.queue(&subject) {
+            queue.halve_outcomes();
+            let checkpoint = Held::Queue(released::wrap(queue.stored()));
+            self.write(subject, Entry::Whole(checkpoint));
+        }
+    }
+
     /// Transactions of which something is still to be done, by the hash of their keys.
     pub fn unfinished(&self) -> impl Iterator<Item = (u128, &Transaction)> {
         self.fold.open()

@@ -33,6 +33,8 @@ pub enum Outcome {
 /// each match of each subscription's filter makes one.
 const EXCLUDED_RANGES: usize = 128;
 const PARTITION_EXCLUDED_RANGES: usize = 4;
+/// A range or an end, in a vector or a B-tree that is half full.
+const ENTRY_BYTES: usize = 32;
 
 /// The outcomes of one partition.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -71,16 +73,18 @@ impl Outcomes {
 
     /// Forgets the lowest offsets, until it has its share as one of so many partitions.
     pub(crate) fn limit(&mut self, partitions: usize) {
+        self.keep_last(|are_exclusions, _| match are_exclusions {
+            true => (EXCLUDED_RANGES / partitions).max(PARTITION_EXCLUDED_RANGES),
+            false => (bounds::outcomes() / partitions).max(1),
+        });
+    }
+
+    /// `most` gets whether a list is that of exact exclusions, and returns how many of its ranges stay.
+    fn keep_last(&mut self, most: impl Fn(bool, &Ranges) -> usize) {
         for (outcome, offsets) in &mut self.offsets {
             let (most, known_from) = match (outcome, &mut self.exact_from) {
-                (Outcome::Excluded, Some(exact_from)) => {
-                    let share = EXCLUDED_RANGES / partitions;
-                    (share.max(PARTITION_EXCLUDED_RANGES), exact_from)
-                }
-                _ => (
-                    (bounds::outcomes() / partitions).max(1),
-                    &mut self.known_from,
-                ),
+                (Outcome::Excluded, Some(exact_from)) => (most(true, offsets), exact_from),
+                _ => (most(false, offsets), &mut self.known_from),
             };
             let forgotten = offsets.iter().rev().nth(most).map(|range| range.end);
             if let Some(end) = forgotten {
@@ -197,13 +201,36 @@ impl Queue {
         }
     }
 
-    /// The memory that its outcomes have grown by. The first range of each is part of a partition's fixed cost.
+    /// The memory of what it knows about how its messages ended. The first entry of each list is part of a partition's
+    /// fixed cost.
     pub fn outcome_bytes(&self) -> usize {
+        let of_share = |share: &SharePartition| {
+            let lists = share.outcomes.iter().flat_map(|it| it.offsets.values());
+            let lengths = lists.map(|it| it.iter().count()).chain([share.ends.len()]);
+            lengths.map(|it| it.saturating_sub(1)).sum::<usize>()
+        };
         let shares = self.topics.values().flat_map(|topic| &topic.shares);
-        let outcomes = shares.filter_map(|share| share.outcomes.as_ref());
-        let lists = outcomes.flat_map(|outcomes| outcomes.offsets.values());
-        let ranges: usize = lists.map(|it| it.iter().count().saturating_sub(1)).sum();
-        // A vector may have room for twice its length.
-        2 * ranges * size_of::<Range<u64>>()
+        shares.map(of_share).sum::<usize>() * ENTRY_BYTES
+    }
+
+    /// The memory of its cancellations, which a reset needs and which are therefore not forgotten to make room.
+    pub fn cancellation_bytes(&self) -> usize {
+        let shares = self.topics.values().flat_map(|topic| &topic.shares);
+        shares
+            .map(|it| it.cancelled.offsets.iter().count())
+            .sum::<usize>()
+            * ENTRY_BYTES
+    }
+
+    /// Forgets the older half of how its messages ended. No change records that, so the caller writes a checkpoint.
+    pub fn halve_outcomes(&mut self) {
+        for share in self.topics.values_mut().flat_map(|topic| &mut topic.shares) {
+            share.forget_ends(share.ends.len().div_ceil(2));
+            if let Some(outcomes) = &mut share.outcomes {
+                outcomes.keep_last(|_, offsets| offsets.iter().count().div_ceil(2));
+                // A copy has no spare capacity.
+                *outcomes = outcomes.clone();
+            }
+        }
     }
 }

@@ -153,7 +153,15 @@ fn a_message_whose_end_is_not_remembered_never_counts_as_accepted() {
             Ended(Dead)
         ]
     );
-    assert_eq!(bed.queue.outcome_bytes(), 32 * (bounds::outcomes() - 1));
+    let entries = bounds::outcomes() + bed.queue.share(Slot(0, 0)).unwrap().ends.len();
+    assert_eq!(bed.queue.outcome_bytes(), 32 * (entries - 2));
+
+    let before = statuses(&bed);
+    bed.queue.halve_outcomes();
+    assert_eq!(bed.queue.outcome_bytes(), 32 * (entries / 2 - 2));
+    let (after, known_from) = (statuses(&bed), 4 + bounds::outcomes());
+    assert!(after[..known_from].iter().all(|it| *it == Forgotten));
+    assert_eq!(after[known_from..], before[known_from..]);
 }
 
 #[test]
