@@ -160,10 +160,12 @@ def kafka_python_renews_oidc_tokens() -> None:
 
 def scram_with_api_keys() -> None:
     key = new_key(new_user("producer", "consumer"))
+    # During the overlap, kafka-python has the new secret and the other clients have the old one.
+    rotated = http("POST", f"/v1/api-keys/{key['id']}/rotate", json={})
     for mechanism in ("SCRAM-SHA-256", "SCRAM-SHA-512"):
         topic, settings = new_topic("shop"), password(mechanism, key["id"], key["key"])
         produce(topic, values([b"librdkafka"]), settings)
-        producer = kafka_python(sasl_mechanism=mechanism, sasl_plain_username=key["id"], sasl_plain_password=key["key"])
+        producer = kafka_python(sasl_mechanism=mechanism, sasl_plain_username=key["id"], sasl_plain_password=rotated["key"])
         producer.send(topic, b"kafka-python").get(TIMEOUT)
         producer.close()
         # The librdkafka in Debian 12 and Ubuntu 24.04 repeats its nonce.
@@ -198,6 +200,8 @@ def refusals_name_their_cause() -> None:
     is_refused(password("SCRAM-SHA-256", user, key["key"]), "not the id of an API key")
     is_refused(password("SCRAM-SHA-512", key["id"], other["key"]), "not the API key that has this id")
     wait_for_audit("not the API key that has this id", user)
+    http("POST", f"/v1/api-keys/{key['id']}/rotate", json={"overlap": "1ms"})
+    is_refused(password("SCRAM-SHA-256", key["id"], key["key"]), "was rotated")
     http("DELETE", f"/v1/api-keys/{key['id']}")
     is_refused(password("SCRAM-SHA-256", key["id"], key["key"]), "not the id of an API key")
     unsigned = {"sasl.mechanism": "OAUTHBEARER", "enable.sasl.oauthbearer.unsecure.jwt": True, "sasl.oauthbearer.config": "principal=admin"}

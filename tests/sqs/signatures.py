@@ -50,6 +50,13 @@ def only_an_intact_and_recent_signature_is_accepted() -> None:
     equal(run([*bearer, f"{node.url}/v1/topics"]), "401")
     assert key[1] not in str([node.get("/v1/api-keys"), node.get("/metrics"), node.values("__audit"), node.log()])
 
+    rotate = f"/v1/api-keys/{key[0]}/rotate"
+    secrets = [key[1], node.post(rotate, {"overlap": "1h"})["key"]]
+    equal([outcome(connect(node.url, (key[0], it)).list_queues) for it in secrets], ["accepted", "accepted"])
+    secrets.append(node.post(rotate, {"overlap": "1ms"})["key"])
+    equal([outcome(connect(node.url, (key[0], it)).list_queues) for it in secrets], [UNKNOWN, UNKNOWN, "accepted"])
+    equal(run([*bearer[:-1], secrets[-1], f"{node.url}/v1/topics"]), "401")
+
 
 def calls_need_the_rights_that_the_manual_lists() -> None:
     node = Node("one", *auth_flags())

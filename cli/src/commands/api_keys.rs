@@ -1,7 +1,7 @@
-//! API keys: `api-key create|list|delete`.
+//! API keys: `api-key create|list|rotate|delete`.
 
 use clap::{Args, Subcommand};
-use pilgrimage::api::v1::{ApiKey, NewApiKey};
+use pilgrimage::api::v1::{ApiKey, ApiKeyRotation, NewApiKey};
 use serde_json::json;
 
 use crate::connection::target::Target;
@@ -13,7 +13,7 @@ use crate::output::{self, Output};
 /// Starts every API key, and no key's id.
 const KEY_PREFIX: &str = "pgk_";
 
-/// Create, list and revoke API keys.
+/// Create, list, rotate and revoke API keys.
 #[derive(Debug, Args)]
 pub(crate) struct ApiKeyArgs {
     #[command(subcommand)]
@@ -41,6 +41,17 @@ enum Action {
         /// Only this user's.
         #[arg(long, short)]
         user: Option<String>,
+    },
+    /// Give a key a new secret and print it. All that the key owns keeps running, so delete a leaked key instead.
+    Rotate {
+        /// The key's id, as `api-key list` shows it.
+        id: String,
+        /// How long the old secret still works; 0s ends it at once. Default: 24h.
+        #[arg(long, value_name = "DURATION", value_parser = input::span_ms)]
+        overlap: Option<u64>,
+        /// How long the key is valid from now, such as 90d. Default: the lifetime that the old secret had.
+        #[arg(long, value_name = "DURATION", value_parser = input::span_ms)]
+        expires_in: Option<u64>,
     },
     /// Revoke a key, and name the subscriptions and schedules that stop with it.
     Delete {
@@ -70,14 +81,32 @@ pub(crate) async fn run(args: ApiKeyArgs, target: &Target, output: Output) -> Re
                     "API key {} created for {}. Store it now: it cannot be shown again.",
                     created.id, created.user
                 ));
-                let key = created.key.as_ref().map_or("", |key| key.expose());
-                match access_key {
-                    true => format!(
-                        "AWS_ACCESS_KEY_ID={}\nAWS_SECRET_ACCESS_KEY={key}",
-                        created.id
-                    ),
-                    false => key.to_owned(),
+                secret_text(&created)
+            })
+        }
+        Action::Rotate {
+            id,
+            overlap,
+            expires_in,
+        } => {
+            refuse_secret(&id)?;
+            let mut rotation = ApiKeyRotation::default();
+            rotation.overlap = overlap.map(output::millis);
+            rotation.expires_in = expires_in.map(output::millis);
+            let rotated = client.rotate_api_key(&id, &rotation).await;
+            let rotated = rotated.map_err(|error| Failure::listed_by(error, "api-key"))?;
+            output.one(&rotated, || {
+                let old = match rotated.previous_key_expires_at {
+                    Some(end) => format!("works until {}", output::time(end)),
+                    None => "no longer works".to_owned(),
+                };
+                output::remark(&format!(
+                    "API key {id} rotated. The old secret {old}. Store the new one now: it cannot be shown again."
+                ));
+                if let Some(end) = &rotated.expires_at {
+                    output::remark(&format!("The key expires at {end}."));
                 }
+                secret_text(&rotated)
             })
         }
         Action::List { user } => {
@@ -86,11 +115,7 @@ pub(crate) async fn run(args: ApiKeyArgs, target: &Target, output: Output) -> Re
             output.many(&keys, || list(&keys))
         }
         Action::Delete { id } => {
-            // In a URL the key would reach error messages and the audit log.
-            if id.trim_start().starts_with(KEY_PREFIX) {
-                return Err(Failure::usage("give the key's id, not the key itself")
-                    .hint("`pilgrimage api-key list` shows the ids"));
-            }
+            refuse_secret(&id)?;
             // A failure to list must not prevent the revocation.
             let keys = client.api_keys().await.into_iter();
             let key = keys.flat_map(|list| list.api_keys).find(|key| key.id == id);
@@ -102,6 +127,27 @@ pub(crate) async fn run(args: ApiKeyArgs, target: &Target, output: Output) -> Re
             }
             output.one(&json!({"deleted": id}), || format!("API key {id} deleted"))
         }
+    }
+}
+
+/// In a URL the key would reach error messages and the audit log.
+fn refuse_secret(id: &str) -> Result<(), Failure> {
+    if id.trim_start().starts_with(KEY_PREFIX) {
+        return Err(Failure::usage("give the key's id, not the key itself")
+            .hint("`pilgrimage api-key list` shows the ids"));
+    }
+    Ok(())
+}
+
+/// The secret alone, or the two environment variables of an access key.
+fn secret_text(key: &ApiKey) -> String {
+    let secret = key.key.as_ref().map_or("", |it| it.expose());
+    match key.access_key {
+        true => format!(
+            "AWS_ACCESS_KEY_ID={}\nAWS_SECRET_ACCESS_KEY={secret}",
+            key.id
+        ),
+        false => secret.to_owned(),
     }
 }
 

@@ -4,8 +4,8 @@ use reqwest::Method;
 
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
-    Acl, AclList, AclRule, ApiKey, ApiKeyList, Identity, Login, LoginFields, NewApiKey,
-    PasswordChange, PasswordChangeFields, Session, User, UserList, UserPatch,
+    Acl, AclList, AclRule, ApiKey, ApiKeyList, ApiKeyRotation, Identity, Login, LoginFields,
+    NewApiKey, PasswordChange, PasswordChangeFields, Session, User, UserList, UserPatch,
 };
 use pilgrimage_core::types::Secret;
 
@@ -130,6 +130,22 @@ impl Client {
     pub async fn create_api_key(&self, key: &NewApiKey) -> Result<ApiKey, ClientError> {
         let call = self.request(Method::POST, "/v1/api-keys");
         call.with(|request| request.json(key)).secret_json().await
+    }
+
+    /// Gives the API key with this id a new secret, which only this response has. All that the key owns keeps running.
+    ///
+    /// # Errors
+    /// Status 404 if there is no such key, and 409 if too many replaced secrets still work; any [`ClientError`].
+    pub async fn rotate_api_key(
+        &self,
+        id: &str,
+        rotation: &ApiKeyRotation,
+    ) -> Result<ApiKey, ClientError> {
+        let path = format!("{}/rotate", item("api-keys", id));
+        let call = self.request(Method::POST, &path);
+        call.with(|request| request.json(rotation))
+            .secret_json()
+            .await
     }
 
     /// Revokes the API key with this id.

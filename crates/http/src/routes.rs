@@ -302,6 +302,7 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
         .on(on(Admin, On::Node), routes!(accounts::delete_user))
         .on_list(on(Admin, On::Node), routes!(accounts::list_api_keys))
         .on(on(Admin, On::Node), routes!(accounts::create_api_key))
+        .on(on(Admin, On::Node), routes!(accounts::rotate_api_key))
         .on(on(Admin, On::Node), routes!(accounts::delete_api_key))
         .on_list(on(Admin, On::Node), routes!(accounts::list_acls))
         .on(on(Admin, On::Node), routes!(accounts::create_acl))

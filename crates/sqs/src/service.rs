@@ -175,7 +175,10 @@ async fn authenticate(
     let key = logins.access_key(signature.key_id).await?;
     signature.check_age(key.now())?;
     let body = Holder::user(key.user_name()).scope(body).await?;
-    Ok((key.verify(|secret| signature.check(secret, &body.0))?, body))
+    let user = key
+        .verify(|secret: &str| signature.check(secret, &body.0))
+        .await?;
+    Ok((user, body))
 }
 
 /// The first right that a request needs. Its call checks those that depend on the queue's settings.

@@ -215,6 +215,19 @@ impl NewApiKey {
     }
 }
 
+/// The body of `POST /v1/api-keys/{id}/rotate`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ApiKeyRotation {
+    /// The longest time for which the key's earlier secrets still work; by default `24h`. `0s` ends them at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overlap: Option<String>,
+    /// How long the key is valid from now, such as `90d`. By default the new secret gets the lifetime that the last one had.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_in: Option<String>,
+}
+
 /// An API key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[macro_rules_derive(Fields!)]
@@ -222,7 +235,7 @@ impl NewApiKey {
 pub struct ApiKey {
     /// The key's public id.
     pub id: String,
-    /// The key itself, for `Authorization: Bearer`. Only the response that creates the key has it.
+    /// The key itself, for `Authorization: Bearer`. Only the response that creates or rotates the key has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<Secret>,
     /// The user whose rights the key has.
@@ -234,6 +247,9 @@ pub struct ApiKey {
     /// When the key expires (RFC 3339), if it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<String>,
+    /// When the last secret that a rotation replaced ends, in milliseconds since the Unix epoch. Absent if none still works.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_key_expires_at: Option<i64>,
     /// Whether it only signs SQS requests, with `id` as the access key id and `key` as the secret access key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub access_key: bool,

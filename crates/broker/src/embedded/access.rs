@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::{AuthOptions, Broker, UserBroker};
-use pilgrimage_api::v1::{Acl, ApiKey, NewApiKey, Session, User, UserPatch};
+use pilgrimage_api::v1::{Acl, ApiKey, ApiKeyRotation, NewApiKey, Session, User, UserPatch};
 use pilgrimage_core::auth::{AclRule, AuthError, Credentials};
 use pilgrimage_core::types::Secret;
 
@@ -48,6 +48,18 @@ impl Broker {
     /// If there is no such user, or a field is not valid.
     pub async fn create_api_key(&self, new: &NewApiKey) -> Result<ApiKey, AuthError> {
         self.features.access.create_api_key(new).await
+    }
+
+    /// Gives an API key a new secret, which only this result has. All that the key owns keeps running.
+    ///
+    /// # Errors
+    /// If there is no key with this id, a field is not valid, too many replaced secrets still work, or the cluster is below level 7.
+    pub async fn rotate_api_key(
+        &self,
+        id: &str,
+        rotation: &ApiKeyRotation,
+    ) -> Result<ApiKey, AuthError> {
+        self.features.access.rotate_api_key(id, rotation).await
     }
 
     /// All API keys, by id.

@@ -61,6 +61,8 @@ enum Issuer {
     Password(String, Uuid),
     Session(String, Uuid, Uuid),
     ApiKey(String),
+    /// With the generation of its secret. From cluster level 7.
+    RotatedKey(String, u64),
     Certificate(String),
     Oidc(String, Vec<String>, KeyFingerprint, Option<Uuid>, Profile),
 }
@@ -72,7 +74,10 @@ impl Issuer {
             Proof::Session {
                 user, epoch, id, ..
             } => Self::Session(user, epoch, id),
-            Proof::ApiKey { id, .. } => Self::ApiKey(id),
+            Proof::ApiKey {
+                id, generation: 0, ..
+            } => Self::ApiKey(id),
+            Proof::ApiKey { id, generation, .. } => Self::RotatedKey(id, generation),
             Proof::Certificate { user } => Self::Certificate(user),
             Proof::Oidc {
                 subject,
@@ -96,8 +101,10 @@ impl Issuer {
                 id,
                 expires_at,
             },
-            Self::ApiKey(id) => Proof::ApiKey {
+            Self::ApiKey(id) => Self::RotatedKey(id, 0).into_proof(expires_at),
+            Self::RotatedKey(id, generation) => Proof::ApiKey {
                 id,
+                generation,
                 expires_at: Some(expires_at),
             },
             Self::Certificate(user) => Proof::Certificate { user },
@@ -122,9 +129,9 @@ fn sealing_key(signing_key: &Secret, salt: &[u8; 16]) -> SealingKey {
     SealingKey::from_bytes(*derive(&secret, &[b"browser token", salt]))
 }
 
-/// The expiry of a token that `issuer` requests at the time `now`.
+/// The expiry of a token that is requested at the time `now`, with a credential that ends at `issuer_end`.
 pub fn expiry(
-    issuer: &Proof,
+    issuer_end: Option<Timestamp>,
     expires_in: Option<&str>,
     now: Timestamp,
 ) -> Result<Timestamp, AuthError> {
@@ -135,7 +142,7 @@ pub fn expiry(
         AuthError::invalid(format!("expires_in is a duration from 1s to 24h{hint}"))
     })?;
     let wanted = Timestamp(now.0 + lifetime.as_millis() as i64);
-    Ok(issuer.expires_at().map_or(wanted, |end| end.min(wanted)))
+    Ok(issuer_end.map_or(wanted, |end| end.min(wanted)))
 }
 
 /// The error for a token at or after its expiry.
@@ -244,6 +251,7 @@ mod tests {
         let (secret, id) = (Secret::from("k"), Uuid::from_u128(7));
         for issuer in [
             api_key(),
+            Issuer::RotatedKey("0123".into(), 2).into_proof(END),
             oidc(10),
             Issuer::Password("ada".into(), id).into_proof(END),
             Issuer::Session("ada".into(), id, Uuid::nil()).into_proof(END),
@@ -292,7 +300,7 @@ mod tests {
             (&lasting, Some("soon"), None),
             (&api_key(), None, Some(END.0)),
         ] {
-            let found = expiry(issuer, expires_in, Timestamp(0));
+            let found = expiry(issuer.expires_at(), expires_in, Timestamp(0));
             assert_eq!(found.ok(), expected.map(Timestamp), "{expires_in:?}");
         }
     }

@@ -88,6 +88,8 @@ pub enum Proof {
     },
     ApiKey {
         id: String,
+        /// Which of the key's secrets the caller has. Each rotation adds one to it.
+        generation: u64,
         expires_at: Option<Timestamp>,
     },
     Certificate {

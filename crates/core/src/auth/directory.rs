@@ -12,7 +12,6 @@ use uuid::Uuid;
 use super::credential::Proof;
 pub use super::key_record::{KeyRecord, SigningSecret};
 use super::rights::{ADMIN, Rights, Subject, role_rules};
-use super::scram::Verifiers;
 use super::{AclRule, AuthError, KafkaRates, Quota, names};
 use crate::types::{Code, Cutoff, Secret, Timestamp};
 
@@ -184,10 +183,22 @@ impl Directory {
                 at_epoch(user, *epoch).filter(|(user, _)| !user.revoked.contains_key(id)),
                 "the session has ended; log in again",
             ),
-            Proof::ApiKey { id, .. } => (
-                self.keys.get(id).and_then(|key| self.users.get(&key.user)),
-                "the API key was revoked",
-            ),
+            Proof::ApiKey { id, generation, .. } => match self.keys.get(id) {
+                Some(key)
+                    if key
+                        .version(*generation)
+                        .is_none_or(|it| !it.is_valid_at(now)) =>
+                {
+                    (
+                        None,
+                        "the API key was rotated, and this secret no longer works",
+                    )
+                }
+                key => (
+                    key.and_then(|key| self.users.get(&key.user)),
+                    "the API key was revoked",
+                ),
+            },
             Proof::Certificate { user } => (
                 self.users.get(user),
                 "the client certificate's common name is not a user",
@@ -195,6 +206,18 @@ impl Directory {
         };
         let subject = found.map(|(_, subject)| subject);
         subject.ok_or_else(|| AuthError::unauthenticated(otherwise))
+    }
+
+    /// When `proof` ends. A rotation can bring that forward after an API key was verified.
+    pub fn expiry_of(&self, proof: &Proof) -> Option<Timestamp> {
+        let version = match proof {
+            Proof::ApiKey { id, generation, .. } => {
+                self.keys.get(id).and_then(|key| key.version(*generation))
+            }
+            _ => None,
+        };
+        let ends = [proof.expires_at(), version.and_then(|it| it.expires_at)];
+        ends.into_iter().flatten().min()
     }
 
     /// The rules of `subject`'s built-in roles, and the ACLs that name it or one of its roles.
@@ -213,25 +236,33 @@ impl Directory {
     /// Verifies an API key, which is `pgk_ID_SECRET`.
     pub fn verify_key(&self, key: &str) -> Result<Proof, AuthError> {
         let id = key.split('_').nth(1).unwrap_or_default();
-        let found = self.keys.get(id);
-        let hash = key_hash(key, found.is_some_and(|stored| stored.scram.is_some()));
-        let found = found.filter(|stored| stored.hash.as_bytes().ct_eq(hash.as_bytes()).into());
-        let stored = found.ok_or_else(|| AuthError::unauthenticated("the API key is not valid"))?;
-        Ok(stored.proof(id))
+        let has_secret = |version: &&KeyRecord| {
+            let hash = key_hash(key, version.scram.is_some());
+            bool::from(version.hash.as_bytes().ct_eq(hash.as_bytes()))
+        };
+        let stored = self.keys.get(id);
+        let proof = stored.and_then(|it| Some(it.proof(id, it.versions().find(has_secret)?)));
+        proof.ok_or_else(|| AuthError::unauthenticated("the API key is not valid"))
     }
 
-    /// The access keys whose secrets are not encrypted.
-    pub fn plain_secrets(&self) -> impl Iterator<Item = (&String, &KeyRecord, &Secret)> {
-        self.keys.iter().filter_map(|(id, key)| match &key.signing {
-            Some(SigningSecret::Plain(secret)) => Some((id, key, secret)),
-            _ => None,
+    /// The access keys that have a secret which is not encrypted.
+    pub fn plain_secrets(&self) -> impl Iterator<Item = (&String, &KeyRecord)> {
+        self.keys.iter().filter(|(_, key)| {
+            key.versions()
+                .any(|it| matches!(it.signing, Some(SigningSecret::Plain(_))))
         })
     }
 
+    pub fn key(&self, id: &str) -> Result<&KeyRecord, AuthError> {
+        self.keys
+            .get(id)
+            .ok_or_else(|| AuthError::not_found("API key"))
+    }
+
     /// The API key that a SCRAM client names.
-    pub fn scram_key(&self, id: &str) -> Result<(&KeyRecord, &Verifiers), AuthError> {
+    pub fn scram_key(&self, id: &str) -> Result<&KeyRecord, AuthError> {
         let why = match self.keys.get(id).map(|key| (key, &key.scram)) {
-            Some((key, Some(verifiers))) => return Ok((key, verifiers)),
+            Some((key, Some(_))) => return Ok(key),
             Some((key, _)) if key.signing.is_some() => "an access key only signs SQS requests",
             Some((_, None)) => {
                 "this API key was created before the cluster reached level 3, and does not work with SCRAM: create a \
@@ -389,8 +420,7 @@ impl Directory {
     }
 
     pub fn delete_key(&self, id: &str) -> Result<Write, AuthError> {
-        let found = self.keys.get(id).map(|_| delete(&format!("key/{id}")));
-        found.ok_or_else(|| AuthError::not_found("API key"))
+        self.key(id).map(|_| delete(&format!("key/{id}")))
     }
 
     /// The id of a normalized rule, and the write that stores it unless it exists.

@@ -125,22 +125,12 @@ impl<'a> Opening<'a> {
     }
 
     /// The server's first message, and what checks the reply to it. `random` is printable and has no comma.
-    pub fn challenge(
-        &self,
-        hash: Hash,
-        verifiers: &Verifiers,
-        salt: &[u8],
-        random: &str,
-    ) -> (String, Challenge) {
+    pub fn challenge(&self, hash: Hash, salt: &[u8], random: &str) -> (String, Challenge) {
         let nonce = format!("{}{random}", self.nonce);
         let salt = BASE64_STANDARD.encode(salt);
         let message = format!("r={nonce},s={salt},i={ITERATIONS}");
         let challenge = Challenge {
             hash,
-            verifier: match hash {
-                Hash::Sha256 => verifiers.sha256.clone(),
-                Hash::Sha512 => verifiers.sha512.clone(),
-            },
             binding: BASE64_STANDARD.encode(self.header),
             // Before 2.6.1, librdkafka repeats its own part.
             nonces: [format!("{}{nonce}", self.nonce), nonce],
@@ -153,7 +143,6 @@ impl<'a> Opening<'a> {
 /// An exchange that waits for the client's proof.
 pub struct Challenge {
     hash: Hash,
-    verifier: Verifier,
     binding: String,
     nonces: [String; 2],
     transcript: String,
@@ -161,7 +150,11 @@ pub struct Challenge {
 
 impl Challenge {
     /// Checks the client's final message, and returns the server's.
-    pub fn verify(&self, message: &str) -> Result<String, AuthError> {
+    pub fn verify(&self, verifiers: &Verifiers, message: &str) -> Result<String, AuthError> {
+        let verifier = match self.hash {
+            Hash::Sha256 => &verifiers.sha256,
+            Hash::Sha512 => &verifiers.sha512,
+        };
         let decode = |text: &str| BASE64_STANDARD.decode(text).map_err(|_| malformed("final"));
         let (signed, proof) = (message.rsplit_once(",p=")).ok_or_else(|| malformed("final"))?;
         let mut attributes = signed.split(',');
@@ -172,7 +165,7 @@ impl Challenge {
             return Err(AuthError::unauthenticated(why));
         }
         let transcript = format!("{},{signed}", self.transcript);
-        let stored_key = decode(&self.verifier.stored_key)?;
+        let stored_key = decode(&verifier.stored_key)?;
         let signature = self.hash.sign(&stored_key, &transcript);
         let mut client_key = Zeroizing::new(decode(proof)?);
         for (byte, mask) in client_key.iter_mut().zip(signature.as_ref()) {
@@ -183,7 +176,7 @@ impl Challenge {
                 "the API key is not valid: the SCRAM password is not the API key that has this id";
             return Err(AuthError::unauthenticated(why));
         }
-        let server_key = decode(&self.verifier.server_key)?;
+        let server_key = decode(&verifier.server_key)?;
         let signature = self.hash.sign(&server_key, &transcript);
         Ok(format!("v={}", BASE64_STANDARD.encode(signature)))
     }
@@ -200,25 +193,29 @@ mod tests {
     const FINAL: &str = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                          p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
 
-    fn challenge(first: &str, secret: &str, random: &str) -> (String, Challenge) {
+    fn challenge(first: &str, secret: &str, random: &str) -> (String, Challenge, Verifiers) {
         let salt = BASE64_STANDARD.decode(SALT).unwrap();
         let opening = Opening::parse(first).unwrap();
-        opening.challenge(Hash::Sha256, &Verifiers::new(secret, &salt), &salt, random)
+        let (message, challenge) = opening.challenge(Hash::Sha256, &salt, random);
+        (message, challenge, Verifiers::new(secret, &salt))
     }
 
     #[test]
     fn the_exchange_is_that_of_the_standard() {
-        let (message, challenge) = challenge(FIRST, "pencil", RANDOM);
+        let (message, challenge, verifiers) = challenge(FIRST, "pencil", RANDOM);
         assert_eq!(
             message,
             format!("r=rOprNGfwEbeRWgbNEkqO{RANDOM},s={SALT},i=4096")
         );
         assert_eq!(
-            challenge.verify(FINAL).unwrap(),
+            challenge.verify(&verifiers, FINAL).unwrap(),
             "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="
         );
         for end in 0..FINAL.len() {
-            assert!(challenge.verify(&FINAL[..end]).is_err(), "{end}");
+            assert!(
+                challenge.verify(&verifiers, &FINAL[..end]).is_err(),
+                "{end}"
+            );
         }
     }
 
@@ -230,8 +227,8 @@ mod tests {
             (FIRST, "pencil", "other", "does not repeat"),
             (other_header.as_str(), "pencil", RANDOM, "does not repeat"),
         ] {
-            let (_, challenge) = challenge(first, secret, random);
-            let error = challenge.verify(FINAL).unwrap_err().to_string();
+            let (_, challenge, verifiers) = challenge(first, secret, random);
+            let error = challenge.verify(&verifiers, FINAL).unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
         }
     }

@@ -11,15 +11,15 @@ use super::session::no_authentication;
 use crate::AdmittedApp;
 use crate::codec::settings::{Patch, Settings};
 use crate::error::ApiError;
-use crate::extract::Json;
+use crate::extract::{Json, OptionalJson};
 use crate::warnings::Warning;
 use pilgrimage_api::v1::{
-    Acl, AclList, AclListFields, AclRule, ApiKey, ApiKeyList, ApiKeyListFields, NewApiKey, Problem,
-    User, UserList, UserListFields, UserPatch,
+    Acl, AclList, AclListFields, AclRule, ApiKey, ApiKeyList, ApiKeyListFields, ApiKeyRotation,
+    NewApiKey, Problem, User, UserList, UserListFields, UserPatch,
 };
 use pilgrimage_broker::Access;
 use pilgrimage_core::auth::AclResource;
-use pilgrimage_core::types::parse_size;
+use pilgrimage_core::types::{Timestamp, parse_size};
 
 /// The most names in a warning header. Proxies limit the size of headers.
 const WARNING_NAMES: usize = 16;
@@ -156,6 +156,32 @@ pub(crate) async fn create_api_key(
     let key = secured(&app)?.create_api_key(&new).await?;
     let detail = AuditDetail(format!("key {} for {}", key.id, key.user));
     Ok((StatusCode::CREATED, Extension(detail), axum::Json(key)))
+}
+
+/// Gives an API key a new secret, which only this response shows.
+///
+/// The key keeps its id, and all that it owns keeps running. The earlier secret works until the overlap ends. Delete a
+/// leaked key instead, because a rotation does not stop what was created with it.
+#[utoipa::path(post, path = "/v1/api-keys/{id}/rotate", tag = "Users and ACLs",
+    params(("id" = String, Path, description = "Id of the key")),
+    request_body(content = ApiKeyRotation, description = "Optional"),
+    responses(
+        (status = 200, description = "The key with its new secret. Only the list of keys names what it owns", body = ApiKey),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "Authentication is off, the cluster is below level 7, or too many replaced secrets still work", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn rotate_api_key(
+    app: AdmittedApp,
+    Path(id): Path<String>,
+    OptionalJson(rotation): OptionalJson<ApiKeyRotation>,
+) -> Result<impl IntoResponse, ApiError> {
+    let key = secured(&app)?.rotate_api_key(&id, &rotation).await?;
+    let overlap = match key.previous_key_expires_at {
+        Some(end) => format!("with an overlap until {}", Timestamp(end).rfc3339()),
+        None => "without an overlap".to_owned(),
+    };
+    let detail = AuditDetail(format!("key {id} for {}, {overlap}", key.user));
+    Ok((Extension(detail), axum::Json(key)))
 }
 
 /// Revokes an API key.

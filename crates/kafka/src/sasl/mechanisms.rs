@@ -49,7 +49,7 @@ impl Step {
                 let (reply, login) = ScramLogin::start(logins, hash, token).await?;
                 return Ok((reply, Progress::Next(Self::ScramFinal(login.into()))));
             }
-            Self::ScramFinal(login) => login.finish(logins, token)?,
+            Self::ScramFinal(login) => login.finish(logins, token).await?,
         };
         Ok((reply, Progress::Done(user)))
     }

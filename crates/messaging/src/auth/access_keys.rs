@@ -26,9 +26,17 @@ fn no_master_key() -> AuthError {
     )
 }
 
+fn unknown_key(id: &str) -> AuthError {
+    // A longer one may be a secret in the wrong field.
+    let shown = if id.len() <= 20 { id } else { "with this id" };
+    AuthError::unauthenticated(format!(
+        "there is no access key {shown}; create one with `pilgrimage api-key create --access-key`"
+    ))
+}
+
 /// A current access key that a request names, before its signature is verified.
 pub struct ClaimedKey {
-    secret: Secret,
+    id: String,
     user: Authenticated,
 }
 
@@ -43,9 +51,47 @@ impl ClaimedKey {
         self.user.access.node.now()
     }
 
-    /// The caller, if `check` accepts the signature under the secret.
-    pub fn verify<E>(self, check: impl FnOnce(&str) -> Result<(), E>) -> Result<Authenticated, E> {
-        check(self.secret.expose()).map(|()| self.user)
+    /// The caller, if `check` accepts the signature under one of the key's secrets.
+    pub async fn verify<E: From<AuthError>>(
+        self,
+        check: impl Fn(&str) -> Result<(), E>,
+    ) -> Result<Authenticated, E> {
+        let access = &self.user.access;
+        if let Ok(user) = self.verify_in(&access.directory(), &check) {
+            return Ok(user);
+        }
+        // Another node may have rotated the key a moment ago.
+        let latest = access.latest_directory().await;
+        self.verify_in(&latest, &check)
+    }
+
+    fn verify_in<E: From<AuthError>>(
+        &self,
+        directory: &Directory,
+        check: &impl Fn(&str) -> Result<(), E>,
+    ) -> Result<Authenticated, E> {
+        let (access, id) = (&self.user.access, self.id.as_str());
+        let key = directory.keys.get(id).ok_or_else(|| unknown_key(id))?;
+        let mut refusal = None;
+        for version in key.versions() {
+            let Some(stored) = &version.signing else {
+                continue;
+            };
+            let secret = access.open_secret(id, stored).ok_or_else(no_master_key)?;
+            match check(secret.expose()) {
+                Ok(()) => {
+                    let proof = Arc::new(key.proof(id, version));
+                    return Ok(Authenticated::new(
+                        access,
+                        directory,
+                        proof,
+                        self.user.address(),
+                    )?);
+                }
+                Err(error) => refusal = Some(error),
+            }
+        }
+        Err(refusal.unwrap_or_else(|| unknown_key(id).into()))
     }
 }
 
@@ -54,17 +100,18 @@ impl Logins<'_> {
     pub async fn access_key(self, id: &str) -> Result<ClaimedKey, AuthError> {
         let access = self.access;
         access.refuse_if_behind()?;
-        access.with_directory(|directory| {
-            let found = directory.keys.get(id).and_then(|key| Some((key.proof(id), key.signing.as_ref()?)));
-            // A longer one may be a secret in the wrong field.
-            let shown = if id.len() <= 20 { id } else { "with this id" };
-            let (proof, stored) = found.ok_or_else(|| AuthError::unauthenticated(format!(
-                "there is no access key {shown}; create one with `pilgrimage api-key create --access-key`")))?;
-            Ok(ClaimedKey {
-                secret: access.open_secret(id, stored).ok_or_else(no_master_key)?,
-                user: Authenticated::new(access, directory, proof.into(), Some(self.from))?,
+        access
+            .with_directory(|directory| {
+                let key = directory.keys.get(id).filter(|key| key.signing.is_some());
+                let proof = key
+                    .map(|key| key.proof(id, key))
+                    .ok_or_else(|| unknown_key(id))?;
+                Ok(ClaimedKey {
+                    id: id.to_owned(),
+                    user: Authenticated::new(access, directory, proof.into(), Some(self.from))?,
+                })
             })
-        }).await
+            .await
     }
 }
 
@@ -94,6 +141,16 @@ impl Access {
         text.map(SigningSecret::Encrypted).ok_or_else(no_master_key)
     }
 
+    /// Encrypts the plain secrets of a key, including the replaced ones.
+    fn seal_versions(&self, id: &str, key: &mut KeyRecord) -> Result<(), AuthError> {
+        if let Some(SigningSecret::Plain(secret)) = &key.signing {
+            key.signing = Some(self.seal_secret(id, secret.expose())?);
+        }
+        key.replaced
+            .iter_mut()
+            .try_for_each(|it| self.seal_versions(id, it))
+    }
+
     /// Turns a new API key into an access key. It loses its hashes, so the stored secret opens no other protocol.
     #[boxed]
     pub(super) async fn make_access_key(
@@ -121,19 +178,11 @@ impl Access {
     #[boxed]
     pub async fn encrypt_access_keys(self: Arc<Self>) {
         let encrypt = |directory: &Directory| {
-            let writes = directory
-                .plain_secrets()
-                .take(AT_ONCE)
-                .map(|(id, key, secret)| {
-                    let signing = Some(self.seal_secret(id, secret.expose())?);
-                    Ok(directory::put(
-                        &format!("key/{id}"),
-                        &KeyRecord {
-                            signing,
-                            ..key.clone()
-                        },
-                    ))
-                });
+            let writes = directory.plain_secrets().take(AT_ONCE).map(|(id, key)| {
+                let mut key = key.clone();
+                self.seal_versions(id, &mut key)?;
+                Ok(directory::put(&format!("key/{id}"), &key))
+            });
             Ok((writes.collect::<Result<_, AuthError>>()?, ()))
         };
         let mut views = self.node.store().view();

@@ -4,9 +4,11 @@ use uuid::Uuid;
 
 use super::{Access, random_hex};
 use pilgrimage_api::v1::{
-    Acl, AclFields, ApiKey, ApiKeyFields, NewApiKey, User, UserFields, UserPatch,
+    Acl, AclFields, ApiKey, ApiKeyFields, ApiKeyRotation, NewApiKey, User, UserFields, UserPatch,
 };
-use pilgrimage_core::auth::directory::{KEY_PREFIX, KeyRecord, UserChange, UserRecord, key_hash};
+use pilgrimage_core::auth::directory::{
+    KEY_PREFIX, KeyRecord, UserChange, UserRecord, key_hash, put,
+};
 use pilgrimage_core::auth::scram::Verifiers;
 use pilgrimage_core::auth::{AclRule, AuthError};
 use pilgrimage_core::tasks::boxed;
@@ -14,6 +16,7 @@ use pilgrimage_core::types::{Capability, Code, Timestamp, duration_hint, parse_s
 
 /// The longest life of an API key that expires.
 const KEY_LIFE_MS: u128 = 100 * 365 * 24 * 3600 * 1000;
+const DEFAULT_OVERLAP: &str = "24h";
 
 fn user_of(name: &str, user: &UserRecord) -> User {
     User::from(UserFields {
@@ -25,7 +28,23 @@ fn user_of(name: &str, user: &UserRecord) -> User {
     })
 }
 
-fn key_of(id: &str, key: &KeyRecord) -> ApiKey {
+/// The end of the duration `text`, which the request has in `field`.
+fn end_of(
+    field: &str,
+    text: &str,
+    shortest_ms: u128,
+    now: Timestamp,
+) -> Result<Timestamp, AuthError> {
+    match parse_span(text).map(|it| it.as_millis()) {
+        Some(ms) if (shortest_ms..=KEY_LIFE_MS).contains(&ms) => Ok(Timestamp(now.0 + ms as i64)),
+        _ => Err(AuthError::invalid(format!(
+            "{field} is a duration such as 12h or 90d, up to 100 years{}",
+            duration_hint(text)
+        ))),
+    }
+}
+
+fn key_of(id: &str, key: &KeyRecord, now: Timestamp) -> ApiKey {
     ApiKey::from(ApiKeyFields {
         id: id.to_owned(),
         key: None,
@@ -36,6 +55,7 @@ fn key_of(id: &str, key: &KeyRecord) -> ApiKey {
         name: key.name.clone(),
         created_at: key.created_at.rfc3339(),
         expires_at: key.expires_at.map(Timestamp::rfc3339),
+        previous_key_expires_at: key.overlap_end(now).map(|end| end.0),
     })
 }
 
@@ -85,26 +105,23 @@ impl Access {
             .await
     }
 
-    /// Creates an API key.
-    #[boxed]
-    pub async fn create_api_key(&self, new: &NewApiKey) -> Result<ApiKey, AuthError> {
+    /// Generates a secret for the key `id`, and the record that verifies it.
+    async fn generate_key(
+        &self,
+        id: &str,
+        new: &NewApiKey,
+    ) -> Result<(String, KeyRecord), AuthError> {
         let now = self.node.now();
-        let expires_at = new.expires_in.as_deref().map(|text| {
-            let life = parse_span(text).map(|life| life.as_millis());
-            let life = life.filter(|life| (1..=KEY_LIFE_MS).contains(life));
-            life.map(|life| Timestamp(now.0 + life as i64))
-                .ok_or_else(|| {
-                    AuthError::invalid(format!(
-                        "expires_in is a duration such as 12h or 90d, up to 100 years{}",
-                        duration_hint(text)
-                    ))
-                })
-        });
-        let id = random_hex::<8>();
+        let expires_at = new
+            .expires_in
+            .as_deref()
+            .map(|text| end_of("expires_in", text, 1, now));
         let key = format!("{KEY_PREFIX}{id}_{}", random_hex::<32>());
         let has_scram = self.node.latest_catalog().await.allows(Capability::Scram);
         let mut record = KeyRecord {
             signing: None,
+            rotation: None,
+            replaced: Vec::new(),
             user: new.user.trim().to_owned(),
             name: new.name.clone(),
             hash: key_hash(&key, has_scram),
@@ -113,13 +130,52 @@ impl Access {
             scram: has_scram.then(|| Verifiers::new(&key, id.as_bytes())),
         };
         if new.access_key {
-            self.make_access_key(&id, &key, &mut record).await?;
+            self.make_access_key(id, &key, &mut record).await?;
         }
+        Ok((key, record))
+    }
+
+    /// Creates an API key.
+    #[boxed]
+    pub async fn create_api_key(&self, new: &NewApiKey) -> Result<ApiKey, AuthError> {
+        let id = random_hex::<8>();
+        let (key, record) = self.generate_key(&id, new).await?;
         self.edit_directory(|directory| Ok((vec![directory.add_key(&id, &record)?], ())))
             .await?;
-        let mut created = key_of(&id, &record);
+        let mut created = key_of(&id, &record, record.created_at);
         created.key = Some(key.into());
         Ok(created)
+    }
+
+    /// Gives an API key a new secret. It keeps its id, so all that it owns keeps running.
+    #[boxed]
+    pub async fn rotate_api_key(
+        &self,
+        id: &str,
+        rotation: &ApiKeyRotation,
+    ) -> Result<ApiKey, AuthError> {
+        if !self.node.allows_by_now(Capability::KeyRotation).await {
+            let detail =
+                "rotating an API key needs cluster level 7: run `pilgrimage cluster finalize`";
+            return Err(AuthError::Failed(Code::Conflict, detail.into()));
+        }
+        let old = self.latest_directory().await.key(id)?.clone();
+        let mut settings = NewApiKey::new(old.user, old.name);
+        settings.access_key = old.signing.is_some();
+        settings.expires_in.clone_from(&rotation.expires_in);
+        let (key, new) = self.generate_key(id, &settings).await?;
+        let overlap = rotation.overlap.as_deref().unwrap_or(DEFAULT_OVERLAP);
+        let overlap_end = end_of("overlap", overlap, 0, new.created_at)?;
+        let edit = self.edit_directory(|directory| {
+            let record = directory.key(id)?.rotated(new.clone(), overlap_end)?;
+            Ok((
+                vec![put(&format!("key/{id}"), &record)],
+                key_of(id, &record, new.created_at),
+            ))
+        });
+        let mut rotated = edit.await?;
+        rotated.key = Some(key.into());
+        Ok(rotated)
     }
 
     /// All API keys, by id.
@@ -129,7 +185,7 @@ impl Access {
         directory
             .keys
             .iter()
-            .map(|(id, key)| key_of(id, key))
+            .map(|(id, key)| key_of(id, key, self.node.now()))
             .collect()
     }
 

@@ -281,7 +281,7 @@ impl Access {
 impl Authenticated {
     /// The time until the caller's credentials expire, if they do.
     pub fn lifetime(&self) -> Option<Duration> {
-        let expires_at = self.proof().expires_at()?;
+        let expires_at = self.expires_at()?;
         let left = expires_at.0.saturating_sub(self.access.node.now().0);
         Some(Duration::from_millis(left.try_into().unwrap_or(0)))
     }

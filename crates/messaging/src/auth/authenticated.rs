@@ -101,6 +101,10 @@ impl Authenticated {
         &self.proof
     }
 
+    pub(super) fn expires_at(&self) -> Option<Timestamp> {
+        self.access.directory().expiry_of(&self.proof)
+    }
+
     pub(super) fn address(&self) -> Option<SocketAddr> {
         self.address
     }
@@ -119,7 +123,7 @@ impl Authenticated {
             method: self.proof.method(),
             display_name: profile.display_name,
             missing_claim: profile.missing_claim,
-            expires_at: self.proof.expires_at().map(Timestamp::rfc3339),
+            expires_at: self.expires_at().map(Timestamp::rfc3339),
         })
     }
 

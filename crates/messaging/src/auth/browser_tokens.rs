@@ -51,7 +51,7 @@ impl Authenticated {
             key: key_of(new)?,
             topic: new.topic.clone(),
             topic_id: node.existing_topic(&new.topic).await?.entry.id,
-            expires_at: expiry(self.proof(), new.expires_in.as_deref(), node.now())?,
+            expires_at: expiry(self.expires_at(), new.expires_in.as_deref(), node.now())?,
         };
         let directory = self.access.directory();
         let signing_key = directory.signing_key.as_ref().ok_or_else(|| {

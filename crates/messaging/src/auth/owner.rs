@@ -67,7 +67,7 @@ impl Owner {
         }
         if let Some(id) = &self.api_key {
             let key = directory.keys.get(id);
-            if key.is_none_or(|key| key.expires_at.is_some_and(|at| at <= now)) {
+            if key.is_none_or(|key| !key.is_valid_at(now)) {
                 return Err(format!(
                     "the API key of its owner {name} was revoked or has expired"
                 ));

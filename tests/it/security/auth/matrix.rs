@@ -220,6 +220,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("DELETE /v1/users/{name}", &["admin"], 404),
     ("GET /v1/api-keys", &["admin"], OK),
     ("POST /v1/api-keys", &["admin"], OK),
+    ("POST /v1/api-keys/{id}/rotate", &["admin"], 404),
     ("DELETE /v1/api-keys/{id}", &["admin"], 404),
     ("GET /v1/acls", &["admin"], OK),
     ("POST /v1/acls", &["admin"], OK),
