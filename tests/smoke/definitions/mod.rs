@@ -275,7 +275,15 @@ async fn definitions_get_the_exit_codes_of_the_last_release() {
     let invalid = "queues: {q: {max_deliveries: 0}}";
     let automatic = "topics: {a: {auto_replication: true, replication_factor: 3}}";
     let misplaced = "schedules: {j: {topic: a, every: 300d, record: {partition: 7, value: 1}}}";
+    let (bad_first, bad_second) = (versions("string", "double"), versions("double", "string"));
+    let oversized = format!(
+        "topics: {{small: {{max_record_bytes: 1024}}}}\nschedules: {{j: {{topic: small, every: 300d, record: {{value: {}}}}}}}",
+        "x".repeat(2000)
+    );
     for (text, codes, says) in [
+        (bad_first.as_str(), [2, 2], "not compatible"),
+        (bad_second.as_str(), [0, 4], "not compatible"),
+        (oversized.as_str(), [0, 4], "max_record_bytes"),
         (invalid, [2, 2], "must be between"),
         ("topics: {t: {tiered: true}}", [0, 4], "object store"),
         (automatic, [0, 0], "replication_factor may not last"),

@@ -55,9 +55,16 @@ impl Refusals {
     }
 }
 
+/// Parts of the refusals that depend on the cluster, although they have the code and the field of a mistake.
+const CLUSTER_CAUSES: [&str; 3] = [
+    "the topic's max_record_bytes",
+    "cannot lose a topic below cluster level",
+    "no longer knows which earlier messages were cancelled",
+];
+
 /// Whether a refusal is a mistake in the file, and does not depend on the cluster. Exit codes follow from it, so it
 /// draws the line where version 0.5.0 does.
-fn is_mistake(step: &Step, refused: &DryRunRefusal) -> bool {
+pub(super) fn is_mistake(step: &Step, refused: &DryRunRefusal) -> bool {
     let is_invalid = matches!(
         refused.code,
         Code::InvalidRequest
@@ -75,11 +82,18 @@ fn is_mistake(step: &Step, refused: &DryRunRefusal) -> bool {
         Kind::Schema => {
             let mut versions = items(field(&step.body, "versions")).iter();
             let keeps_config = step.body.keys().all(|it| it == "versions");
-            (step.create || keeps_config) && versions.all(|it| items(&it["references"]).is_empty())
+            let index = refused
+                .field
+                .as_deref()
+                .and_then(|it| it.strip_prefix("versions/"));
+            let is_first = index.is_none_or(|it| it == "0");
+            (step.create || (keeps_config && is_first))
+                && versions.all(|it| items(&it["references"]).is_empty())
         }
         Kind::User => step.name != FIRST_USER,
         Kind::Queue | Kind::Subscription | Kind::Schedule => {
             refused.field.as_deref() != Some("url")
+                && !CLUSTER_CAUSES.iter().any(|it| refused.detail.contains(it))
         }
     }
 }
@@ -199,8 +213,9 @@ pub(super) async fn check(
                 refusal: Some(it), ..
             }) => {
                 refusals.has_mistake |= is_mistake(step, &it);
-                let field = it.field.unwrap_or_default();
-                let named = mistake(definitions, &step.id(), &field, &it.detail);
+                let path = it.field.unwrap_or_default();
+                let field = path.split('/').next().unwrap_or_default();
+                let named = mistake(definitions, &step.id(), field, &it.detail);
                 refusals.add(named, exit_of(it.code));
                 refused.insert(position);
             }

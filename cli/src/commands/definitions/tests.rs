@@ -8,7 +8,7 @@ use super::format::Format;
 use super::model::{Definitions, Found, Kind, Mistake, Settings, State, json_text};
 use super::plan::{self, Options, Step};
 use super::prune::{self, Scope};
-use super::{file, loss, report, rights, secrets, sources};
+use super::{dry_run, file, loss, report, rights, secrets, sources};
 
 static FORMAT: LazyLock<Format> = LazyLock::new(|| Format::new().unwrap());
 
@@ -294,4 +294,22 @@ fn aliases_cannot_exhaust_memory() {
     }
     let mistake = super::yaml::parse(&text).unwrap_err();
     assert_eq!(mistake.why, "aliases make the file too large");
+}
+
+#[test]
+fn a_topic_change_that_cancellations_prevent_is_no_mistake_in_the_file() {
+    let steps = plan("queues: {q: {topics: [t]}}", Kind::Topic, json!({})).unwrap();
+    let step = steps.iter().find(|it| it.kind == Kind::Queue).unwrap();
+    for (detail, expected) in [
+        ("topics cannot lose a topic below cluster level 6", false),
+        (
+            "the queue no longer knows which earlier messages were cancelled",
+            false,
+        ),
+        ("topics must be between 1 and 100", true),
+    ] {
+        let refusal = json!({"code": "invalid_settings", "detail": detail});
+        let refusal = serde_json::from_value(refusal).unwrap();
+        assert_eq!(dry_run::is_mistake(step, &refusal), expected, "{detail}");
+    }
 }

@@ -104,7 +104,7 @@ pub struct DryRunRefusal {
     pub code: Code,
     /// The cause.
     pub detail: String,
-    /// The field of `settings` that is refused, if the cause is a single one.
+    /// The field of `settings` that is refused, if the cause is a single one. A new schema has its index too, as in `versions/0`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub field: Option<String>,
 }

@@ -54,7 +54,7 @@ impl Trial {
             let tried = schemas.try_delete(&mut self.draft, subject.clone(), Some(number));
             tried.await.map_err(of_versions)?;
         }
-        for definition in change.versions {
+        for (index, definition) in change.versions.into_iter().enumerate() {
             self.require_on_subject(Operation::Write, name).await?;
             // The registry refuses more than these, and invalid names.
             for reference in definition.references.iter().take(limits::IMPORTS) {
@@ -71,10 +71,11 @@ impl Trial {
                 version: None,
                 guid: None,
             };
+            let field = format!("versions/{index}");
             schemas
                 .try_register(&mut self.draft, request)
                 .await
-                .map_err(of_versions)?;
+                .map_err(|error| refusal(error).with_field(Some(field.as_str())))?;
         }
         Ok(())
     }

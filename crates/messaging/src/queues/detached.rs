@@ -60,6 +60,7 @@ impl Queues {
     }
 
     /// Refuses to give a queue these topics if a cancelled message could then be delivered. New ones begin at `start`.
+    /// `pilgrimage apply` recognises both refusals by their wording (`CLUSTER_CAUSES`).
     #[boxed]
     pub async fn check_topic_change(
         &self,
