@@ -45,7 +45,7 @@ pub struct QueuePatch {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_in_flight: Option<u32>,
     /// Whether retention keeps unacknowledged messages, as long as a consumer acquires at least once a
-    /// week; on by default.
+    /// week or the queue is paused; on by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_unfinished: Option<bool>,
 }

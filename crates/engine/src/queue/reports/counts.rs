@@ -111,10 +111,12 @@ impl Queue {
     }
 
     /// The offsets from which retention must keep the records. Without `keep_unfinished`, or after a week without
-    /// a consumer, those are only the uncopied letters: a forgotten queue must not fill the disk.
+    /// a consumer, those are only the uncopied letters: a forgotten queue must not fill the disk. A paused queue
+    /// does not count as forgotten.
     pub fn needed(&self, now: u64) -> Vec<Position> {
         let now = Moment(now);
-        let keeps_all = self.settings.keep_unfinished && now <= self.agenda.wanted + FORGOTTEN_MS;
+        let is_wanted = self.is_paused || now <= self.agenda.wanted + FORGOTTEN_MS;
+        let keeps_all = self.settings.keep_unfinished && is_wanted;
         let topics = self.topics.values();
         let shares = topics.flat_map(|topic| {
             let shares = (0..).zip(&topic.shares);

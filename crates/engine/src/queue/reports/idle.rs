@@ -19,10 +19,10 @@ impl Queue {
         self.agenda.wanted = now;
     }
 
-    /// The milliseconds that are left; none without `keep_unfinished`.
+    /// The milliseconds that are left; none without `keep_unfinished`, and none during a pause, which has no limit.
     pub fn kept_for(&self, now: u64) -> Option<u64> {
         let now = Moment(now);
         let left = (self.agenda.wanted + FORGOTTEN_MS).since(now);
-        self.settings.keep_unfinished.then_some(left)
+        (self.settings.keep_unfinished && !self.is_paused).then_some(left)
     }
 }

@@ -22,3 +22,13 @@ fn a_consumer_that_gets_nothing_still_polls_the_queue() {
     assert_eq!(bed.taken(1), []);
     assert!(bed.queue.is_polled(bed.now));
 }
+
+#[test]
+fn a_paused_queue_keeps_its_messages_for_longer_than_a_week() {
+    let mut queue = Bed::new(settings(), 1).queue;
+    let year = 365 * 24 * 3_600_000;
+    queue.set_paused(true);
+    assert_eq!((queue.kept_for(year), queue.needed(year).len()), (None, 1));
+    queue.settings.keep_unfinished = false;
+    assert!(queue.needed(year).is_empty());
+}

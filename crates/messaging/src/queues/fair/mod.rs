@@ -60,7 +60,7 @@ question!(
         let now = desk.now;
         let queue = find(desk, &asked.0)?;
         if queue.set_paused(asked.1) {
-            // Retention spares its messages for a week from now, even if its workers were stopped long before.
+            // After a resume, retention spares its messages for a week, even if its workers were stopped long before.
             queue.note_consumer(now);
             store_whole(desk, &asked.0)?;
             desk.stir();
