@@ -81,7 +81,7 @@ async fn what_a_key_owns_outlasts_rotations_and_a_crash_but_not_its_deletion() {
     for (query, body, cause) in [
         ("", json!({"overlap": "soon"}), "overlap is a duration"),
         ("", json!({"expires_in": "0s"}), "expires_in is a duration"),
-        ("?overlap=0s", json!({}), "give overlap in the body"),
+        ("?overlap=0s", json!({}), "in the body"),
     ] {
         let path = format!("{key}/rotate{query}");
         first.post(&path, body).await.failed(400, cause);

@@ -84,8 +84,11 @@ async fn browser_tokens_wait_for_level_6() {
     let admin = Caller::anonymous(&cluster.nodes[2]).basic("admin", ADMIN_PASSWORD);
     let issue = || admin.post("/v1/tokens", json!({"topic": "chats"}));
     issue().await.failed(409, "level 6");
+    let rotate = format!("{}/rotate", admin.api_key("admin").await.0);
+    admin.post(&rotate, json!({})).await.failed(409, "level 7");
     cluster.finalize();
     issue().await.expect(201);
+    admin.post(&rotate, json!({})).await.expect(200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
