@@ -18,7 +18,7 @@ from support import ROOT, TIMEOUT
 SCHEMAS = json.loads((ROOT / "openapi/openapi.json").read_text())["components"]["schemas"]
 BODIES = {name: kind for name, kind in vars(_wire).items() if typing.is_typeddict(kind)}
 JSON_TYPES = {str: "string", int: "integer", bool: "boolean", type(None): "null", list: "array", dict: "object"}
-SETTINGS = {"TopicPatch", "QueuePatch", "SubscriptionPatch"}
+SETTINGS = {"TopicPatch", "QueuePatch", "SubscriptionPatch", "SourceSettings"}
 REQUESTS = SETTINGS | {"NewRecord", "TransactionGroup", "Release", "Reject", "Renew"} | {name for name in BODIES if name.endswith("Request")}
 
 
@@ -70,7 +70,7 @@ def test_a_body_agrees_with_the_openapi_document(name):
             assert all(map(any, pairs if name in REQUESTS else zip(*pairs, strict=True))), field
 
 
-@pytest.mark.parametrize("name", ["Client", "Topics", "Schedules", "Producer", "Messages", "Queue", "Subscription", "Group"])
+@pytest.mark.parametrize("name", ["Client", "Topics", "Schedules", "Sources", "ApiKeys", "Subscriptions", "Producer", "Messages", "Queue", "Subscription", "Group"])
 def test_both_clients_have_the_same_methods(name):
     def methods(kind):
         found = {name: method for name, method in vars(kind).items() if name[0] != "_" or (name == "__init__" and "Client" in kind.__name__)}

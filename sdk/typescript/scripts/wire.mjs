@@ -9,7 +9,8 @@ const { schemas } = JSON.parse(readFileSync(document, "utf8")).components;
 const names = new Set(
   `AcknowledgeRequest Acknowledged AcquireRequest Acquired CommitRequest DeadLetters LeaveRequest NewRecord PollRequest Polled Problem
   Produced Queue QueuePatch RecordPage RedriveRequest Redriven ScheduleList Topic TopicList TopicPatch TransactionGroup
-  ChosenLetters DelayedMessages Discarded Subscription SubscriptionPatch DeliveryAttempts IssuedToken NewToken Trace KeyBacklogs`.split(/\s+/),
+  ChosenLetters DelayedMessages Discarded Subscription SubscriptionPatch DeliveryAttempts IssuedToken NewToken Trace KeyBacklogs
+  SubscriptionList RotateSecretRequest SourceList SourceSettings ApiKeyList NewApiKey ApiKeyRotation`.split(/\s+/),
 );
 
 /**

@@ -1,3 +1,4 @@
+import { ApiKeys } from "./api_keys.js";
 import { isBytes, randomId, toBase64, toBytes, toText } from "./bytes.js";
 import { hasCode } from "./errors.js";
 import { Group } from "./group.js";
@@ -9,7 +10,8 @@ import { Queue } from "./queue.js";
 import { read, type ReadOptions } from "./reader.js";
 import { type Position, RECORD_OPTIONS, type RecordOptions, serialise, type StoredRecord } from "./records.js";
 import { Schedules } from "./schedules.js";
-import { Subscription } from "./subscription.js";
+import { Sources } from "./sources.js";
+import { Subscription, Subscriptions } from "./subscription.js";
 import { appendCall } from "./sender.js";
 import { type Duration, durationText } from "./time.js";
 import { Topics } from "./topics.js";
@@ -46,6 +48,9 @@ export type IssuedToken = Camel<wire.IssuedToken>;
 export class Client {
   readonly topics: Topics;
   readonly schedules: Schedules;
+  readonly subscriptions: Subscriptions;
+  readonly sources: Sources;
+  readonly apiKeys: ApiKeys;
   readonly #transport: Transport;
   readonly #producers: Producers = { closed: false, busy: new Set() };
 
@@ -54,6 +59,9 @@ export class Client {
     this.#transport = new Transport(urls, options);
     this.topics = new Topics(this.#transport);
     this.schedules = new Schedules(this.#transport);
+    this.subscriptions = new Subscriptions(this.#transport);
+    this.sources = new Sources(this.#transport);
+    this.apiKeys = new ApiKeys(this.#transport);
   }
 
   /** Stores one record. A string is stored as text, a `Uint8Array` as bytes, and any other value but `TOMBSTONE` as JSON. */
@@ -91,14 +99,15 @@ export class Client {
 
   /** The newest records of a key, with their state in every consumer. */
   async trace<T = unknown>(topic: string, key: string | Uint8Array, options: TraceOptions = {}): Promise<Trace<T>> {
-    onlyOptions(options, ["limit", "partition", "before"]);
+    onlyOptions(options, ["limit", "partition", "before", "fold"]);
     if (typeof key !== "string" && !isBytes(key)) throw new TypeError("the key must be a string or a Uint8Array");
     return trace(this.#transport, topic, { ...options, key: toBytes(key) });
   }
 
   /** As `trace`, for the record at a position, which need not have a key. */
-  async traceRecord<T = unknown>(topic: string, partition: number, offset: number): Promise<Trace<T>> {
-    return trace(this.#transport, topic, { partition, offset });
+  async traceRecord<T = unknown>(topic: string, partition: number, offset: number, options: Pick<TraceOptions, "fold"> = {}): Promise<Trace<T>> {
+    onlyOptions(options, ["fold"]);
+    return trace(this.#transport, topic, { ...options, partition, offset });
   }
 
   /** Issues a token with which a web page reads one key of a topic, or the whole topic. See `LiveStream`. */

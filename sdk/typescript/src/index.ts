@@ -1,3 +1,4 @@
+export type { ApiKeyInfo, ApiKeyOptions, ApiKeys, IssuedApiKey, RotateKeyOptions } from "./api_keys.js";
 export { Client } from "./client.js";
 export type { ClientOptions, IssuedToken, LookupOptions, PublishOptions, TokenOptions } from "./client.js";
 export { AuthError, ConflictError, InvalidError, NotFoundError, PilgrimageError, SignatureError, UnavailableError } from "./errors.js";
@@ -14,7 +15,8 @@ export type { ReadOptions } from "./reader.js";
 export { TOMBSTONE } from "./records.js";
 export type { HeaderValue, Position, RecordOptions, StoredRecord } from "./records.js";
 export type { ScheduleInfo, ScheduleOptions, Schedules } from "./schedules.js";
-export type { AttemptOptions, DeliveryAttempt, Subscription, SubscriptionInfo, SubscriptionSettings } from "./subscription.js";
+export type { SourceInfo, Sources, SourceSettings } from "./sources.js";
+export type { AttemptOptions, DeliveryAttempt, RotateSecretOptions, Subscription, SubscriptionInfo, Subscriptions, SubscriptionSettings } from "./subscription.js";
 export type { Duration } from "./time.js";
 export type { TopicInfo, Topics, TopicSettings, TopicSummary } from "./topics.js";
 export { Reject, Retry } from "./worker.js";

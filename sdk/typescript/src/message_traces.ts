@@ -2,7 +2,7 @@
 
 import { type Camel, pathOf, toCamel } from "./options.js";
 import { deserialise, EXACT_VALUES, type StoredRecord } from "./records.js";
-import type { Transport } from "./transport.js";
+import type { Call, Transport } from "./transport.js";
 import type * as wire from "./wire.js";
 
 export interface TraceOptions {
@@ -12,6 +12,8 @@ export interface TraceOptions {
   partition?: number | undefined;
   /** Only the records below this offset of `partition`. */
   before?: number | undefined;
+  /** Only counts the subscriptions that exclude a record, in its `excluded`. */
+  fold?: boolean | undefined;
 }
 
 export type ConsumerTrace = Camel<wire.ConsumerTrace>;
@@ -20,6 +22,8 @@ export type ConsumerTrace = Camel<wire.ConsumerTrace>;
 export interface TracedRecord<T = unknown> {
   record: StoredRecord<T>;
   consumers: ConsumerTrace[];
+  /** How many subscriptions `fold` has left out of `consumers`. */
+  excluded: number;
 }
 
 /** The records that were found, oldest first. `search` and `warnings` say what may be missing. */
@@ -30,8 +34,8 @@ export interface Trace<T = unknown> {
 }
 
 /** @internal */
-export async function trace<T>(transport: Transport, topic: string, query: Record<string, Uint8Array | number | undefined>): Promise<Trace<T>> {
+export async function trace<T>(transport: Transport, topic: string, query: Call["query"]): Promise<Trace<T>> {
   const found = await transport.json<wire.Trace>("GET", `${pathOf("topics", topic)}/trace`, { query, headers: EXACT_VALUES });
-  const records = found.records.map(({ record, consumers }) => ({ record: deserialise<T>(topic, record), consumers: toCamel(consumers) }));
+  const records = found.records.map((it) => ({ record: deserialise<T>(topic, it.record), consumers: toCamel(it.consumers), excluded: it.excluded ?? 0 }));
   return { records, search: toCamel(found.search), warnings: found.warnings };
 }

@@ -13,8 +13,8 @@ export function integer(name: string, value: number, min: number, max: number): 
   throw new RangeError(`${name} must be an integer from ${min} to ${max}, not ${value}`);
 }
 
-/** The path of a topic, group, queue, subscription or schedule. */
-export function pathOf(kind: "topics" | "groups" | "queues" | "subscriptions" | "schedules", name: string): string {
+/** The path of one object of a collection. */
+export function pathOf(kind: "topics" | "groups" | "queues" | "subscriptions" | "schedules" | "sources" | "api-keys", name: string): string {
   // A URL would drop these segments, and so address another route.
   if (typeof name !== "string" || /^\.{0,2}$/.test(name)) throw new TypeError(`${JSON.stringify(name)} is not a valid name`);
   return `/v1/${kind}/${encodeURIComponent(name)}`;

@@ -1,5 +1,4 @@
 import { randomId } from "./bytes.js";
-import { hasCode } from "./errors.js";
 import { stringify } from "./json.js";
 import { type Camel, onlyOptions, pathOf, toCamel } from "./options.js";
 import { type Position, type RecordOptions, serialise } from "./records.js";
@@ -68,23 +67,11 @@ export class Schedules {
 
   /** All schedules, by name. */
   async list(): Promise<ScheduleInfo[]> {
-    const schedules: ScheduleInfo[] = [];
-    let token: string | undefined;
-    do {
-      const page = await this.#transport.json<wire.ScheduleList>("GET", "/v1/schedules", { query: { limit: 1000, page_token: token } });
-      schedules.push(...page.schedules.map(infoOf));
-      token = page.next_page_token ?? undefined;
-    } while (token);
-    return schedules;
+    return this.#transport.list("/v1/schedules", (page: wire.ScheduleList) => page.schedules.map(infoOf));
   }
 
   /** Deletes a schedule. Its records are kept. */
   async delete(name: string): Promise<void> {
-    try {
-      await this.#transport.send("DELETE", pathOf("schedules", name));
-    } catch (error) {
-      // An attempt whose response was lost has deleted it.
-      if (!hasCode(error, "group_not_found") || error.outcome !== "unknown") throw error;
-    }
+    await this.#transport.delete(pathOf("schedules", name));
   }
 }

@@ -29,8 +29,15 @@ export interface AttemptOptions {
   since?: string | Date | undefined;
 }
 
+export interface RotateSecretOptions {
+  /** How long the old secret signs too. Default: 24 hours. */
+  overlap?: Duration | undefined;
+  /** The new secret: `whsec_` followed by base64. Default: a random one. */
+  secret?: string | undefined;
+}
+
 /** A node waits up to 10 s for its turn to send, and up to 30 s for the endpoint. */
-const RESEND_WAIT_MS = 40_000;
+const SEND_WAIT_MS = 40_000;
 
 /** A push subscription, which sends the records of its topics to an HTTP endpoint. */
 export class Subscription extends Messages {
@@ -83,7 +90,7 @@ export class Subscription extends Messages {
   async resend(topic: string, partition: number, offset: number): Promise<DeliveryAttempt> {
     const place = `${integer("partition", partition, 0, 2 ** 31)}/${integer("offset", offset, 0, Number.MAX_SAFE_INTEGER)}`;
     const path = `${this.#path}/messages/${encodeURIComponent(topic)}/${place}/resend`;
-    return toCamel(await this.#transport.json<wire.DeliveryAttempt>("POST", path, { unsafe: true, wait: RESEND_WAIT_MS }));
+    return toCamel(await this.#transport.json<wire.DeliveryAttempt>("POST", path, { unsafe: true, wait: SEND_WAIT_MS }));
   }
 
   /** Sends all records again since a time, such as a `Date`, `"-1h"` or `"earliest"`. */
@@ -94,5 +101,39 @@ export class Subscription extends Messages {
   /** Ends all backoffs and the endpoint's `Retry-After`, so that the waiting records are sent now. */
   async retry(): Promise<void> {
     await this.#transport.send("POST", `${this.#path}/retry`, { unsafe: true });
+  }
+
+  /** Sends a test event, and returns the attempt, which has an `error` unless the endpoint accepted it. */
+  async test(): Promise<DeliveryAttempt> {
+    return toCamel(await this.#transport.json<wire.DeliveryAttempt>("POST", `${this.#path}/test`, { unsafe: true, wait: SEND_WAIT_MS }));
+  }
+
+  /** Replaces the signing secret, and returns the new one. */
+  async rotateSecret(options: RotateSecretOptions = {}): Promise<string> {
+    onlyOptions(options, ["overlap", "secret"]);
+    const body: wire.RotateSecretRequest = { overlap: durationText("overlap", options.overlap), secret: options.secret };
+    const rotated = await this.#transport.json<wire.Subscription>("POST", `${this.#path}/rotate-secret`, { body, unsafe: true });
+    return options.secret ?? rotated.secret!;
+  }
+
+  /** Deletes the subscription. Its pending records are not sent. */
+  async delete(): Promise<void> {
+    await this.#transport.delete(this.#path);
+  }
+}
+
+/** The push subscriptions of a cluster. */
+export class Subscriptions {
+  readonly #transport: Transport;
+
+  /** @internal */
+  constructor(transport: Transport) {
+    this.#transport = transport;
+  }
+
+  /** The subscriptions that the caller may describe, by name. With `state`, only those in that state. */
+  async list(options: { state?: wire.SubscriptionState | undefined } = {}): Promise<SubscriptionInfo[]> {
+    onlyOptions(options, ["state"]);
+    return toCamel(await this.#transport.list("/v1/subscriptions", (page: wire.SubscriptionList) => page.subscriptions, options));
   }
 }

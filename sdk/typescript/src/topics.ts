@@ -1,4 +1,3 @@
-import { hasCode } from "./errors.js";
 import { type Camel, onlyOptions, pathOf, toCamel, toSnake } from "./options.js";
 import type { Transport } from "./transport.js";
 import type * as wire from "./wire.js";
@@ -33,23 +32,11 @@ export class Topics {
   /** All topics, by name. */
   async list(options: { prefix?: string | undefined } = {}): Promise<TopicSummary[]> {
     onlyOptions(options, ["prefix"]);
-    const topics: TopicSummary[] = [];
-    let token: string | undefined;
-    do {
-      const page = await this.#transport.json<wire.TopicList>("GET", "/v1/topics", { query: { ...options, limit: 1000, page_token: token } });
-      topics.push(...toCamel(page.topics));
-      token = page.next_page_token ?? undefined;
-    } while (token);
-    return topics;
+    return toCamel(await this.#transport.list("/v1/topics", (page: wire.TopicList) => page.topics, options));
   }
 
   /** Deletes a topic and its records. */
   async delete(name: string): Promise<void> {
-    try {
-      await this.#transport.send("DELETE", pathOf("topics", name));
-    } catch (error) {
-      // An attempt whose response was lost has deleted it.
-      if (!hasCode(error, "topic_not_found") || error.outcome !== "unknown") throw error;
-    }
+    await this.#transport.delete(pathOf("topics", name));
   }
 }

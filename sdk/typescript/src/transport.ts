@@ -2,7 +2,7 @@
 
 import { hex, isBytes, toBase64, toBytes, toText } from "./bytes.js";
 import { compress, isLoopback } from "./compression.js";
-import { connectionError, PilgrimageError, responseError, UnavailableError } from "./errors.js";
+import { connectionError, NotFoundError, PilgrimageError, responseError, UnavailableError } from "./errors.js";
 import { parse, stringify } from "./json.js";
 import { onlyOptions } from "./options.js";
 import { after, type Duration, milliseconds, sleep, Stopwatch } from "./time.js";
@@ -134,6 +134,27 @@ export class Transport {
       return parse(text) as T;
     } catch {
       throw responseError(what, status, text);
+    }
+  }
+
+  /** The items of all pages. A page can be empty although more follow. */
+  async list<Page extends { next_page_token?: string | null }, T>(path: string, itemsOf: (page: Page) => T[], query: Call["query"] = {}): Promise<T[]> {
+    const items: T[] = [];
+    let token: string | undefined;
+    do {
+      const page = await this.json<Page>("GET", path, { query: { ...query, limit: 1000, page_token: token } });
+      items.push(...itemsOf(page));
+      token = page.next_page_token ?? undefined;
+    } while (token);
+    return items;
+  }
+
+  async delete(path: string): Promise<void> {
+    try {
+      await this.send("DELETE", path);
+    } catch (error) {
+      // An attempt whose response was lost has deleted it.
+      if (!(error instanceof NotFoundError && error.problem && error.outcome === "unknown")) throw error;
     }
   }
 

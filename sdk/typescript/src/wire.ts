@@ -230,6 +230,8 @@ export type Subscription = {
   created_at: string;
   dead_letter: string;
   delivered: number;
+  event_type_from?: string | null;
+  event_types?: Array<string>;
   failed: number;
   fair?: boolean;
   filter: SubscriptionFilter;
@@ -265,6 +267,8 @@ export type SubscriptionPatch = {
   backoff?: string | null;
   batch?: number | null;
   concurrency?: number | null;
+  event_type_from?: string | null;
+  event_types?: Array<string> | null;
   fair?: boolean | null;
   filter?: SubscriptionFilter | null;
   give_up_after?: string | null;
@@ -277,6 +281,7 @@ export type SubscriptionPatch = {
   max_deliveries?: number | null;
   pause_after?: string | null;
   rate_limit?: number | null;
+  secret?: Secret | null;
   stable_ids?: boolean | null;
   start?: string | null;
   timeout?: string | null;
@@ -312,6 +317,47 @@ export type Trace = {
 export type KeyBacklogs = {
   keys: Array<KeyBacklog>;
   warnings: Array<string>;
+};
+
+export type SubscriptionList = {
+  next_page_token?: string | null;
+  subscriptions: Array<Subscription>;
+};
+
+export type RotateSecretRequest = {
+  overlap?: string | null;
+  secret?: Secret | null;
+};
+
+export type SourceList = {
+  next_page_token?: string | null;
+  sources: Array<Source>;
+};
+
+export type SourceSettings = {
+  encoding?: SignatureEncoding | null;
+  header?: string | null;
+  key_from?: string | null;
+  prefix?: string | null;
+  secrets?: Array<Secret> | null;
+  topic?: string | null;
+  verify?: SourceScheme | null;
+};
+
+export type ApiKeyList = {
+  api_keys: Array<ApiKey>;
+};
+
+export type NewApiKey = {
+  access_key?: boolean;
+  expires_in?: string | null;
+  name: string;
+  user: string;
+};
+
+export type ApiKeyRotation = {
+  expires_in?: string | null;
+  overlap?: string | null;
 };
 
 export type Reject = {
@@ -548,6 +594,8 @@ export type DeliveryAttempt = {
   duration_ms: number;
   error?: string | null;
   id: string;
+  key?: string | null;
+  key_base64?: string | null;
   offset?: number | null;
   partition?: number | null;
   records: number;
@@ -562,6 +610,7 @@ export type SubscriptionState = "active" | "probing" | "paused";
 
 export type TracedRecord = {
   consumers: Array<ConsumerTrace>;
+  excluded?: number;
   record: Record;
 };
 
@@ -577,6 +626,53 @@ export type KeyBacklog = {
   key_base64?: string | null;
   limit?: KeyLimit | null;
   waiting: number;
+};
+
+export type Source = {
+  accepted: number;
+  created_at: number;
+  duplicates: number;
+  encoding?: SignatureEncoding | null;
+  header?: string | null;
+  key_from?: string | null;
+  last_accepted_at?: number | null;
+  may_change: boolean;
+  may_delete: boolean;
+  missing?: Array<string>;
+  name: string;
+  owner?: string | null;
+  path: string;
+  prefix?: string | null;
+  recent_refusals?: Array<SourceRefusal>;
+  refused: number;
+  secret_count: number;
+  topic: string;
+  verify: SourceScheme;
+  warning?: string | null;
+};
+
+export type SignatureEncoding = "hex" | "base64";
+
+export type SourceScheme = "standard"
+  | "stripe"
+  | "github"
+  | "shopify"
+  | "slack"
+  | "hmac"
+  | "token";
+
+export type ApiKey = {
+  access_key?: boolean;
+  created_at: string;
+  expires_at?: string | null;
+  id: string;
+  key?: Secret | null;
+  name: string;
+  previous_key_expires_at?: number | null;
+  schedules?: Array<string>;
+  sources?: Array<string>;
+  subscriptions?: Array<string>;
+  user: string;
 };
 
 export type HeaderPair = [string, string];
@@ -622,6 +718,12 @@ export type UnsearchedRecords = {
 };
 
 export type KeyLimit = "key_concurrency" | "key_rate";
+
+export type SourceRefusal = {
+  code: string;
+  detail: string;
+  timestamp: number;
+};
 
 export type ConsumerKind = "group" | "queue" | "subscription" | "schedule";
 

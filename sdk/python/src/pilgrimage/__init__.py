@@ -1,5 +1,6 @@
 """Client of Pilgrimage, an HTTP-first, partitioned, replicated log."""
 
+from ._api_keys import AsyncApiKeys
 from ._client import AsyncClient, AsyncTopics
 from ._errors import (
     AuthError,
@@ -21,16 +22,31 @@ from ._queue import AsyncQueue
 from ._records import TOMBSTONE, Delayed, Message, Position, Record, RecordOptions
 from ._schedules import AsyncSchedules
 from ._sender import Delivery
-from ._subscription import AsyncSubscription
-from ._sync import Client, Group, Messages, Queue, Schedules, Subscription, Topics
+from ._sources import AsyncSources
+from ._subscription import AsyncSubscription, AsyncSubscriptions
+from ._sync import (
+    ApiKeys,
+    Client,
+    Group,
+    Messages,
+    Queue,
+    Schedules,
+    Sources,
+    Subscription,
+    Subscriptions,
+    Topics,
+)
 from ._time import Duration
 from ._wire import (
+    ApiKey,
     ConsumerTrace,
     DeliveryAttempt,
     IssuedToken,
     QueuePatch,
     QueueSettings,
     Schedule,
+    Source,
+    SourceSettings,
     SubscriptionPatch,
     Topic,
     TopicPatch,
@@ -40,13 +56,18 @@ from ._wire import Subscription as SubscriptionInfo
 
 __all__ = [
     "TOMBSTONE",
+    "ApiKey",
+    "ApiKeys",
+    "AsyncApiKeys",
     "AsyncClient",
     "AsyncGroup",
     "AsyncMessages",
     "AsyncProducer",
     "AsyncQueue",
     "AsyncSchedules",
+    "AsyncSources",
     "AsyncSubscription",
+    "AsyncSubscriptions",
     "AsyncTopics",
     "AuthError",
     "Client",
@@ -76,9 +97,13 @@ __all__ = [
     "Schedule",
     "Schedules",
     "SignatureError",
+    "Source",
+    "SourceSettings",
+    "Sources",
     "Subscription",
     "SubscriptionInfo",
     "SubscriptionPatch",
+    "Subscriptions",
     "Topic",
     "TopicPatch",
     "Topics",

@@ -6,7 +6,7 @@ from datetime import timedelta
 from typing import Self, Unpack
 
 from . import _reading, _wire
-from ._errors import NotFoundError
+from ._api_keys import AsyncApiKeys
 from ._group import AsyncGroup
 from ._http import AsyncHttp, BlockingHttp, client_options
 from ._message_traces import Trace, trace
@@ -14,7 +14,8 @@ from ._producer import AsyncProducer, Producers, publish
 from ._queue import AsyncQueue
 from ._records import Position, Record, RecordOptions
 from ._schedules import AsyncSchedules
-from ._subscription import AsyncSubscription
+from ._sources import AsyncSources
+from ._subscription import AsyncSubscription, AsyncSubscriptions
 from ._time import Duration, Start, duration_text
 from ._tokens import Key, create_token
 from ._transport import Transport, cluster_of, path
@@ -48,21 +49,11 @@ class AsyncTopics:
 
     async def delete(self, name: str) -> None:
         """Deletes a topic and its records."""
-        try:
-            await self._transport.json("DELETE", path("topics", name))
-        except NotFoundError as error:
-            # With an unknown outcome, an earlier attempt has deleted it.
-            if error.outcome == "refused":
-                raise
+        await self._transport.delete(path("topics", name))
 
     async def list(self, prefix: str | None = None) -> list[_wire.Topic]:
         """All topics, or those whose names start with `prefix`."""
-        topics, token = [], None
-        while True:
-            page: _wire.TopicList = await self._transport.json("GET", "/v1/topics", query={"prefix": prefix, "page_token": token})
-            topics += page["topics"]
-            if not (token := page.get("next_page_token")):
-                return topics
+        return await self._transport.list("topics", prefix=prefix)
 
 
 class AsyncClient:
@@ -91,6 +82,9 @@ class AsyncClient:
         self._producers = Producers(Transport(cluster, blocking))
         self.topics = AsyncTopics(self._transport)
         self.schedules = AsyncSchedules(self._transport)
+        self.subscriptions = AsyncSubscriptions(self._transport)
+        self.sources = AsyncSources(self._transport)
+        self.api_keys = AsyncApiKeys(self._transport)
 
     async def publish(
         self, topic: str, value: object, *, encode: bool = False, idempotency_key: str | None = None, **options: Unpack[RecordOptions]
@@ -124,13 +118,18 @@ class AsyncClient:
         """
         return await _reading.lookup(self._transport, topic, key, partition, decode)
 
-    async def trace(self, topic: str, key: str | bytes, *, limit: int | None = None, partition: int | None = None, before: int | None = None) -> Trace:
-        """The newest records of a key, by default 20, with their state in every consumer. `before` is an offset of `partition`."""
-        return await trace(self._transport, topic, key=key, limit=limit, partition=partition, before=before)
+    async def trace(
+        self, topic: str, key: str | bytes, *, limit: int | None = None, partition: int | None = None, before: int | None = None, fold: bool = False
+    ) -> Trace:
+        """The newest records of a key, by default 20, with their state in every consumer. `before` is an offset of `partition`.
 
-    async def trace_record(self, topic: str, partition: int, offset: int) -> Trace:
+        With `fold`, the subscriptions that exclude a record are only counted, in its `excluded`.
+        """
+        return await trace(self._transport, topic, key=key, limit=limit, partition=partition, before=before, fold=fold)
+
+    async def trace_record(self, topic: str, partition: int, offset: int, *, fold: bool = False) -> Trace:
         """As `trace`, for the record at a position, which need not have a key."""
-        return await trace(self._transport, topic, partition=partition, offset=offset)
+        return await trace(self._transport, topic, partition=partition, offset=offset, fold=fold)
 
     async def create_token(self, topic: str, *, key: Key = ..., expires_in: Duration = 900) -> _wire.IssuedToken:
         """Issues a token with which a web page reads the records with `key`, or without it the whole topic. It lasts up to a day."""

@@ -13,6 +13,8 @@ class TracedRecord:
 
     record: Record
     consumers: list[_wire.ConsumerTrace]
+    excluded: int = 0
+    """How many subscriptions `fold` has left out of `consumers`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,5 +28,5 @@ class Trace:
 
 async def trace(transport: Transport, topic: str, **query: str | bytes | int | None) -> Trace:
     found: _wire.Trace = await transport.json("GET", path("topics", topic, "/trace"), query=query)
-    records = [TracedRecord(decode_record(topic, it["record"]), it["consumers"]) for it in found["records"]]
+    records = [TracedRecord(decode_record(topic, it["record"]), it["consumers"], it.get("excluded") or 0) for it in found["records"]]
     return Trace(records, found["search"], found["warnings"])

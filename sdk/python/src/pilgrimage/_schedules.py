@@ -4,7 +4,6 @@ import uuid
 from typing import Unpack
 
 from . import _wire
-from ._errors import NotFoundError
 from ._records import Position, RecordOptions, decode_position, encode_record, to_json
 from ._time import Duration, duration_text
 from ._transport import Transport, path
@@ -58,18 +57,8 @@ class AsyncSchedules:
 
     async def delete(self, name: str) -> None:
         """Deletes a schedule. Its records are kept."""
-        try:
-            await self._transport.json("DELETE", path("schedules", name))
-        except NotFoundError as error:
-            # With an unknown outcome, an earlier attempt has deleted it.
-            if error.outcome == "refused":
-                raise
+        await self._transport.delete(path("schedules", name))
 
     async def list(self) -> list[_wire.Schedule]:
         """All schedules, by name."""
-        schedules, token = [], None
-        while True:
-            page: _wire.ScheduleList = await self._transport.json("GET", "/v1/schedules", query={"page_token": token})
-            schedules += page["schedules"]
-            if not (token := page.get("next_page_token")):
-                return schedules
+        return await self._transport.list("schedules")

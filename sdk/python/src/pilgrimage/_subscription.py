@@ -6,10 +6,11 @@ from urllib.parse import quote
 
 from . import _wire
 from ._messages import _PAGE_MAX, AsyncMessages
-from ._time import Start, duration_text, start_text
+from ._time import Duration, Start, duration_fields, duration_text, start_text
+from ._transport import Transport
 
 # A node waits up to 10 s for its turn to send, and up to 30 s for the endpoint.
-_RESEND_TIMEOUT = 45.0
+_SEND_TIMEOUT = 45.0
 
 
 class AsyncSubscription(AsyncMessages):
@@ -52,7 +53,7 @@ class AsyncSubscription(AsyncMessages):
     async def resend(self, topic: str, partition: int, offset: int) -> _wire.DeliveryAttempt:
         """Sends one finished record again, and returns the attempt. Raises `ConflictError` if it is pending, cancelled or excluded."""
         route = f"{self._route}/messages/{quote(topic, safe='')}/{partition:d}/{offset:d}/resend"
-        attempt: _wire.DeliveryAttempt = await self._transport.json("POST", route, idempotent=False, timeout=_RESEND_TIMEOUT)
+        attempt: _wire.DeliveryAttempt = await self._transport.json("POST", route, idempotent=False, timeout=_SEND_TIMEOUT)
         return attempt
 
     async def replay(self, since: Start) -> None:
@@ -62,3 +63,29 @@ class AsyncSubscription(AsyncMessages):
     async def retry(self) -> None:
         """Ends all backoffs and the endpoint's `Retry-After`, so that the waiting records are sent now."""
         await self._transport.json("POST", f"{self._route}/retry", idempotent=False)
+
+    async def test(self) -> _wire.DeliveryAttempt:
+        """Sends a test event, and returns the attempt, which has an `error` unless the endpoint accepted it."""
+        attempt: _wire.DeliveryAttempt = await self._transport.json("POST", f"{self._route}/test", idempotent=False, timeout=_SEND_TIMEOUT)
+        return attempt
+
+    async def rotate_secret(self, *, overlap: Duration | None = None, secret: str | None = None) -> str:
+        """Returns the new signing secret, which is `secret` or a random one. The old one signs too for `overlap`, by default 24 hours."""
+        body = duration_fields(overlap=overlap) | ({} if secret is None else {"secret": secret})
+        rotated = await self._transport.json("POST", f"{self._route}/rotate-secret", body, idempotent=False)
+        return secret or str(rotated["secret"])
+
+    async def delete(self) -> None:
+        """Deletes the subscription. Its pending records are not sent."""
+        await self._transport.delete(self._route)
+
+
+class AsyncSubscriptions:
+    """The push subscriptions of a cluster."""
+
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+
+    async def list(self, *, state: _wire.SubscriptionState | None = None) -> list[_wire.Subscription]:
+        """The subscriptions that the caller may describe, by name. With `state`, only those in that state."""
+        return await self._transport.list("subscriptions", state=state)

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Self, Unpack
 
 from . import _reading, _wire
+from ._api_keys import AsyncApiKeys
 from ._client import AsyncTopics
 from ._group import AsyncGroup, Member, Transaction
 from ._handlers import Stop, ThreadRunner
@@ -16,7 +17,8 @@ from ._producer import Producer, Producers, publish
 from ._queue import AsyncQueue, Worker
 from ._records import Delayed, Message, Position, Record, RecordOptions
 from ._schedules import AsyncSchedules
-from ._subscription import AsyncSubscription
+from ._sources import AsyncSources
+from ._subscription import AsyncSubscription, AsyncSubscriptions
 from ._threads import finish
 from ._time import Duration, Start
 from ._tokens import Key, create_token
@@ -99,6 +101,52 @@ class Schedules:
         return finish(self._schedules.list())
 
 
+class Sources:
+    """Source administration."""
+
+    def __init__(self, sources: AsyncSources) -> None:
+        self._sources = sources
+
+    def set(self, name: str, **settings: Unpack[_wire.SourceSettings]) -> _wire.Source:
+        """Creates a source, or changes the given settings. The provider sends its webhooks to the result's `path`."""
+        return finish(self._sources.set(name, **settings))
+
+    def describe(self, name: str) -> _wire.Source:
+        """The source's settings, its request counts, and the reasons for its recent refusals."""
+        return finish(self._sources.describe(name))
+
+    def delete(self, name: str) -> None:
+        """Deletes a source. Its records are kept."""
+        finish(self._sources.delete(name))
+
+    def list(self) -> list[_wire.Source]:
+        """All sources, by name."""
+        return finish(self._sources.list())
+
+
+class ApiKeys:
+    """API key administration, which is for admins."""
+
+    def __init__(self, keys: AsyncApiKeys) -> None:
+        self._keys = keys
+
+    def create(self, name: str, *, user: str, expires_in: Duration | None = None) -> _wire.ApiKey:
+        """Creates a key with the rights of `user`. Store the result's `key`, which cannot be read again."""
+        return finish(self._keys.create(name, user=user, expires_in=expires_in))
+
+    def rotate(self, id: str, *, overlap: Duration | None = None, expires_in: Duration | None = None) -> _wire.ApiKey:
+        """Returns a new `key` for the same id, and stops nothing that it owns. The old one works for `overlap`, by default 24 hours."""
+        return finish(self._keys.rotate(id, overlap=overlap, expires_in=expires_in))
+
+    def delete(self, id: str) -> None:
+        """Revokes a key, which stops its subscriptions, schedules and sources."""
+        finish(self._keys.delete(id))
+
+    def list(self) -> list[_wire.ApiKey]:
+        """All keys, with what they own and without their secrets."""
+        return finish(self._keys.list())
+
+
 class Messages:
     """The pause, keys, single messages and dead letters of a queue or a push subscription."""
 
@@ -168,6 +216,29 @@ class Subscription(Messages):
     def retry(self) -> None:
         """Ends all backoffs and the endpoint's `Retry-After`, so that the waiting records are sent now."""
         finish(self._subscription.retry())
+
+    def test(self) -> _wire.DeliveryAttempt:
+        """Sends a test event, and returns the attempt, which has an `error` unless the endpoint accepted it."""
+        return finish(self._subscription.test())
+
+    def rotate_secret(self, *, overlap: Duration | None = None, secret: str | None = None) -> str:
+        """Returns the new signing secret, which is `secret` or a random one. The old one signs too for `overlap`, by default 24 hours."""
+        return finish(self._subscription.rotate_secret(overlap=overlap, secret=secret))
+
+    def delete(self) -> None:
+        """Deletes the subscription. Its pending records are not sent."""
+        finish(self._subscription.delete())
+
+
+class Subscriptions:
+    """The push subscriptions of a cluster."""
+
+    def __init__(self, subscriptions: AsyncSubscriptions) -> None:
+        self._subscriptions = subscriptions
+
+    def list(self, *, state: _wire.SubscriptionState | None = None) -> list[_wire.Subscription]:
+        """The subscriptions that the caller may describe, by name. With `state`, only those in that state."""
+        return finish(self._subscriptions.list(state=state))
 
 
 class Queue(Messages):
@@ -242,6 +313,9 @@ class Client:
         self._producers = Producers(self._transport)
         self.topics = Topics(AsyncTopics(self._transport))
         self.schedules = Schedules(AsyncSchedules(self._transport))
+        self.subscriptions = Subscriptions(AsyncSubscriptions(self._transport))
+        self.sources = Sources(AsyncSources(self._transport))
+        self.api_keys = ApiKeys(AsyncApiKeys(self._transport))
 
     def publish(
         self, topic: str, value: object, *, encode: bool = False, idempotency_key: str | None = None, **options: Unpack[RecordOptions]
@@ -274,13 +348,18 @@ class Client:
         """
         return finish(_reading.lookup(self._transport, topic, key, partition, decode))
 
-    def trace(self, topic: str, key: str | bytes, *, limit: int | None = None, partition: int | None = None, before: int | None = None) -> Trace:
-        """The newest records of a key, by default 20, with their state in every consumer. `before` is an offset of `partition`."""
-        return finish(trace(self._transport, topic, key=key, limit=limit, partition=partition, before=before))
+    def trace(
+        self, topic: str, key: str | bytes, *, limit: int | None = None, partition: int | None = None, before: int | None = None, fold: bool = False
+    ) -> Trace:
+        """The newest records of a key, by default 20, with their state in every consumer. `before` is an offset of `partition`.
 
-    def trace_record(self, topic: str, partition: int, offset: int) -> Trace:
+        With `fold`, the subscriptions that exclude a record are only counted, in its `excluded`.
+        """
+        return finish(trace(self._transport, topic, key=key, limit=limit, partition=partition, before=before, fold=fold))
+
+    def trace_record(self, topic: str, partition: int, offset: int, *, fold: bool = False) -> Trace:
         """As `trace`, for the record at a position, which need not have a key."""
-        return finish(trace(self._transport, topic, partition=partition, offset=offset))
+        return finish(trace(self._transport, topic, partition=partition, offset=offset, fold=fold))
 
     def create_token(self, topic: str, *, key: Key = ..., expires_in: Duration = 900) -> _wire.IssuedToken:
         """Issues a token with which a web page reads the records with `key`, or without it the whole topic. It lasts up to a day."""

@@ -31,6 +31,11 @@ def duration_text(duration: Duration) -> str:
     return f"{math.ceil(round(seconds(duration) * 1000, 3))}ms"
 
 
+def duration_fields(**durations: Duration | None) -> dict[str, str]:
+    """The durations that are given, as fields of a request."""
+    return {name: duration_text(duration) for name, duration in durations.items() if duration is not None}
+
+
 def seconds_until(time: datetime) -> float:
     """By this machine's clock, and 0 for a time in the past."""
     return max(time.timestamp() - datetime.now(UTC).timestamp(), 0)

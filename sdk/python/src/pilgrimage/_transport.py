@@ -12,7 +12,13 @@ from urllib.parse import quote, urlencode
 import httpx
 
 from ._compression import compressed, is_loopback
-from ._errors import PilgrimageError, UnavailableError, from_problem, from_status
+from ._errors import (
+    NotFoundError,
+    PilgrimageError,
+    UnavailableError,
+    from_problem,
+    from_status,
+)
 from ._forks import halt_if_inherited
 from ._http import Http, Request
 from ._records import from_json, to_json
@@ -105,6 +111,23 @@ class Transport:
 
     async def json(self, method: str, route: str, body: object = None, **options: Any) -> Any:
         return parse(await self.request(method, route, body, **options))
+
+    async def delete(self, route: str) -> None:
+        try:
+            await self.json("DELETE", route)
+        except NotFoundError as error:
+            # With an unknown outcome, an earlier attempt has deleted it.
+            if error.outcome == "refused":
+                raise
+
+    async def list(self, collection: str, **query: str | None) -> list[Any]:
+        """The items of all pages. A page can be empty although more follow."""
+        items, token = [], None
+        while True:
+            page = await self.json("GET", f"/v1/{collection}", query={**query, "page_token": token})
+            items += page[collection]
+            if not (token := page.get("next_page_token")):
+                return items
 
     async def request(
         self,

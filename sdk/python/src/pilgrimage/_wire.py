@@ -265,6 +265,9 @@ class SubscriptionPatch(TypedDict, total=False):
     url: str
     start: Start
     filter: SubscriptionFilter
+    event_types: list[str]
+    event_type_from: str
+    secret: str
     headers: dict[str, str]
     concurrency: int
     rate_limit: int
@@ -283,17 +286,22 @@ class SubscriptionPatch(TypedDict, total=False):
     stable_ids: bool
 
 
+SubscriptionState = Literal["active", "probing", "paused"]
+
+
 class Subscription(TypedDict):
     """The settings and the state of a push subscription."""
 
     name: str
     secret: NotRequired[str | None]
-    state: Literal["active", "probing", "paused"]
+    state: SubscriptionState
     paused_reason: NotRequired[str | None]
     warning: NotRequired[str | None]
     topics: list[str]
     url: str
     filter: SubscriptionFilter
+    event_types: NotRequired[list[str]]
+    event_type_from: NotRequired[str | None]
     concurrency: int
     rate_limit: int
     batch: int
@@ -324,6 +332,8 @@ class DeliveryAttempt(TypedDict):
     topic: NotRequired[str | None]
     partition: NotRequired[int | None]
     offset: NotRequired[int | None]
+    key: NotRequired[str | None]
+    key_base64: NotRequired[str | None]
     records: int
     attempt: int
     status: NotRequired[int | None]
@@ -393,11 +403,6 @@ class Topic(TypedDict):
     tombstone_retention_ms: NotRequired[int]
 
 
-class TopicList(TypedDict):
-    topics: list[Topic]
-    next_page_token: NotRequired[str | None]
-
-
 MissedTimes = Literal["latest", "all", "skip"]
 
 
@@ -434,11 +439,6 @@ class IssuedToken(TypedDict):
     expires_at: str
 
 
-class ScheduleList(TypedDict):
-    schedules: list[Schedule]
-    next_page_token: NotRequired[str | None]
-
-
 class DeadLetterId(TypedDict):
     partition: int
     offset: int
@@ -459,6 +459,7 @@ class ConsumerTrace(TypedDict):
 class TracedRecord(TypedDict):
     record: Record
     consumers: list[ConsumerTrace]
+    excluded: NotRequired[int | None]
 
 
 class UnsearchedRecords(TypedDict):
@@ -476,3 +477,70 @@ class Trace(TypedDict):
     records: list[TracedRecord]
     search: TraceSearch
     warnings: list[str]
+
+
+SourceScheme = Literal["standard", "stripe", "github", "shopify", "slack", "hmac", "token"]
+SignatureEncoding = Literal["hex", "base64"]
+
+
+class SourceSettings(TypedDict, total=False):
+    """Settings of a source to change. A new one needs `topic`, `verify` and `secrets`. An empty `key_from` removes that setting."""
+
+    topic: str
+    verify: SourceScheme
+    secrets: list[str]
+    key_from: str
+    header: str
+    prefix: str
+    encoding: SignatureEncoding
+
+
+class SourceRefusal(TypedDict):
+    timestamp: int
+    code: str
+    detail: str
+
+
+class Source(TypedDict):
+    """The settings of a source, and its requests since each node started. A list has no `recent_refusals`."""
+
+    name: str
+    topic: str
+    verify: SourceScheme
+    key_from: NotRequired[str | None]
+    header: NotRequired[str | None]
+    prefix: NotRequired[str | None]
+    encoding: NotRequired[SignatureEncoding | None]
+    path: str
+    secret_count: int
+    owner: NotRequired[str | None]
+    created_at: int
+    may_change: bool
+    may_delete: bool
+    accepted: int
+    duplicates: int
+    refused: int
+    last_accepted_at: NotRequired[int | None]
+    warning: NotRequired[str | None]
+    recent_refusals: NotRequired[list[SourceRefusal]]
+    missing: NotRequired[list[str]]
+
+
+class ApiKey(TypedDict):
+    """An API key. Only the response that creates or rotates it has the secret `key`."""
+
+    id: str
+    name: str
+    user: str
+    key: NotRequired[str | None]
+    access_key: NotRequired[bool]
+    created_at: str
+    expires_at: NotRequired[str | None]
+    previous_key_expires_at: NotRequired[int | None]
+    subscriptions: NotRequired[list[str]]
+    schedules: NotRequired[list[str]]
+    sources: NotRequired[list[str]]
+
+
+class ApiKeyList(TypedDict):
+    api_keys: list[ApiKey]
