@@ -16,6 +16,9 @@ pub mod tour {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("shop.md"))]
 pub mod shop {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("webhook_service.md"))]
+pub mod webhook_service {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("producing.md"))]
 pub mod producing {}
 

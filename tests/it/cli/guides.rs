@@ -21,3 +21,8 @@ fn the_examples_of_the_manual_run_without_the_data_of_other_pages() {
 fn the_shop_goes_from_its_first_order_to_staging() {
     run(&["--ports", "30000-31999", "shop.md"]);
 }
+
+#[test]
+fn the_webhook_service_gets_through_its_second_day() {
+    run(&["--ports", "32000-32699", "webhook_service.md"]);
+}

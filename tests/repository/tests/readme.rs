@@ -265,7 +265,17 @@ fn the_readme_opens_with_the_commands_that_run_a_node_and_the_tests() {
 fn the_shops_guide_quotes_its_program() {
     let files = ["pilgrimage.yaml", "shop.py", "test_shop.py"];
     let program = files.map(|name| read(format!("examples/shop/{name}")));
-    let guide = read("src/docs/shop.md");
+    assert_quotes(&read("src/docs/shop.md"), &program);
+}
+
+#[test]
+fn the_webhook_services_guide_quotes_its_program() {
+    let files = ["pilgrimage.yaml", "billing.py"];
+    let program = files.map(|name| read(format!("examples/billing/{name}")));
+    assert_quotes(&read("src/docs/webhook_service.md"), &program);
+}
+
+fn assert_quotes(guide: &str, program: &[String]) {
     let blocks = guide.split("```").skip(1).step_by(2);
     let excerpts: Vec<&str> = blocks
         .filter_map(|block| block.split_once('\n'))
