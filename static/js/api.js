@@ -96,6 +96,9 @@ export async function json(...args) {
   return { status: response.status, body: response.status === 204 ? null : await response.json() };
 }
 
+/** @type {(path: string) => Promise<boolean>} */
+export const exists = (path) => json("GET", path).then(() => true, (error) => (error.notFound ? false : Promise.reject(error)));
+
 const topicPath = (topic) => `/v1/topics/${encodeURIComponent(topic)}`;
 
 /** Where the records of a topic, or of one of its partitions, are read. */
@@ -388,6 +391,15 @@ export async function createToken(token) {
 /** Creates an API key. Only this response has its secret. */
 export async function createApiKey(key) {
   return (await json("POST", "/v1/api-keys", { body: JSON.stringify(key) })).body;
+}
+
+/**
+ * Gives an API key a new secret. Only this response has it.
+ * @param {string} id
+ * @param {{ overlap?: string, expires_in?: string }} rotation
+ */
+export async function rotateApiKey(id, rotation) {
+  return (await json("POST", `/v1/api-keys/${encodeURIComponent(id)}/rotate`, { body: JSON.stringify(rotation) })).body;
 }
 
 /** Revokes an API key. */

@@ -1,8 +1,8 @@
 // Consumer groups and queues: the frame of the list of them, and of the page of one. The node lists
 // names only, and is asked about each that is shown.
 
-import { linkSearch } from "./address.js";
-import { button, failure, h, noneVisible, notice, painted, poll, setText, stateDot, table } from "./dom.js";
+import { linkSearch, param, setParams } from "./address.js";
+import { button, failure, h, noneVisible, notice, painted, poll, select, setText, stateDot, table } from "./dom.js";
 import { count, plural } from "./format.js";
 import { hasHealth, loadHealth, statusOf } from "./health.js";
 import { isAdmin } from "./session.js";
@@ -16,9 +16,12 @@ const AT_ONCE = 6;
  * one, `stateOf` how that is, in words; `columns` are of rows `{ name, found }`, where `found` is
  * nothing until the node has answered. Only the shown rows are described, so columns sort by the row's
  * `summary`, which `list()` gives in the map `summaries`. `label` gives the text that is shown for a name.
+ * `states` are the choices of a filter, by their name in the address: each has a `label` and `has(summary, health)`.
  */
-export function directory(root, signal, { title, noun, href, label = (name) => name, list, describe, stateOf, columns, actions = [], nothing }) {
+export function directory(root, signal, { title, noun, href, label = (name) => name, list, describe, stateOf, columns, actions = [], states = {}, nothing }) {
   const search = h("input", { type: "search", placeholder: "Name contains…", "aria-label": `Show ${noun}s whose name contains`, autocomplete: "off", spellcheck: "false" });
+  const choices = Object.entries(states).map(([value, one]) => [value, one.label]);
+  const choice = select([["", "All states"], ...choices], param("state"), { name: "state", class: "state-filter", "aria-label": `Show ${noun}s in this state` });
   const summary = h("p", { class: "subtitle" }, "Loading");
   const errors = h("div", {});
   const body = h("div", {}, notice("loading", `Loading ${noun}s`));
@@ -31,6 +34,7 @@ export function directory(root, signal, { title, noun, href, label = (name) => n
 
   const empty = isAdmin() ? nothing : noneVisible(noun);
   const none = notice("empty", `No ${noun} matches the search`, "The search is case-sensitive.");
+  const noneInState = notice("empty", `No ${noun} in this state matches`);
   const state = ({ name, found }) => {
     if (found === null) return { state: "down", text: "Could not be read" };
     const activity = found === undefined ? { state: "unknown", text: "…" } : stateOf(found);
@@ -44,7 +48,8 @@ export function directory(root, signal, { title, noun, href, label = (name) => n
   const card = h("div", { class: "card flush scroll" }, rows.element);
 
   const matching = () => rows.order.sorted(names.filter((name) => label(name).includes(search.value.trim()))
-    .map((name) => ({ name, found: known.get(name), summary: summaries?.get(name) })));
+    .map((name) => ({ name, found: known.get(name), summary: summaries?.get(name) }))
+    .filter((row) => choice.value === "" || states[choice.value].has(row.summary, healthOf(noun, row.name))));
   function paint() {
     const found = matching();
     const shown = found.slice(0, limit);
@@ -52,7 +57,7 @@ export function directory(root, signal, { title, noun, href, label = (name) => n
     const inNeed = found.filter((row) => ["degraded", "down"].includes(state(row).state)).length;
     const attention = inNeed === 0 ? "" : `, ${count(inNeed)} ${inNeed === 1 ? "needs" : "need"} attention`;
     setText(summary, `${plural(found.length, noun)}${attention}`);
-    const wanted = names.length === 0 ? empty : found.length === 0 ? none : card;
+    const wanted = names.length === 0 ? empty : found.length !== 0 ? card : choice.value === "" ? none : noneInState;
     if (body.firstChild !== wanted) body.replaceChildren(wanted);
     more.hidden = found.length <= limit;
   }
@@ -91,10 +96,15 @@ export function directory(root, signal, { title, noun, href, label = (name) => n
 
   linkSearch(search);
   search.addEventListener("input", () => { limit = PAGE; load(); });
+  choice.addEventListener("change", () => {
+    setParams({ state: choice.value });
+    limit = PAGE;
+    load();
+  });
   root.append(
     h("div", { class: "page-head" },
       h("div", {}, h("h1", { tabindex: "-1" }, title), summary),
-      h("div", { class: "row" }, search, actions)),
+      h("div", { class: "row" }, search, choices.length !== 0 && choice, actions)),
     errors, body, more);
   poll(signal, 3000, load);
 }

@@ -12,6 +12,7 @@ const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}.`;
 
 /** A hint, in which a command of the command line is set as such. */
 function hint(text) {
+  if (text.includes("`")) return h("p", { class: "finding-hint" }, sentence(text).split("`").map((part, n) => (n % 2 === 0 ? part : h("code", {}, part))));
   const at = text.indexOf("pilgrimage ");
   if (at === -1) return h("p", { class: "finding-hint" }, sentence(text));
   const before = text.slice(0, at);

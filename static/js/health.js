@@ -1,16 +1,16 @@
-// Shows the health that the nodes report for groups, queues, subscriptions and schedules.
+// Shows the health that the nodes report for groups, queues, subscriptions, schedules and sources.
 
 import { json } from "./api.js";
 import { span } from "./format.js";
 
 /**
- * @typedef {{ state: string, duration_ms: number, detail: string, hint: string, partition?: string }} Problem
+ * @typedef {{ state: string, duration_ms: number, detail: string, hint: string, partition?: string, endpoint?: boolean }} Problem
  * @typedef {{ kind: string, name: string, state: string, duration_ms: number, problems: Problem[] }} Health
  * @typedef {{ state: string, text: string }} Status A colour and its label.
  * @typedef {{ severity: string, text: string, hint?: string, state?: string, partition?: string }} Finding
  */
 
-const KINDS = ["group", "queue", "subscription", "schedule"];
+const KINDS = ["group", "queue", "subscription", "schedule", "source"];
 /** @type {Record<string, string>} */
 const LABELS = {
   failing: "Failing", paused: "Paused", full: "Full", stuck: "Stuck", dead_letters: "Dead letters",

@@ -1,16 +1,18 @@
-// The list of API keys, and the dialogs that create and revoke one.
+// The list of API keys, and the dialogs that create, rotate and revoke one.
 
 import * as api from "./api.js";
 import { BASE_URL } from "./base.js";
 import { FormError, formDialog } from "./dialog.js";
 import { button, command, copyText, field, h, iconButton, select, toast } from "./dom.js";
-import { parseSpan } from "./format.js";
+import { count, parseSpan, time } from "./format.js";
 import { minute, securityPage, textInput } from "./security.js";
 
 /**
  * @typedef {{ id: string, key?: string, user: string, name: string, created_at: string, expires_at?: string, access_key?: boolean,
- *   subscriptions?: string[], schedules?: string[] }} ApiKey
+ *   subscriptions?: string[], schedules?: string[], sources?: string[], previous_key_expires_at?: number }} ApiKey
  */
+
+const OWNED_NAMED = 10;
 
 /**
  * Shows a new key. It leaves the page with the dialog.
@@ -36,7 +38,7 @@ function keyDialog({ id, key: secret, name, user, access_key: isAccessKey }) {
 }
 
 /** @param {HTMLInputElement} input */
-function readLifetime(input) {
+function readDuration(input) {
   if (input.value.trim() === "") return undefined;
   try {
     return `${parseSpan(input.value)}ms`;
@@ -63,7 +65,7 @@ function createDialog(done) {
     async submit() {
       if (user.value === "") throw new FormError("Choose a user.", user);
       if (name.value.trim() === "") throw new FormError("Give the key a name.", name);
-      const created = await api.createApiKey({ user: user.value, name: name.value.trim(), expires_in: readLifetime(lifetime),
+      const created = await api.createApiKey({ user: user.value, name: name.value.trim(), expires_in: readDuration(lifetime),
         access_key: kind.value === "sqs" || undefined });
       dialog.close();
       keyDialog(created);
@@ -83,14 +85,38 @@ function createDialog(done) {
  * @param {ApiKey} key
  * @param {() => void} done
  */
-function revokeDialog({ id, name, user, subscriptions = [], schedules = [] }, done) {
-  const stopped = [...subscriptions.map((one) => `subscription ${one}`), ...schedules.map((one) => `schedule ${one}`)];
+function rotateDialog({ id, name }, done) {
+  const overlap = textInput("overlap", { placeholder: "24 h" });
+  const lifetime = textInput("expires_in", { placeholder: "its last lifetime" });
+  const dialog = formDialog({
+    title: `Rotate ${name}?`,
+    intro: `Key ${id} gets a new secret. Its subscriptions, schedules and sources keep running. If the key has leaked, revoke it instead, which stops them.`,
+    content: h("div", { class: "fields" },
+      field("Overlap", overlap, "How long the current secret still works. Enter 0 s to end it now."), field("Expires after", lifetime, "Such as 90 d or 12 h.")),
+    action: "Rotate key",
+    async submit() {
+      const rotated = await api.rotateApiKey(id, { overlap: readDuration(overlap), expires_in: readDuration(lifetime) });
+      dialog.close();
+      keyDialog(rotated);
+      done();
+    },
+  });
+  overlap.focus();
+}
+
+/**
+ * @param {ApiKey} key
+ * @param {() => void} done
+ */
+function revokeDialog({ id, name, user, subscriptions = [], schedules = [], sources = [] }, done) {
+  const stopped = [...sources.map((one) => `source ${one}`), ...schedules.map((one) => `schedule ${one}`), ...subscriptions.map((one) => `subscription ${one}`)];
+  const more = stopped.length <= OWNED_NAMED ? "" : ` and ${count(stopped.length - OWNED_NAMED)} more`;
   formDialog({
     title: `Revoke ${name}?`,
     intro: `Key ${id} of user ${user} stops working, also for open streams. It cannot be undone.`,
     content: stopped.length === 0 ? [] : [
-      h("p", {}, `This also stops ${stopped.join(", ")}.`),
-      h("p", { class: "hint" }, "To keep them running, first use another key to set each subscription's URL and to save each schedule again."),
+      h("p", {}, `This also stops ${stopped.slice(0, OWNED_NAMED).join(", ")}${more}.`),
+      h("p", { class: "hint" }, "Unless the key has leaked, rotate it instead, which keeps them running."),
     ],
     action: "Revoke key",
     kind: "danger",
@@ -108,6 +134,11 @@ function expiryOf({ expires_at: expires }) {
   return Date.parse(expires) <= Date.now() ? `Expired ${minute(expires)}` : minute(expires);
 }
 
+/** @param {ApiKey} key */
+function overlapOf({ previous_key_expires_at: until }) {
+  return until === undefined ? "" : `; previous secret ${time(until).slice(0, 16)}`;
+}
+
 /**
  * Fills the page with the list of API keys.
  * @param {HTMLElement} root
@@ -120,7 +151,8 @@ export function apiKeys(root, signal) {
     { label: "User", align: "wrap", text: (key) => key.user },
     { label: "ID", text: (key) => key.id },
     { label: "Created", text: (key) => minute(key.created_at) },
-    { label: "Expires", text: expiryOf },
+    { label: "Expires", align: "wrap", text: (key) => expiryOf(key) + overlapOf(key) },
+    { label: "Rotate", align: "end", node: (key) => iconButton(`Rotate key ${key.name} of ${key.user}`, "refresh", { onclick: () => rotateDialog(key, reload) }) },
     { label: "Revoke", align: "end", node: (key) => iconButton(`Revoke key ${key.name} of ${key.user}`, "trash", { onclick: () => revokeDialog(key, reload) }) },
   ];
   const reload = securityPage(root, signal, {

@@ -7,7 +7,7 @@ import { count, plural, shortTime } from "./format.js";
 import { redriveGroup } from "./groups.js";
 import { pages } from "./read.js";
 import { removals, withoutRemoved } from "./single_messages.js";
-import { recordHead, recordLine, valueCell } from "./record.js";
+import { keyCell, recordHead, recordLine, valueCell } from "./record.js";
 import { may } from "./session.js";
 
 /** The newest letters of each partition that are looked at. */
@@ -147,6 +147,7 @@ function letterLine({ record, topic, partition, offset, attempts, reason, back }
     h("span", { class: "letter-from" }, `${topic}/${partition}:${offset}`),
     h("span", { class: "letter-attempts" }, count(attempts), h("span", { class: "letter-word" }, attempts === 1 ? " delivery" : " deliveries")),
     h("span", { class: "letter-reason" }, back && h("span", { class: "badge" }, "redriven"), reason),
+    keyCell(record),
     valueCell(record),
   ]);
 }
@@ -162,7 +163,7 @@ export function letterList() {
     more.hidden = shown.length <= most;
   }
   return {
-    element: h("div", {}, h("div", { class: "card flush letters" }, recordHead(["Written", "From", "Deliveries", "Reason", "Message"]), list), more),
+    element: h("div", {}, h("div", { class: "card flush letters" }, recordHead(["Written", "From", "Deliveries", "Reason", "Key", "Message"]), list), more),
     update({ letters }) {
       // Lines that were opened stay open until there are others.
       if (letters === shown) return;

@@ -22,6 +22,8 @@ import { schedules } from "./schedules.js";
 import { schemas } from "./schemas.js";
 import { hasNoRights, isAdmin, isAnonymous, setUser, user, usesOidc } from "./session.js";
 import { finishSignOn, isReturning } from "./sign_on.js";
+import { source } from "./source.js";
+import { sources } from "./sources.js";
 import { subject } from "./subject.js";
 import { subscription } from "./subscription.js";
 import { subscriptions } from "./subscriptions.js";
@@ -65,6 +67,8 @@ function route() {
   if (page === "queues" && names.length === 2) return { title: `Queue ${name}`, page, show: (root, signal) => queue(root, signal, name) };
   if (page === "subscriptions" && name === undefined) return { title: "Subscriptions", page, show: subscriptions };
   if (page === "subscriptions" && names.length === 2) return { title: `Subscription ${name}`, page, show: (root, signal) => subscription(root, signal, name) };
+  if (page === "sources" && name === undefined) return { title: "Sources", page, show: sources };
+  if (page === "sources" && names.length === 2) return { title: `Source ${name}`, page, show: (root, signal) => source(root, signal, name) };
   if (page === "schedules" && name === undefined) return { title: "Schedules", page, show: schedules };
   if (page === "schedules" && names.length === 2) return { title: `Schedule ${name}`, page, show: (root, signal) => schedule(root, signal, name) };
   if (page === "schemas" && name === undefined) return { title: "Schemas", page, show: schemas };

@@ -5,6 +5,7 @@ import { backlogCards } from "./backlog.js";
 import { chart } from "./chart.js";
 import { nodesTable } from "./cluster.js";
 import { curlHint, failure, h, notice, poll, setText, tile } from "./dom.js";
+import { endpointsSection, isOfEndpoint } from "./endpoints.js";
 import { findingsList } from "./findings.js";
 import { amount, bytes, compact, count, percent, plural, span, time } from "./format.js";
 import { withConsumerLink } from "./health.js";
@@ -32,7 +33,7 @@ function limitedOverview() {
 }
 
 /** A state for the colour, a word, and a note. */
-function healthOf({ findings }) {
+function healthOf(findings) {
   const having = (severity) => findings.filter((finding) => finding.severity === severity).length;
   if (having("critical") !== 0) return ["down", "Critical", plural(having("critical"), "critical problem")];
   if (having("warning") !== 0) return ["degraded", "Degraded", plural(having("warning"), "warning")];
@@ -89,6 +90,7 @@ export function overview(root, signal) {
   const subtitle = h("p", { class: "subtitle" }, "Loading");
   const errors = h("div", {});
   const findings = findingsList({ quiet: true });
+  const endpoints = endpointsSection();
   const tiles = Object.fromEntries(["Health", "Nodes", "Topics", "Records stored", "Written", "Read"].map((label) => [label, tile(label)]));
   const charts = clusterCharts();
   const record = loadRecorder(charts, signal);
@@ -106,6 +108,7 @@ export function overview(root, signal) {
   const body = h("div", { hidden: !isAdmin() },
     errors, findings.element, welcome,
     h("dl", { class: "tiles" }, Object.values(tiles).map((one) => one.element)),
+    endpoints.element,
     h("div", { class: "grid-2" }, charts.slice(0, 2).map((one) => one.element)),
     partial,
     backlog.element,
@@ -134,8 +137,10 @@ export function overview(root, signal) {
     errors.replaceChildren();
     const controller = cluster.controller === null ? "no controller" : `controller ${cluster.controller}`;
     setText(subtitle, `Cluster of ${plural(cluster.nodes.length, "node")}, ${controller}`);
-    findings.update(cluster.findings.map(withConsumerLink));
-    setHealth(...healthOf(cluster));
+    const own = cluster.findings.filter((finding) => !isOfEndpoint(finding));
+    endpoints.update(cluster.findings.filter(isOfEndpoint));
+    findings.update(own.map(withConsumerLink));
+    setHealth(...healthOf(own));
     const silent = cluster.nodes.filter((node) => !node.report).map((node) => node.id);
     tiles.Nodes.set(count(cluster.nodes.length), silent.length === 0 ? "all online" : `${count(silent.length)} not responding`);
     partial.hidden = silent.length === 0;

@@ -186,11 +186,16 @@ export function valueCell(record) {
   return h("span", { class: `record-value ${record.kind}` }, preview(record));
 }
 
+/** @param {{ key: string | null }} record */
+export function keyCell(record) {
+  return h("span", { class: record.key === null ? "record-key none" : "record-key" }, record.key ?? "no key");
+}
+
 const cellsOf = (record) => [
   h("span", { class: "record-partition" }, h("span", { class: "visually-hidden" }, "partition "), String(record.partition)),
   h("span", { class: "record-offset" }, h("span", { class: "visually-hidden" }, "offset "), record.offset),
   h("span", { class: "record-time" }, shortTime(record.timestamp)),
-  h("span", { class: record.key === null ? "record-key none" : "record-key" }, record.key ?? "no key"),
+  keyCell(record),
   valueCell(record),
 ];
 

@@ -1,6 +1,6 @@
 // The form that creates or changes a schedule.
 
-import { json } from "./api.js";
+import { exists, json } from "./api.js";
 import { FormError, formDialog } from "./dialog.js";
 import { field, h, select, toast } from "./dom.js";
 
@@ -14,9 +14,6 @@ function intervalText(/** @type {number} */ ms) {
   const [unit, size] = UNITS.find(([, one]) => ms % one === 0) ?? ["ms", 1];
   return `${ms / size}${unit}`;
 }
-
-/** @type {(path: string) => Promise<boolean>} */
-const exists = (path) => json("GET", path).then(() => true, (error) => (error.notFound ? false : Promise.reject(error)));
 
 /**
  * @param {(name: string) => void} onSaved

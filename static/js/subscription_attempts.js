@@ -3,29 +3,34 @@
 import { formDialog } from "./dialog.js";
 import { button, failure, h, notice, setText, table, toast } from "./dom.js";
 import { count, shortTime } from "./format.js";
+import { binaryKey } from "./record.js";
 import * as api from "./subscription_api.js";
 
 /** @typedef {import("./subscription_api.js").Attempt} Attempt */
+/** @typedef {import("./subscription_api.js").Position} Position */
 
 const PAGE = 50;
 
 export const resultOf = (/** @type {Attempt} */ { error, status }) => error ?? `Accepted (${status})`;
-const placeOf = (/** @type {Attempt} */ { topic = "(deleted)", partition, offset }) => `${topic}/${partition}:${offset}`;
+const keyOf = (/** @type {Attempt} */ { key = "–", key_base64: binary }) => (binary === undefined ? key : binaryKey(binary));
+const placeOf = (/** @type {Position} */ { topic = "(deleted)", partition, offset }) => `${topic}/${partition}:${offset}`;
 
 /**
  * @param {string} name
- * @param {Attempt} attempt
+ * @param {Position} position
+ * @param {() => void} [done]
  */
-function resendDialog(name, attempt) {
+export function resendDialog(name, position, done) {
   formDialog({
-    title: `Send ${placeOf(attempt)} again?`,
+    title: `Send ${placeOf(position)} to ${name} again?`,
     intro: "The endpoint gets this record once more, with a new webhook-id unless the subscription has stable ids. The request is not retried.",
     content: [],
     action: "Send again",
     async submit() {
-      const { error, status } = await api.resend(name, attempt);
+      const { error, status } = await api.resend(name, position);
       if (error !== undefined) throw new Error(error);
       toast(`The endpoint accepted the record: status ${status}.`);
+      done?.();
     },
   });
 }
@@ -45,6 +50,7 @@ export function attemptsCard(name, signal) {
   const list = table("Attempts, newest first", [
     { label: "Time", text: (/** @type {Attempt} */ one) => shortTime(one.timestamp) },
     { label: "Record", align: "wrap", text: (/** @type {Attempt} */ one) => `${placeOf(one)}${one.records === 1 ? "" : ` and ${count(one.records - 1)} more`}` },
+    { label: "Key", align: "wrap anywhere", text: keyOf },
     { label: "Attempt", align: "end", text: (/** @type {Attempt} */ one) => count(one.attempt) },
     { label: "Duration", align: "end", text: (/** @type {Attempt} */ one) => `${count(one.duration_ms)} ms` },
     {

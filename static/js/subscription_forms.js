@@ -1,7 +1,7 @@
 // A push subscription's settings as a list, and the dialogs that create one, change it, replay it and rotate its secret.
 
 import { FormError, formDialog } from "./dialog.js";
-import { button, copyText, field, h, toast } from "./dom.js";
+import { button, copyText, field, h, notice, toast } from "./dom.js";
 import { FAIRNESS_FIELDS, fairnessFacts } from "./fairness.js";
 import { count, exactSpan, parseSpan } from "./format.js";
 import { minute, textInput } from "./security.js";
@@ -18,6 +18,8 @@ export const endpointOf = ({ url, redacted }) => (redacted ? `${url} (path hidde
 
 const readDuration = (/** @type {string} */ text) => `${parseSpan(text)}ms`;
 const limitText = (/** @type {number | undefined} */ ms) => (ms === undefined ? "never" : exactSpan(ms));
+const readList = (/** @type {string} */ text) => text.split(",").map((item) => item.trim()).filter((item) => item !== "");
+const EVENT_TYPE_FROM = "header:event-type";
 const NUMBER = { read: readCount, write: String, mode: "numeric" };
 const DURATION = { read: readDuration, write: exactSpan };
 const LIMIT = { read: (/** @type {string} */ text) => (/^never$/i.test(text) ? text : readDuration(text)), write: limitText };
@@ -50,7 +52,9 @@ const FIELDS = [
   { name: "backoff", label: "Retry backoff", unset: "1 s", hint: "Doubles with each failed delivery.", ...DURATION, advanced: true },
   { name: "max_backoff", label: "Maximum backoff", unset: "10 m", hint: "The upper limit of the retry backoff.", ...DURATION, advanced: true },
 ];
+const SECRET_FIELD = { name: "secret", label: "Signing secret", unset: "generated", hint: "To use one that the endpoint already has, enter it with its whsec_ prefix." };
 const CREATION_FIELDS = [
+  SECRET_FIELD,
   { name: "start", label: "Start from", unset: "The oldest record", options: { latest: "New records only" } },
   { name: "latest_per_key", label: "Records per key", unset: "Every record", options: { true: "Latest only" }, hint: "With “Latest only”, a newer record replaces an undelivered one, and a tombstone cancels it.", read: (/** @type {string} */ text) => text === "true" },
   { name: "key_ordered", label: "Ordering", unset: "Unordered", options: { true: "FIFO per key" }, read: (/** @type {string} */ text) => text === "true" },
@@ -68,6 +72,8 @@ export function settingsList(one) {
   return facts([
     ["Endpoint", endpointOf(one), "url"],
     ["Topics", one.topics.join(", "), "topics"],
+    ["Event types", one.event_types?.join(", ") || (one.redacted ? "Hidden" : "All"), "event_types"],
+    ...(one.event_types?.length ? [["Event type from", one.event_type_from ?? EVENT_TYPE_FROM, "event_type_from"]] : []),
     ["Filter", one.redacted ? "Hidden" : conditions(one.filter).join(", ") || "None", "filter"],
     ["Records per key", one.latest_per_key ? "Latest only" : "Every record", "latest_per_key"],
     ["Ordering", one.key_ordered ? "FIFO per key" : "Unordered", "key_ordered"],
@@ -118,6 +124,22 @@ function readHeaders(area) {
 }
 
 /**
+ * A warning that names the conditions which an edit of the filter drops, before it is saved.
+ * @param {HTMLTextAreaElement} area
+ */
+function droppedWarning(area) {
+  const saved = linesOf(area);
+  const element = h("div", { class: "dropped", role: "status" });
+  area.addEventListener("input", () => {
+    const dropped = saved.filter((line) => !linesOf(area).includes(line));
+    const warning = notice("warning", `Saving drops ${dropped.join(", ")}`, "The endpoint may then get records that the filter excludes now, such as those of other customers.");
+    if (dropped.length === 0) element.replaceChildren();
+    else if (warning.textContent !== element.textContent) element.replaceChildren(warning);
+  });
+  return element;
+}
+
+/**
  * The form for a new subscription, or for `current`. `read()` returns what was entered or changed.
  * @param {Subscription | null} current
  */
@@ -127,20 +149,31 @@ function subscriptionForm(current) {
   const area = (/** @type {object} */ props) => h("textarea", { rows: 2, spellcheck: "false", autocapitalize: "off", autocomplete: "off", ...props });
   const filter = area({ name: "filter", value: conditions(current?.filter ?? {}).join("\n"), placeholder: 'json=/city:"Bern"' });
   const savedFilter = filter.value;
+  const types = textInput("event_types", { value: current?.event_types?.join(", "), placeholder: "all" });
+  const typeFrom = textInput("event_type_from", { value: current?.event_type_from, placeholder: EVENT_TYPE_FROM });
+  const [savedTypes, savedTypeFrom] = [types.value, typeFrom.value];
   const headers = area({ name: "headers", placeholder: "Authorization: Bearer …" });
   const settings = current
     ? settingsForm({ ...current, timeout: current.timeout_ms, backoff: current.backoff_ms, max_backoff: current.max_backoff_ms, give_up_after: current.give_up_after_ms, pause_after: current.pause_after_ms }, FIELDS)
     : settingsForm(null, [...FIELDS, ...CREATION_FIELDS]);
   const more = settings.element.querySelector("details");
   more.querySelector(".fields").append(
+    field("Event type from", typeFrom, "Where a record has its type: header:NAME, or a JSON pointer such as /type."),
     field("Filter", filter, "One condition per line: key=KEY, header=NAME:VALUE, json=/POINTER:JSON or text=TEXT. Of the lines with any_header= or any_json=, one each must match."),
     field("Extra headers", headers, `One per line; they are never shown again.${current?.header_count ? " Leave this empty to keep the stored ones, or enter “(none)” to remove them." : ""}`));
+  filter.after(droppedWarning(filter));
   return {
     url,
-    elements: [field("Endpoint URL", url, current ? "Leave this empty to keep it. Entering a URL makes you the owner." : "Each record is sent to it as a signed POST."), settings.element],
+    elements: [
+      field("Endpoint URL", url, current ? "Leave this empty to keep it. Entering a URL makes you the owner." : "Each record is sent to it as a signed POST."),
+      field("Event types", types, "Such as invoice.paid, invoice.failed. Leave this empty for all types. A record must also pass the filter."),
+      settings.element,
+    ],
     read() {
       const patch = /** @type {Record<string, unknown>} */ (settings.read());
       if (url.value.trim() !== "") patch.url = url.value.trim();
+      if (types.value !== savedTypes) patch.event_types = readList(types.value);
+      if (typeFrom.value !== savedTypeFrom) patch.event_type_from = typeFrom.value.trim() || EVENT_TYPE_FROM;
       try {
         if (filter.value !== savedFilter) patch.filter = readFilter(filter);
         if (headers.value.trim() !== "") patch.headers = readHeaders(headers);
@@ -170,7 +203,7 @@ function secretDialog({ name, secret }) {
   copy.focus();
 }
 
-/** Creates a subscription, opens its page and shows its secret. */
+/** Creates a subscription, opens its page and shows its generated secret. */
 export function createDialog() {
   const name = textInput("subscription", { required: true, maxlength: 128, placeholder: "billing" });
   const form = subscriptionForm(null);
@@ -188,7 +221,7 @@ export function createDialog() {
       const created = await api.create(chosen, patch);
       dialog.close();
       location.hash = subscriptionHref(chosen);
-      secretDialog(created);
+      if (patch.secret === undefined) secretDialog(created);
     },
   });
   name.focus();
@@ -219,6 +252,7 @@ export function settingsDialog(subscription, done) {
 export function rotateDialog(name, done) {
   const form = settingsForm(null, /** @type {any[]} */ ([
     { name: "overlap", label: "Overlap", unset: "24 h", hint: "Enter 0 s if a secret has leaked. That also ends earlier overlaps.", read: readDuration },
+    SECRET_FIELD,
   ]));
   form.element.querySelector("details").remove();
   const dialog = formDialog({
@@ -227,9 +261,12 @@ export function rotateDialog(name, done) {
     content: form.element,
     action: "Rotate secret",
     async submit() {
-      const rotated = await api.rotateSecret(name, form.read());
+      /** @type {{ overlap?: string, secret?: string }} */
+      const wanted = form.read();
+      const rotated = await api.rotateSecret(name, wanted);
       dialog.close();
-      secretDialog(rotated);
+      if (wanted.secret === undefined) secretDialog(rotated);
+      else toast("Secret rotated.");
       done();
     },
   });

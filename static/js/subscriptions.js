@@ -10,6 +10,14 @@ import { createDialog, endpointOf, subscriptionHref } from "./subscription_forms
 /** @typedef {import("./subscription_api.js").Subscription} Subscription */
 /** @typedef {{ summary: Subscription }} Row */
 
+/** @type {Record<string, { label: string, has: (one: Subscription, health?: import("./health.js").Health) => boolean }>} */
+const STATES = {
+  active: { label: "Active", has: ({ state }) => state === "active" },
+  probing: { label: "Endpoint failing", has: ({ state }) => state === "probing" },
+  paused: { label: "Paused", has: ({ state }) => state === "paused" },
+  endpoint: { label: "Any endpoint problem", has: (_, health) => health?.problems.some((problem) => problem.endpoint) ?? false },
+};
+
 /**
  * A subscription's state, as a colour and as text.
  * @param {Subscription} subscription
@@ -42,6 +50,7 @@ export function subscriptions(root, signal) {
     },
     describe: (/** @type {string} */ name) => known.get(name),
     stateOf,
+    states: STATES,
     columns: [
       { label: "Topics", align: "wrap", text: text((one) => one.topics.join(", ")) },
       { label: "Endpoint", align: "wrap anywhere", text: text(endpointOf) },

@@ -9,6 +9,7 @@ import { groupId } from "./group_id.js";
 import { elements, members } from "./json.js";
 import { decode, recordLine } from "./record.js";
 import { may } from "./session.js";
+import { resendDialog } from "./subscription_attempts.js";
 
 /**
  * @typedef {{ timestamp: number, attempt: number, duration_ms: number, status?: number, error?: string }} Attempt
@@ -36,6 +37,8 @@ const STATES = {
 const KINDS = { group: "Consumer group", queue: "Queue", subscription: "Subscription" };
 /** The most partitions for which a search can be continued with a button. */
 const CONTINUATIONS = 5;
+/** The states in which a subscription can send a record again. */
+const FINISHED = ["done", "dead"];
 
 /** @param {Consumer} consumer */
 function stateOf({ state, limit }) {
@@ -62,19 +65,26 @@ function detailsOf({ due, deliveries, detail, attempts = [] }) {
  * One step of the timeline: a record and its consumers.
  * @param {string} topic
  * @param {string} raw The JSON text of a traced record.
+ * @param {() => void} reload Runs the trace again.
  */
-function step(topic, raw) {
+function step(topic, raw, reload) {
   const found = members(raw);
   const record = { ...decode(found.get("record")), topic };
   /** @type {Consumer[]} */
   const consumers = JSON.parse(found.get("consumers"));
   const place = `${topic}/${record.partition}:${record.offset}`;
   const link = (/** @type {Consumer} */ { kind, name }) => h("a", { href: `#/${kind}s/${encodeURIComponent(name)}` }, kind === "group" ? groupId(name) : name);
+  const excluded = Number(found.get("excluded") ?? 0);
+  const mayResend = (/** @type {Consumer} */ { kind, name, state }) => kind === "subscription" && FINISHED.includes(state)
+    && (may("read", "group", name) || may("alter", "group", name));
+  const resend = (/** @type {Consumer} */ one) => mayResend(one)
+    && button("Send again", { "aria-label": `Send again: ${place} to ${one.name}`, onclick: () => resendDialog(one.name, record, reload) });
   const list = pagedTable(`Consumers of ${place}`, [
     { label: "Consumer", align: "main", node: link },
     { label: "Type", text: (/** @type {Consumer} */ { kind }) => KINDS[kind] ?? kind },
     { label: "State", node: stateOf },
     { label: "Details", align: "wrap anywhere", node: detailsOf },
+    ...(consumers.some(mayResend) ? [{ label: "Action", align: "end", node: resend }] : []),
   ], (/** @type {Consumer} */ { kind, name }) => `${kind} ${name}`);
   // Among a thousand filtered subscriptions, the few that want the record must be on the first page.
   const isBystander = (/** @type {Consumer} */ { state }) => Number(state === "excluded" || state === "skipped");
@@ -82,7 +92,9 @@ function step(topic, raw) {
   return h("li", {},
     h("h2", {}, `${time(record.timestamp)}: ${place}`),
     h("div", { class: "card flush" }, h("ol", { class: "records", "aria-label": place }, recordLine(record))),
-    consumers.length === 0 ? h("p", { class: "hint" }, "No consumer that you may see reads this topic.") : list.element);
+    consumers.length !== 0 && list.element,
+    excluded !== 0 && h("p", { class: "hint folded" }, `${plural(excluded, "subscription excludes", "subscriptions exclude")} this record.`),
+    consumers.length + excluded === 0 && h("p", { class: "hint" }, "No consumer that you may see reads this topic."));
 }
 
 /**
@@ -118,7 +130,10 @@ export function traceTab(root, signal, topic) {
     field("Or partition:offset", position), button("Trace record", { type: "submit" }));
   const status = h("p", { class: "hint", role: "status" }, "Enter a key or a position to see its records, and their state in every group, queue and subscription.");
   const results = h("div", {});
-  root.append(h("section", { class: "trace" }, form, positionForm, status, results));
+  let reload = () => {};
+  const all = h("input", { type: "checkbox", name: "trace-all", checked: param("all") === "true", onchange: () => reload() });
+  const unfold = h("label", { class: "check" }, all, "List the subscriptions that exclude a record");
+  root.append(h("section", { class: "trace" }, form, positionForm, unfold, status, results));
 
   /**
    * @param {{ key: string } | { position: string }} target
@@ -129,10 +144,11 @@ export function traceTab(root, signal, topic) {
     running = new AbortController();
     const { signal: own } = running;
     const shown = { key: "", position: "", ...target };
-    setParams(shown);
+    reload = () => trace(target, within);
+    setParams({ ...shown, all: all.checked ? "true" : "" });
     [input.value, position.value] = [shown.key, shown.position];
     const [partition, offset] = shown.position.split(":");
-    const query = "key" in target ? { ...target, ...within } : { partition, offset };
+    const query = { ...("key" in target ? { ...target, ...within } : { partition, offset }), fold: !all.checked };
     setText(status, "Searching…");
     results.replaceChildren();
     try {
@@ -147,7 +163,7 @@ export function traceTab(root, signal, topic) {
       results.replaceChildren(
         ...JSON.parse(found.get("warnings")).map((/** @type {string} */ text) => notice("warning", "The trace is incomplete", sentence(text))),
         h("div", { class: "row" }, further),
-        h("ol", { class: "timeline", "aria-label": "Records, oldest first" }, records.map((/** @type {string} */ raw) => step(topic, raw))));
+        h("ol", { class: "timeline", "aria-label": "Records, oldest first" }, records.map((/** @type {string} */ raw) => step(topic, raw, reload))));
     } catch (error) {
       if (own.aborted) return;
       setText(status, "");

@@ -179,6 +179,14 @@ async fn an_admin_logs_in_and_manages_users_keys_and_acls() {
 
     browser.click("nav a", Some("Security")).await;
     browser.click(".tabs a", Some("API keys")).await;
+    browser.click("td button[title^=Rotate]", None).await;
+    browser.click("dialog button", Some("Rotate key")).await;
+    let rotated = "return document.querySelector('dialog[open] .secret pre')?.textContent";
+    let rotated = browser.until(rotated).await;
+    let rotated = rotated.as_str().unwrap();
+    assert_ne!(rotated, key);
+    assert_eq!(secured.publish(rotated, "rotated").await, 200);
+    browser.click("dialog[open] button", Some("Done")).await;
     browser.click("td button[title^=Revoke]", None).await;
     browser.click("dialog button", Some("Revoke key")).await;
     browser.find(".notice-title", Some("No API keys yet")).await;

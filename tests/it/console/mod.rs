@@ -18,6 +18,7 @@ mod sign_on;
 mod subscriptions;
 mod team;
 mod trace;
+mod webhooks;
 
 use serde_json::{Value, json};
 

@@ -89,6 +89,7 @@ async fn a_subscription_is_managed_in_the_console_and_its_records_stay_text() {
         shows(&browser, part, &[ERROR]).await;
     }
     shows_as_text(&browser, ".letters .record-value").await;
+    shows_as_text(&browser, ".letters .record-key").await;
     shows_as_text(&browser, ".settings").await;
     browser.resize(320, 640).await;
     browser
@@ -132,6 +133,17 @@ async fn a_subscription_is_managed_in_the_console_and_its_records_stay_text() {
     let saved = client.subscription(&name).await.unwrap();
     let saved = (saved.concurrency, saved.header_count, saved.filter.key);
     assert_eq!(saved, (2, 1, Some(MARKUP.to_owned())));
+
+    press("Change").await;
+    browser.click("dialog summary", None).await;
+    fill(&browser, "filter", "text=paid").await;
+    says(
+        &browser,
+        ".dropped p",
+        &format!("Saving drops key={MARKUP}"),
+    )
+    .await;
+    confirm("Cancel").await;
 
     press("Rotate secret").await;
     confirm("Rotate secret").await;

@@ -13,7 +13,7 @@ use crate::support::webdriver::Browser;
 const VERA_PASSWORD: &str = "vera's password";
 
 /// Every page of a [`Site`], and what it shows once it has loaded.
-pub(crate) const PAGES: [(&str, &str); 27] = [
+pub(crate) const PAGES: [(&str, &str); 29] = [
     ("", ".titled td a"),
     ("topics", ".table a"),
     ("topics/orders/messages", ".record, .denied"),
@@ -30,6 +30,8 @@ pub(crate) const PAGES: [(&str, &str); 27] = [
     ("queues/mails", ".finding"),
     ("subscriptions", ".table a"),
     ("subscriptions/crm", ".attempts td"),
+    ("sources", ".table a"),
+    ("sources/shop", ".tiles"),
     ("schedules", ".table a"),
     ("schedules/report", ".tiles"),
     ("schemas", ".table a"),
@@ -93,6 +95,9 @@ impl Site {
         admin.put("/v1/subscriptions/crm", crm).await.success();
         let report = json!({"topic": "orders", "record": {"value": 1}, "cron": "0 0 29 2 *"});
         admin.put("/v1/schedules/report", report).await.success();
+        let shop =
+            json!({"topic": "orders", "verify": "github", "secrets": ["the secret of the shop"]});
+        admin.put("/v1/sources/shop", shop).await.success();
         admin.api_key("admin").await;
         admin.acl("role:auditor allow read topic orders").await;
         wait_until("the dead letters and the failing endpoint", || async {
@@ -146,7 +151,7 @@ async fn sees_the_warnings(site: &Site, browser: &Browser) {
     site.visit(browser, "", ".titled td a").await;
     says(
         browser,
-        ".finding p",
+        ".endpoints .finding p",
         "Warning: Subscription crm has a failing endpoint",
     )
     .await;
@@ -155,6 +160,12 @@ async fn sees_the_warnings(site: &Site, browser: &Browser) {
             browser.find(card, Some(consumer)).await;
         }
     }
+    let apart = "return !document.querySelector('[aria-label=Health]').textContent.includes('failing endpoint')";
+    browser.until(apart).await;
+    browser.click(".endpoints a", Some("Show all")).await;
+    shows(browser, "td a", &["crm"]).await;
+    browser.click("[name=state] [value=paused]", None).await;
+    says(browser, ".notice-title", "No subscription in this state").await;
     site.visit(browser, "topics/orders/consumers", ".table a")
         .await;
     let types = ["Consumer group", "Subscription"];

@@ -1,0 +1,72 @@
+// The form that creates or changes a webhook source.
+
+import { exists, json } from "./api.js";
+import { FormError, formDialog } from "./dialog.js";
+import { field, h, select, toast } from "./dom.js";
+import { textInput } from "./security.js";
+
+/** @type {Record<string, string>} */
+export const SCHEMES = {
+  standard: "Standard Webhooks", stripe: "Stripe", github: "GitHub", shopify: "Shopify", slack: "Slack",
+  hmac: "HMAC-SHA256 of the body", token: "Token in a header",
+};
+/** @type {Record<string, string[]>} The settings that only some schemes take. */
+const EXTRAS = { hmac: ["header", "prefix", "encoding"], token: ["header"] };
+
+/**
+ * @param {(name: string) => void} onSaved
+ * @param {import("./sources.js").Source} [current] Absent for a new source.
+ */
+export function sourceDialog(onSaved, current) {
+  const name = textInput("name", { maxlength: 128, placeholder: "billing" });
+  const topic = textInput("topic", { value: current?.topic, placeholder: "payments" });
+  const verify = select(Object.entries(SCHEMES), current?.verify ?? "standard", { name: "verify" });
+  const [secret, second] = [textInput("secret"), textInput("second_secret")];
+  const keyFrom = textInput("key_from", { value: current?.key_from });
+  const header = textInput("header", { value: current?.header, placeholder: "x-signature" });
+  const prefix = textInput("prefix", { value: current?.prefix });
+  const encoding = select([["hex", "Hexadecimal"], ["base64", "Base64"]], current?.encoding ?? "hex", { name: "encoding" });
+  const extras = [header, prefix, encoding];
+  const applies = (/** @type {HTMLInputElement} */ control) => EXTRAS[verify.value]?.includes(control.name);
+  const content = [
+    !current && field("Name", name, "It becomes part of the URL."),
+    h("div", { class: "fields" },
+      field("Topic", topic, "A missing topic is created."), field("Verification", verify),
+      field("Header", header, "It holds the signature or the token."), field("Prefix", prefix, "Optional text at the start of the header's value, such as sha256=."), field("Encoding", encoding)),
+    field("Secret", secret, current ? "Leave both empty to keep the stored secrets. What you enter replaces all of them." : "The secret that you share with the provider. It is never shown again."),
+    field("Second secret", second, "Optional. While you rotate a secret, enter both the old and the new one."),
+    field("Key from", keyFrom, "Optional. A JSON pointer, such as /data/object/customer, or header:NAME."),
+  ];
+  function arrange() {
+    for (const control of extras) control.parentElement.hidden = !applies(control);
+  }
+  verify.addEventListener("change", arrange);
+  arrange();
+
+  async function submit() {
+    const chosen = current?.name ?? name.value.trim();
+    // Browsers remove "." and ".." from a path.
+    if (/^\.{0,2}$/.test(chosen)) throw new FormError("Name the source.", name);
+    if (topic.value.trim() === "") throw new FormError("Enter a topic.", topic);
+    const secrets = [secret, second].map((one) => one.value.trim()).filter((text) => text !== "");
+    if (secret.value.trim() === "") {
+      if (!current) throw new FormError("Enter the secret.", secret);
+      if (secrets.length !== 0) throw new FormError("Enter the first secret too, because the stored ones are replaced.", secret);
+    }
+    const path = `/v1/sources/${encodeURIComponent(chosen)}`;
+    if (!current && await exists(path)) throw new FormError(`There is a source ${chosen} already.`, name);
+    // A prefix may end with a space.
+    const settings = Object.fromEntries([topic, verify, keyFrom, ...extras.filter(applies)].map((one) => [one.name, one === prefix ? one.value : one.value.trim()]));
+    await json("PUT", path, { body: JSON.stringify({ ...settings, secrets: secrets.length === 0 ? undefined : secrets }) });
+    toast(`Source ${chosen} saved.`);
+    onSaved(chosen);
+  }
+  formDialog({
+    title: current ? `Change ${current.name}` : "New source",
+    intro: "You become its owner, and it writes with your permissions.",
+    content,
+    action: current ? "Save" : "Create source",
+    submit,
+  });
+  (current ? topic : name).focus();
+}
