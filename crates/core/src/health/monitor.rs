@@ -52,6 +52,8 @@ pub struct Sample {
     pub withheld: Vec<Withheld>,
     /// A consequence of the state `failing` that its owner should know.
     pub failure_warning: Option<String>,
+    /// Whether a subscription's endpoint has caused its pause or, without a pause, has failed its last request.
+    pub is_held_by_endpoint: bool,
     /// Dead letters that were neither redriven nor discarded.
     pub dead_letters: u64,
     /// Records that were deleted or dropped unfinished.
@@ -116,6 +118,7 @@ struct History {
     has_unknown_topics: bool,
     oldest_lock_ms: Option<u64>,
     failure_warning: Option<String>,
+    is_held_by_endpoint: bool,
     conditions: BTreeMap<HealthState, Condition>,
     healthy_since: Option<u64>,
 }
@@ -193,6 +196,7 @@ impl History {
         }
         (self.kept_for_ms, self.oldest_lock_ms) = (sample.kept_for_ms, sample.oldest_lock_ms);
         self.failure_warning.clone_from(&sample.failure_warning);
+        self.is_held_by_endpoint = sample.is_held_by_endpoint;
         // An idle queue whose messages are all delayed has no other problem that could carry the warning.
         if !is_halted
             && sample
@@ -245,6 +249,17 @@ impl History {
             }
         }
         ignored
+    }
+
+    /// Whether a subscription is in this state because of its endpoint.
+    fn is_caused_by_endpoint(&self, state: HealthState) -> bool {
+        match state {
+            HealthState::Failing | HealthState::DeadLetters => true,
+            HealthState::Paused | HealthState::Stuck => {
+                self.is_held_by_endpoint && !self.is_blocked
+            }
+            _ => false,
+        }
     }
 
     fn report_blocked(&mut self, withheld: &[Withheld], now: u64) {
@@ -394,13 +409,15 @@ impl Monitor {
         self.all.iter().map(move |((kind, name), history)| {
             let problems = history.conditions.iter().map(|(state, it)| {
                 let partition = it.partition.as_ref().map(ToString::to_string);
-                let problem = ConsumerProblem::new(
+                let mut problem = ConsumerProblem::new(
                     (*kind, name.as_str()),
                     *state,
                     now.saturating_sub(it.since),
                     it.count,
                     partition,
                 );
+                problem.endpoint =
+                    *kind == ConsumerKind::Subscription && history.is_caused_by_endpoint(*state);
                 match (state, &history.failure_warning) {
                     (HealthState::Stuck, _) if history.is_blocked => {
                         problem.blocked((*kind, name.as_str()), it.count)
@@ -419,12 +436,14 @@ impl Monitor {
                 (None, Some(_)) if stale_at < now => (HealthState::Unknown, stale_at),
                 (None, Some(since)) => (HealthState::Healthy, since),
             };
+            let problems: Vec<ConsumerProblem> = problems.collect();
             ConsumerHealth {
                 kind: *kind,
                 name: name.to_string(),
                 state,
                 duration_ms: now.saturating_sub(since),
-                problems: problems.collect(),
+                endpoint: !problems.is_empty() && problems.iter().all(|it| it.endpoint),
+                problems,
             }
         })
     }

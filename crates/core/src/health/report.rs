@@ -93,6 +93,9 @@ pub struct ConsumerHealth {
     pub duration_ms: u64,
     /// Everything that is wrong.
     pub problems: Vec<ConsumerProblem>,
+    /// Whether it has problems, and a subscription's endpoint is the cause of them all.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub endpoint: bool,
 }
 
 /// One thing that is wrong with a group, queue, subscription or schedule.
@@ -113,6 +116,9 @@ pub struct ConsumerProblem {
     /// For a paused subscription or a queue without consumers, how much longer retention spares its unfinished records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_for_ms: Option<u64>,
+    /// Whether the cause is a subscription's endpoint, and not the cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub endpoint: bool,
 }
 
 impl ConsumerProblem {
@@ -244,6 +250,7 @@ impl ConsumerProblem {
             hint: hint.to_owned(),
             partition,
             kept_for_ms: None,
+            endpoint: false,
         }
     }
 }
