@@ -58,6 +58,7 @@ LIMITING_QUEUE = [
     ("set_fairness", {"changes": NOT_FAIR}),
 ]
 LIMITING_SUBSCRIPTION = [("set_fairness", {}), ("set_fairness", {}), ("set_fairness", {"changes": NOT_FAIR})]
+CHANGING_TYPES = [("change_event_types", {}), ("change_event_types", {}), ("change_event_types", {"every": None})]
 # Limits and pauses slow the other steps down or leave them without messages, so they last for only a part of a sequence.
 LIMITED_GAPS = 40
 
@@ -104,6 +105,7 @@ def generate(seed: int) -> list[Step]:
     insert(steps, SENDING_AGAIN, random.choice(SUBSCRIPTIONS), random)
     insert(steps, LIMITING_QUEUE, random.choice(QUEUES), random, LIMITED_GAPS)
     insert(steps, LIMITING_SUBSCRIPTION, random.choice(SUBSCRIPTIONS), random, LIMITED_GAPS)
+    insert(steps, CHANGING_TYPES, random.choice(SUBSCRIPTIONS), random)
     return steps
 
 

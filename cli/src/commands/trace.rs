@@ -46,18 +46,30 @@ pub(crate) struct TraceArgs {
     /// Instead of a key, trace the record at this offset of the partition.
     #[arg(long, requires = "partition", conflicts_with_all = ["key", "base64", "limit", "before"])]
     offset: Option<u64>,
+    /// Also list the subscriptions whose filter or event types exclude a record. JSON always has them.
+    #[arg(long)]
+    all: bool,
 }
 
 /// Runs `trace`.
 pub(crate) async fn run(args: TraceArgs, target: &Target, output: Output) -> Result<(), Failure> {
     let partition = args.partition.map(Partition);
+    let folds = output == Output::Table && !args.all;
     let trace = if let Some((partition, offset)) = partition.zip(args.offset.map(Offset)) {
         let client = target.client()?;
-        client.trace_record(&args.topic, partition, offset).await?
+        match folds {
+            true => {
+                client
+                    .trace_record_folded(&args.topic, partition, offset)
+                    .await?
+            }
+            false => client.trace_record(&args.topic, partition, offset).await?,
+        }
     } else {
         let mut options = TraceOptions::default();
         options.limit = Some(args.limit);
         options.partition = partition;
+        options.fold = folds;
         options.before = args.before.map(Offset);
         let key = key_bytes(&args.key.unwrap_or_default(), args.base64)?;
         target.client()?.trace(&args.topic, key, options).await?
@@ -84,7 +96,10 @@ pub(crate) async fn run(args: TraceArgs, target: &Target, output: Output) -> Res
 fn story(
     topic: &TopicName,
     TracedRecord {
-        record, consumers, ..
+        record,
+        consumers,
+        excluded,
+        ..
     }: &TracedRecord,
 ) -> String {
     let value = record.value.as_ref().map_or("(binary)", |it| it.get());
@@ -104,6 +119,14 @@ fn story(
         rows.extend(
             attempts.map(|it| vec![String::new(), String::new(), String::new(), attempt(it)]),
         );
+    }
+    if let Some(count) = excluded.filter(|it| *it != 0) {
+        rows.push(vec![
+            "subscription".into(),
+            format!("({count} folded)"),
+            "excluded".into(),
+            "by filter or event type; --all lists them".into(),
+        ]);
     }
     match rows.is_empty() {
         true => format!("{head}\nno consumer that you may see reads this topic"),

@@ -9,7 +9,7 @@ use super::{Client, ClientError};
 use pilgrimage_api::v1::{
     AttemptQuery, DeadLetters, DeliveryAttempt, DeliveryAttempts, RedriveRequest, Redriven,
     ReplayRequest, ReplayRequestFields, RotateSecretRequest, Subscription, SubscriptionList,
-    SubscriptionPatch,
+    SubscriptionPatch, SubscriptionState,
 };
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName};
 
@@ -55,9 +55,25 @@ impl Client {
     /// # Errors
     /// Any [`ClientError`].
     pub async fn subscriptions(&self) -> Result<SubscriptionList, ClientError> {
-        let mut all: SubscriptionList = self.page("/v1/subscriptions", None).await?;
+        self.subscription_pages("/v1/subscriptions").await
+    }
+
+    /// As [`subscriptions`](Self::subscriptions), but only those in one state.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn subscriptions_in_state(
+        &self,
+        state: SubscriptionState,
+    ) -> Result<SubscriptionList, ClientError> {
+        let path = format!("/v1/subscriptions?state={}", state.as_str());
+        self.subscription_pages(&path).await
+    }
+
+    async fn subscription_pages(&self, path: &str) -> Result<SubscriptionList, ClientError> {
+        let mut all: SubscriptionList = self.page(path, None).await?;
         while let Some(token) = all.next_page_token {
-            let page: SubscriptionList = self.page("/v1/subscriptions", Some(token)).await?;
+            let page: SubscriptionList = self.page(path, Some(token)).await?;
             all.subscriptions.extend(page.subscriptions);
             all.next_page_token = page.next_page_token;
         }
@@ -99,7 +115,7 @@ impl Client {
         call.repeatable(true).json().await
     }
 
-    /// Generates a new signing secret, which only this response has. During the overlap, deliveries are signed with
+    /// Sets or generates a new signing secret, which only this response has. During the overlap, deliveries are signed with
     /// the previous secret too.
     ///
     /// # Errors

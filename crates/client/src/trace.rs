@@ -17,6 +17,8 @@ pub struct TraceOptions {
     pub partition: Option<Partition>,
     /// Only the records below this offset of `partition`.
     pub before: Option<Offset>,
+    /// Only count the subscriptions whose filter or event types exclude a record. Version 0.5.0 lists them anyway.
+    pub fold: bool,
 }
 
 impl Client {
@@ -50,7 +52,37 @@ impl Client {
         self.fetch_trace(&path, TraceOptions::default()).await
     }
 
+    /// As [`trace_record`](Self::trace_record), with [`TraceOptions::fold`].
+    ///
+    /// # Errors
+    /// As for [`trace`](Self::trace).
+    pub async fn trace_record_folded(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        offset: Offset,
+    ) -> Result<Trace, ClientError> {
+        let path = format!("/v1/topics/{topic}/trace?partition={partition}&offset={offset}");
+        let options = TraceOptions {
+            fold: true,
+            ..TraceOptions::default()
+        };
+        self.fetch_trace(&path, options).await
+    }
+
     async fn fetch_trace(&self, path: &str, options: TraceOptions) -> Result<Trace, ClientError> {
+        if options.fold {
+            let folded = format!("{path}&fold=true");
+            match self.request_trace(&folded, options).await {
+                // An older node refuses the parameter.
+                Err(error) if error.status() == Some(400) => {}
+                result => return result,
+            }
+        }
+        self.request_trace(path, options).await
+    }
+
+    async fn request_trace(&self, path: &str, options: TraceOptions) -> Result<Trace, ClientError> {
         let call = self.request(Method::GET, path).with(|mut call| {
             if self.exact_values {
                 call = call.header(HEADER_VALUES, "exact");

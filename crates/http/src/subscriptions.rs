@@ -35,6 +35,8 @@ use pilgrimage_core::types::{Code, GroupName, InvalidName, Secret, Timestamp, li
 use pilgrimage_render::Decoded;
 use pilgrimage_render::json_out::{Layout, put, put_stored};
 
+const SECRET_IN_DESCRIPTION: &str = "the secret in a description has no effect: give it in a body with only settings, or to rotate-secret";
+
 /// The subscription of the path.
 pub(super) struct Name(pub(super) GroupName);
 
@@ -56,6 +58,7 @@ pub(super) fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscr
         .previous_secret_expires_at
         .filter(|at| status.at < *at);
     let settings = definition.settings;
+    let types = status.event_types;
     let controls = QueueControls::new(settings.fairness, definition.paused.is_some());
     Subscription::from(SubscriptionFields {
         name: definition.name.to_string(),
@@ -70,6 +73,8 @@ pub(super) fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscr
         url: status.url,
         redacted: status.filter.is_none(),
         filter: status.filter.unwrap_or_default(),
+        event_type_from: (!types.is_default()).then_some(types.from),
+        event_types: types.names,
         concurrency: settings.concurrency,
         rate_limit: settings.rate_limit,
         key_ordered: settings.key_ordered,
@@ -107,6 +112,8 @@ pub(super) fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscr
 /// Only the response that creates it has the signing `secret`. It needs `read` on its topics, and on its name as a
 /// group. To change another owner's subscription needs `alter` on the name.
 ///
+/// A new `filter` replaces the whole old one, and the header `pilgrimage-warning` names the conditions that it drops.
+///
 /// The body may be a description, as `GET` returns it. If its `url` is unchanged, the subscription keeps its owner, and
 /// the user, password and query of its URL.
 #[utoipa::path(put, path = "/v1/subscriptions/{name}", tag = "Subscriptions",
@@ -119,7 +126,7 @@ pub(super) fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscr
         (status = 200, description = "The subscription has these settings now", body = Subscription),
         (status = 201, description = "The subscription is created", body = Subscription),
         (status = 400, description = "A setting or the URL is not valid, its host or address is not allowed, or push is turned off", body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "It exists despite `If-None-Match`, or `key_ordered` would change", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "It exists despite `If-None-Match`, or `key_ordered` or `secret` would change", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(super) async fn put_subscription(
     app: AdmittedApp,
@@ -174,7 +181,11 @@ pub(super) async fn put_subscription(
     // A failure must not hide the secret, which no other response has.
     let unmarked = reminders.mark(&app, &caller).await.err();
     let unmarked = unmarked.map(|_| UNMARKED.to_owned());
-    let texts = [of_sources.0, of_change, unmarked].into_iter().flatten();
+    let has_secret = is_description && settings::has_secret(&body);
+    let of_secret = Warning::when(has_secret, SECRET_IN_DESCRIPTION);
+    let texts = [of_sources.0, of_change, of_secret.0, unmarked]
+        .into_iter()
+        .flatten();
     let warning = Warning(texts.reduce(|all, next| format!("{all}; {next}")));
     Ok((code, warning, axum::Json(stored)))
 }
@@ -195,26 +206,49 @@ pub(super) async fn get_subscription(
         .subscriptions
         .describe_subscription(caller.user(), &name)
         .await?;
-    Ok(axum::Json(wire(status, None)))
+    let mut described = wire(status, None);
+    let attempts = &mut described.recent_attempts;
+    app.subscriptions.add_keys(caller.user(), attempts).await;
+    Ok(axum::Json(described))
+}
+
+/// Which subscriptions to list.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct ListParams {
+    /// Maximum names per page, 1 to 1000; absent = 100.
+    limit: Option<usize>,
+    /// `next_page_token` of the previous page.
+    page_token: Option<String>,
+    /// Only those in this state. A page may then be short or empty although more follow.
+    #[param(inline)]
+    state: Option<SubscriptionState>,
 }
 
 /// Lists subscriptions by name, page by page.
-#[utoipa::path(get, path = "/v1/subscriptions", tag = "Subscriptions", params(PageParams),
+#[utoipa::path(get, path = "/v1/subscriptions", tag = "Subscriptions", params(ListParams),
     responses((status = 200, body = SubscriptionList)))]
 pub(super) async fn list_subscriptions(
     app: AdmittedApp,
     caller: Caller,
-    Params(params): Params<PageParams>,
+    Params(params): Params<ListParams>,
 ) -> Result<axum::Json<SubscriptionList>, ApiError> {
-    let page = params.page()?;
+    let (limit, page_token, state) = (params.limit, params.page_token, params.state);
+    let page = PageParams { limit, page_token }.page()?;
+    let is_paused = state.map(|it| it == SubscriptionState::Paused);
     let (all, more) = app
         .subscriptions
-        .list_subscriptions(caller.user(), &page)
+        .list_subscriptions(caller.user(), &page, is_paused)
         .await?;
     let last = all.last().filter(|_| more);
     Ok(axum::Json(SubscriptionList::from(SubscriptionListFields {
         next_page_token: last.map(|last| last.definition.name.to_string()),
-        subscriptions: all.into_iter().map(|status| wire(status, None)).collect(),
+        subscriptions: all
+            .into_iter()
+            .map(|status| wire(status, None))
+            .filter(|it| state.is_none_or(|state| state == it.state))
+            .collect(),
     })))
 }
 
@@ -275,7 +309,7 @@ pub(super) async fn resume_subscription(
     Ok(axum::Json(wire(status, None)))
 }
 
-/// Generates a new signing secret and returns it once. The previous one signs too until the overlap ends.
+/// Sets or generates a new signing secret, and returns it once. The previous one signs too until the overlap ends.
 #[utoipa::path(post, path = "/v1/subscriptions/{name}/rotate-secret", tag = "Subscriptions",
     params(("name" = String, Path, description = "Name of the subscription")),
     request_body(content = RotateSecretRequest, description = "Optional"),
@@ -290,10 +324,9 @@ pub(super) async fn rotate_subscription_secret(
     caller: Caller,
     OptionalJson(request): OptionalJson<RotateSecretRequest>,
 ) -> Result<axum::Json<Subscription>, ApiError> {
-    let overlap = request.overlap.as_deref();
     let rotated = app
         .subscriptions
-        .rotate_subscription_secret(caller.user(), &name, overlap);
+        .rotate_subscription_secret(caller.user(), &name, &request);
     let (status, secret) = rotated.await?;
     Ok(axum::Json(wire(status, Some(secret))))
 }

@@ -225,6 +225,8 @@ impl<'a> Request<'a> {
             topic: first.map(|message| message.topic.to_string()),
             partition: first.map(|message| message.partition.0),
             offset: first.map(|message| message.record.offset.0),
+            key: None,
+            key_base64: None,
             records: messages.len() as u32,
             attempt: messages.map(|it| it.attempt).max().unwrap_or(1),
             status,

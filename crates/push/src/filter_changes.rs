@@ -1,4 +1,5 @@
 //! Keeps a replaced filter for the records that were written under it, until they are finished (PROTOCOL Q21).
+//! Here, a filter includes the event types.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,6 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::operations::conflict;
+use crate::webhook::conditions::Conditions;
 use crate::webhook::secrets::{self, Secrets};
 use crate::{Definition, Definitions, PutSubscription, SubscriptionError, Subscriptions, store};
 use pilgrimage_api::v1::SubscriptionFilter;
@@ -39,9 +41,9 @@ impl Subscriptions {
         request: &PutSubscription,
         draft: &Definition,
     ) -> Result<FilterChange> {
-        let Some(filter) = &request.patch.filter else {
+        if !Conditions::are_in(&request.patch) {
             return Ok(FilterChange::default());
-        };
+        }
         let (catalog, is_confirmed) = self.node.confirmed_catalog().await;
         if !is_confirmed {
             let detail = "cannot set the filter: there is no controller".to_owned();
@@ -51,11 +53,13 @@ impl Subscriptions {
             return Ok(FilterChange::default());
         };
         let mut secrets = self.load_secrets(&catalog, &before)?;
-        if secrets.filter == *filter {
+        let old = secrets.conditions();
+        let new = old.clone().with(&request.patch);
+        if old == new {
             return Ok(FilterChange::default());
         }
         if !catalog.allows(Capability::FilterHistory) {
-            self.check_nothing_pending(before, filter).await?;
+            self.check_nothing_pending(before, &new.filter).await?;
             return Ok(FilterChange::default());
         }
         // In a topic that is new to the subscription, the new filter applies to all records.
@@ -68,7 +72,7 @@ impl Subscriptions {
                 format!("cannot tell from which records on the new filter applies: {error}");
             SubscriptionError::Failed(error.code(), detail)
         })?;
-        secrets.earlier_filters.push(secrets.filter, ends.clone());
+        secrets.earlier_filters.push(old, ends.clone());
         let finished = self
             .queues
             .finished_spans(&before.queue, &secrets.earlier_filters);
@@ -103,10 +107,10 @@ impl Subscriptions {
         &self,
         of: &Definition,
         secrets: &mut Secrets,
-        previous: SubscriptionFilter,
+        previous: Conditions,
         change: &FilterChange,
     ) -> Result<()> {
-        if previous != secrets.filter {
+        if previous != secrets.conditions() {
             secrets.earlier_filters.push(previous, change.ends.clone());
         }
         self.prune(of, secrets, &change.finished);

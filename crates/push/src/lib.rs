@@ -46,6 +46,7 @@ pub use self::status::{Activity, SubscriptionStatus};
 pub use self::store::Definition;
 use self::store::LOCK;
 use crate::webhook::Refused;
+pub use crate::webhook::conditions::EventTypes;
 use crate::webhook::sender::Outcome;
 use crate::webhook::sender::Sender;
 pub use crate::webhook::settings::Settings;

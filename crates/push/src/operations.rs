@@ -10,15 +10,17 @@ use std::time::Duration;
 use reqwest::Url;
 use uuid::Uuid;
 
+use self::dry_run::is_same;
 use super::store::{self, Definition, StoredSecrets};
 use super::{Endpoint, SubscriptionError, SubscriptionStatus, Subscriptions};
 use crate::filter_changes::FilterChange;
 use crate::pending::Delivery;
+use crate::webhook::conditions::Conditions;
 use crate::webhook::secrets::Secrets;
 use crate::webhook::sender::{parse_url, shown};
-use crate::webhook::settings::{Settings, compile_filter, extra_headers, millis};
+use crate::webhook::settings::{Settings, extra_headers, millis};
 use crate::webhook::signature;
-use pilgrimage_api::v1::{DeliveryAttempt, SubscriptionPatch};
+use pilgrimage_api::v1::{DeliveryAttempt, RotateSecretRequest, SubscriptionPatch};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::record::seal::random;
@@ -296,10 +298,21 @@ impl Subscriptions {
         definition.settings = settings;
         let previous = secrets.clone();
         patch_secrets(&mut secrets, patch)?;
+        if !secrets.event_types.is_default() && !catalog.allows(Capability::EventTypes) {
+            return Err(conflict(
+                "event_types and event_type_from need cluster level 7: run `pilgrimage cluster finalize`",
+            ));
+        }
+        if !is_new && !is_same(secrets.signing.expose(), previous.signing.expose()) {
+            return Err(conflict(
+                "secret is not the subscription's current one: change it with rotate-secret, which keeps the old one \
+                 valid for a while",
+            ));
+        }
         if !is_new {
             definition.note_changes(&previous, &secrets, now)?;
         }
-        self.keep_replaced_filter(&definition, &mut secrets, previous.filter, change)?;
+        self.keep_replaced_filter(&definition, &mut secrets, previous.conditions(), change)?;
         let secret = is_new.then(|| secrets.signing.clone());
         self.store_secrets(catalog, &mut definition, secrets)?;
         audit(user, &definition);
@@ -357,13 +370,14 @@ impl Subscriptions {
         Ok(status)
     }
 
-    /// Adds the URL's path and the filter, for a caller who may change them.
+    /// Adds the URL's path, the filter and the event types, for a caller who may change them.
     fn reveal(&self, user: Option<&Authenticated>, status: &mut SubscriptionStatus) {
         if check_managing(user, Operation::Alter, &status.definition).is_ok()
             && let Ok(secrets) = self.load_secrets(&self.node.store().catalog(), &status.definition)
             && let Ok(url) = parse_url(&secrets.url)
         {
             (status.url, status.filter) = (shown(&url), Some(secrets.filter));
+            status.event_types = secrets.event_types;
         }
     }
 
@@ -420,11 +434,13 @@ impl Subscriptions {
     }
 
     /// A page of the subscriptions that the caller may describe, and whether there are more.
+    /// With `is_paused`, it has only the paused ones, or only the others.
     #[boxed]
     pub async fn list_subscriptions(
         &self,
         user: Option<&Authenticated>,
         page: &Page,
+        is_paused: Option<bool>,
     ) -> Result<(Vec<SubscriptionStatus>, bool)> {
         let catalog = self.node.latest_catalog().await;
         let (mut shown, mut more) = (Vec::new(), false);
@@ -440,11 +456,15 @@ impl Subscriptions {
             if user.is_some_and(|user| !user.may(Operation::Describe, &resource)) {
                 continue;
             }
+            let definition = store::parse(name, text)?;
+            if is_paused.is_some_and(|it| it != definition.paused.is_some()) {
+                continue;
+            }
             if page.limit == Some(shown.len()) {
                 more = true;
                 break;
             }
-            shown.push(store::parse(name, text)?);
+            shown.push(definition);
         }
         let mut statuses = self.subscription_statuses(shown, false).await;
         for status in &mut statuses {
@@ -484,17 +504,21 @@ impl Subscriptions {
         self.after_change(user, changed.await?).await
     }
 
-    /// Generates a new signing secret. The current one signs too for `overlap`; an overlap of 0 ends all overlaps.
+    /// Replaces the signing secret. The current one signs too for `overlap`; an overlap of 0 ends all overlaps.
     #[boxed]
     pub async fn rotate_subscription_secret(
         &self,
         user: Option<&Authenticated>,
         name: &GroupName,
-        overlap: Option<&str>,
+        request: &RotateSecretRequest,
     ) -> Result<(SubscriptionStatus, Secret)> {
         authorize(user, Operation::Describe, name).await?;
-        let overlap = millis("overlap", overlap.unwrap_or(OVERLAP_DEFAULT), OVERLAP_MAX)?;
-        let secret = signature::secret(random());
+        let overlap = request.overlap.as_deref().unwrap_or(OVERLAP_DEFAULT);
+        let overlap = millis("overlap", overlap, OVERLAP_MAX)?;
+        let secret = match &request.secret {
+            Some(given) => signature::given(given)?,
+            None => signature::secret(random()),
+        };
         let changed = self.change_subscription(name, |catalog, definition| {
             check_managing(user, Operation::Alter, definition)?;
             audit(user, definition);
@@ -503,6 +527,8 @@ impl Subscriptions {
             let may_keep_earlier = catalog.allows(Capability::WebhookSecrets);
             match overlap {
                 0 => secrets.revoke(secret.clone()),
+                // A retry must not use up the overlaps.
+                _ if is_same(secret.expose(), secrets.signing.expose()) => return Ok(()),
                 _ => secrets.rotate(secret.clone(), expiry, now, may_keep_earlier)?,
             }
             let expires_at = Timestamp(now.0 + i64::from(overlap));
@@ -679,11 +705,15 @@ impl Subscriptions {
     }
 }
 
-/// Applies `url`, `filter` and `headers`.
+/// Applies the fields that are stored as secrets.
 fn patch_secrets(secrets: &mut Secrets, patch: &SubscriptionPatch) -> Result<()> {
-    if let Some(filter) = &patch.filter {
-        compile_filter(filter)?;
-        secrets.filter = filter.clone();
+    if Conditions::are_in(patch) {
+        let conditions = secrets.conditions().with(patch);
+        conditions.compile()?;
+        (secrets.filter, secrets.event_types) = (conditions.filter, conditions.event_types);
+    }
+    if let Some(secret) = &patch.secret {
+        secrets.signing = signature::given(secret)?;
     }
     if let Some(url) = patch.url.as_ref().map(parse_url).transpose()? {
         let is_moved = url.as_str() != secrets.url.expose();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::history::QueueId;
+use crate::history::{QueueId, set_key};
 use crate::operations::{audit, check_managing, conflict};
 use crate::pending::{Delivery, Pending};
 use crate::{Definition, Endpoint, SubscriptionError, SubscriptionStatus, Subscriptions};
@@ -91,7 +91,7 @@ impl Subscriptions {
         let pending = Pending::new(message, at.topic, lineage, endpoint.is_batched);
         let event = pending.event();
         let mut delivery = Delivery::new(vec![pending], |_| None);
-        let attempt = endpoint.send_on_demand(&mut delivery).await;
+        let mut attempt = endpoint.send_on_demand(&mut delivery).await;
         if let Some(recorder) = self.history.recorder.load_full() {
             recorder.keep(QueueId::of(&definition.queue), &attempt, &delivery.messages);
         }
@@ -100,6 +100,7 @@ impl Subscriptions {
             self.settle_resent(&definition, &topic, event, &contents)
                 .await;
         }
+        set_key(&mut attempt, contents.key.as_deref());
         Ok(attempt)
     }
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use crate::webhook::secrets::Secrets;
-use crate::webhook::settings::compile_filter;
 use crate::{Definition, SubscriptionError};
 use pilgrimage_core::record::{RedrivenCopy, StoredRecord};
 use pilgrimage_core::types::{GroupName, Partition, Timestamp, TopicId};
@@ -29,8 +28,8 @@ impl Selection {
         Ok(Self {
             queue: of.queue.clone(),
             created_at: of.created_at,
-            filter: Arc::new(compile_filter(&secrets.filter)?),
-            earlier: earlier.try_map(|it| compile_filter(it).map(Arc::new))?,
+            filter: Arc::new(secrets.conditions().compile()?),
+            earlier: earlier.try_map(|it| it.compile().map(Arc::new))?,
         })
     }
 

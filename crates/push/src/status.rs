@@ -12,8 +12,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Subscriptions;
-use super::store::{Definition, Outage};
+use super::store::{Definition, Outage, PAUSED_AS_DOWN, PAUSED_AS_GONE};
 use crate::warnings::above_retention;
+use crate::webhook::conditions::EventTypes;
 use pilgrimage_api::v1::{DeliveryAttempt, SubscriptionFilter};
 use pilgrimage_core::health::{ConsumerKind, HealthState, Sample};
 use pilgrimage_core::tasks::boxed;
@@ -159,6 +160,8 @@ pub struct SubscriptionStatus {
     pub url: String,
     /// None unless the caller may see it.
     pub filter: Option<SubscriptionFilter>,
+    /// The default, unless the caller may see them.
+    pub event_types: EventTypes,
     pub queue: Option<ListedQueue>,
     /// The node that runs it.
     pub node: Option<String>,
@@ -199,6 +202,10 @@ impl Subscriptions {
             .load()
             .get(&of.queue)
             .and_then(|it| it.activity.borrow().recent.front().cloned());
+        sample.is_held_by_endpoint = match of.paused.as_deref() {
+            Some(why) => matches!(why, PAUSED_AS_DOWN | PAUSED_AS_GONE),
+            None => last.as_ref().is_some_and(|it| it.error.is_some()),
+        };
         let is_retrying =
             last.is_some_and(|it| it.error.is_some() && it.attempt < of.settings.max_deliveries);
         sample.processing_ms = if is_retrying {
@@ -286,6 +293,7 @@ impl Subscriptions {
             SubscriptionStatus {
                 url: definition.origin(),
                 filter: None,
+                event_types: EventTypes::default(),
                 change_warning: None,
                 queue: queues.remove(&definition.queue),
                 node: runner.map(|node| self.node.name_of(node)),

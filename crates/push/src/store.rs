@@ -42,6 +42,9 @@ pub(crate) const COST: EntryCost = EntryCost {
 pub(crate) const LOCK: Duration = Duration::from_secs(6);
 /// How long after a request `latest` still means the end of the log, rather than the time of the request.
 const LATEST_MS: i64 = 5_000;
+/// The reasons of the pauses that an endpoint causes. They are stored, so their texts must not change.
+pub(crate) const PAUSED_AS_GONE: &str = "the endpoint responded 410 Gone";
+pub(crate) const PAUSED_AS_DOWN: &str = "the endpoint was down for longer than pause_after";
 
 /// A subscription as it is stored.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -73,7 +76,7 @@ pub struct Definition {
     /// Counts those of them that also end a `Retry-After`.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(super) retries: u32,
-    /// When the filter was last replaced.
+    /// When the filter or the event types were last replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) filter_changed_at: Option<Timestamp>,
     pub created_at: Timestamp,
@@ -133,7 +136,7 @@ impl Definition {
         } else if old != new || before.headers != after.headers {
             self.probe_at_once();
         }
-        if before.filter != after.filter {
+        if before.conditions() != after.conditions() {
             self.filter_changed_at = Some(now);
         }
         Ok(())

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::webhook::conditions::dropped;
 use crate::webhook::pacing::uses_attempt_while_probing;
 use crate::{Activity, Definition, PutSubscription, Subscriptions};
 use pilgrimage_core::types::{Timestamp, TopicName};
@@ -32,6 +33,14 @@ impl Subscriptions {
         after: &Definition,
     ) -> Option<String> {
         let mut warnings = Vec::new();
+        if let Some((before, filter)) = before.zip(request.patch.filter.as_ref())
+            && let Ok(old) = self.load_secrets(&self.node.store().catalog(), before)
+            && let Some(conditions) = dropped(&old.filter, filter)
+        {
+            warnings.push(format!(
+                "the new filter replaces the whole old one, and drops these conditions: {conditions}"
+            ));
+        }
         if request.start.is_none() && after.start.0 == Start::Earliest {
             let mut added = after.settings.topics.clone();
             added.retain(|topic| before.is_none_or(|it| !it.settings.topics.contains(topic)));
@@ -61,7 +70,8 @@ impl Subscriptions {
             ];
             filter.text.is_some() || lists.iter().any(|it| !it.is_empty())
         });
-        if splits_keys && after.settings.latest_per_key {
+        let types = request.patch.event_types.as_deref().unwrap_or_default();
+        if (splits_keys || !types.is_empty()) && after.settings.latest_per_key {
             warnings.push(EXCLUDED_RECORDS_CANCEL.to_owned());
         }
         (!warnings.is_empty()).then(|| warnings.join("; "))

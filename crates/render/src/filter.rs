@@ -4,6 +4,7 @@ use bytes::Bytes;
 use serde_json::value::RawValue;
 
 use super::Decoded;
+use super::event_types::TypeCondition;
 use super::json_pointer;
 use super::text_search::TextSearch;
 use pilgrimage_core::record::{Format, Record, RecordRef, check_json};
@@ -31,6 +32,7 @@ pub struct Filter {
     /// Of each of these two, one condition must hold, unless it has none.
     any_header: Vec<HeaderCondition>,
     any_json: Vec<(String, String)>,
+    types: Option<Box<TypeCondition>>,
 }
 
 impl Filter {
@@ -85,6 +87,12 @@ impl Filter {
         Self { text, ..self }
     }
 
+    /// Adds the event types of a subscription.
+    pub fn with_types(self, types: Option<TypeCondition>) -> Self {
+        let types = types.map(Box::new);
+        Self { types, ..self }
+    }
+
     /// Replaces the key by one that must match byte for byte, if there is one. Different keys can decode to the same text.
     pub fn only_key(mut self, key: Option<Bytes>) -> Self {
         if key.is_some() {
@@ -108,12 +116,16 @@ impl Filter {
         self.key.is_none()
             && self.headers.is_empty()
             && self.any_header.is_empty()
+            && self.types.is_none()
             && !self.reads_values()
     }
 
     /// Whether a comparison may read the whole record, and not only its key and headers.
     pub fn reads_values(&self) -> bool {
-        !self.json.is_empty() || !self.any_json.is_empty() || self.text.is_some()
+        !self.json.is_empty()
+            || !self.any_json.is_empty()
+            || self.text.is_some()
+            || self.types.as_ref().is_some_and(|it| it.reads_values())
     }
 
     /// Every record that it lets through has one of these as its key or as a header's value, unless keys are decoded.
@@ -121,9 +133,10 @@ impl Filter {
     pub fn anchors(&self) -> Vec<Option<&[u8]>> {
         let header = || self.headers.first().map(|(_, value)| &value[..]);
         let alternatives = self.any_header.iter().map(|(_, value)| Some(&value[..]));
-        match self.key.as_deref().or_else(header) {
-            None if !self.any_header.is_empty() => alternatives.collect(),
-            required => vec![required],
+        match (self.key.as_deref().or_else(header), &self.types) {
+            (None, _) if !self.any_header.is_empty() => alternatives.collect(),
+            (None, Some(wanted)) if !wanted.reads_values() => wanted.types().map(Some).collect(),
+            (required, _) => vec![required],
         }
     }
 
@@ -147,6 +160,9 @@ impl Filter {
         let contains = |text: &TextSearch| text.matches(record, decoded);
         let has_any = || self.any_header.is_empty() || self.any_header.iter().any(has);
         if !self.headers.iter().all(has) || !has_any() || !self.text.as_ref().is_none_or(contains) {
+            return false;
+        }
+        if self.types.as_ref().is_some_and(|it| !it.matches(record)) {
             return false;
         }
         if self.json.is_empty() && self.any_json.is_empty() {

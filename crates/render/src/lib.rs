@@ -5,6 +5,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod decoded;
+pub mod event_types;
 pub mod filter;
 pub mod headers;
 pub mod json_out;

@@ -22,7 +22,7 @@ class Subscription(Queue):
         self.excluded: set[Record] = set()
         # Those to which no later filter applies.
         self.judged: set[Record] = set()
-        self.first_filter, self.has_changed_filter = settings.get("filter", {}), False
+        self.first_filter, self.has_changed_filter = self.conditions(), False
         # When the endpoint last accepted each record, and from which positions it got it since the last replay.
         self.accepted_at: dict[Record, float] = {}
         self.sent_from: dict[Record, set[Position]] = {}
@@ -31,8 +31,14 @@ class Subscription(Queue):
         # A resend also sends a record that was skipped, replaced, or excluded by an earlier filter.
         self.resending: Record | None = None
 
+    def conditions(self) -> tuple[dict[str, str], list[str], str]:
+        """Event types follow the rules of a filter."""
+        return self.settings.get("filter", {}), self.settings.get("event_types", []), self.settings.get("event_type_from", "header:event-type")
+
     def matches(self, record: Record) -> bool:
-        wanted = self.settings.get("filter", {})
+        wanted, types, type_from = self.conditions()
+        if types and record.headers.get(type_from.removeprefix("header:")) not in types:
+            return False
         return wanted.get("key") in (None, record.key) and wanted.get("text", "") in (record.value or "")
 
     def admits(self, record: Record) -> bool:
@@ -62,7 +68,7 @@ class Subscription(Queue):
 
     def apply_rules(self) -> None:
         super().apply_rules()
-        self.has_changed_filter |= self.settings.get("filter", {}) != self.first_filter
+        self.has_changed_filter |= self.conditions() != self.first_filter
         for record in self.records():
             if record not in self.judged:
                 (self.admitted if self.matches(record) else self.excluded).add(record)

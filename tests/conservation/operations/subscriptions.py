@@ -6,7 +6,7 @@ from typing import Any
 from drivers.http import Refused
 from model.letters import Letters
 from model.subscription import Subscription
-from world import STARTS, SUBSCRIPTIONS, World
+from world import STARTS, SUBSCRIPTIONS, Skip, World
 
 from operations.queues import create_on_orders, queue_changed, queue_created
 from operations.registry import each, operation
@@ -16,6 +16,8 @@ SPLITS_KEYS = {"text": "ab"}
 REMINDERS = {"latest_per_key": True}
 FILTERS = [{"key": "k1"}, {"key": "k2"}, SPLITS_KEYS, {}]
 KINDS = [{}, {"filter": FILTERS[0]}, {"filter": SPLITS_KEYS}, {"key_ordered": True}, REMINDERS, REMINDERS | {"filter": SPLITS_KEYS}, REMINDERS | {"key_ordered": True, "filter": SPLITS_KEYS}]
+# The most event types of a subscription.
+EVENT_TYPES = 128
 CHANGES = each(
     batch=[1, 20],
     concurrency=[2, 16],
@@ -62,6 +64,16 @@ def alter_subscription(world: World, queue: str, changes: dict[str, Any]) -> Non
 @operation(4, queue=SUBSCRIPTIONS, to=FILTERS)
 def change_filter(world: World, queue: str, to: dict[str, str]) -> None:
     alter_subscription(world, queue, {"filter": to})
+
+
+@operation(0, queue=SUBSCRIPTIONS, every=[2, 3, 5])
+def change_event_types(world: World, queue: str, every: int | None) -> None:
+    """A record's id serves as its type. The new types admit some of the latest and of the next records, or with None all."""
+    if world.level() < 7:
+        raise Skip
+    newest = max((it.id for it in world.queue(queue).records()), default=0)
+    types = [str(newest + every * (it - EVENT_TYPES // 4)) for it in range(EVENT_TYPES)] if every else []
+    alter_subscription(world, queue, {"event_types": types, "event_type_from": "header:id"})
 
 
 @operation(3, queue=SUBSCRIPTIONS, action=["pause", "pause", "resume", "rotate-secret"])

@@ -3,6 +3,7 @@
 pub(crate) mod access;
 mod changes;
 mod cluster;
+mod customers;
 mod delivery;
 mod description;
 mod failures;

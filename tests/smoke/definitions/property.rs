@@ -37,6 +37,8 @@ impl Generator {
             ("autoscaling", _) => json!([{"max_partitions": 2}, {"max_partitions": 5}]),
             ("cron", _) => json!(["0 3 29 2 *", "0 4 29 2 *"]),
             ("dead_letter", _) => json!(["", b, self.name("letters", 0)]),
+            ("event_type_from", _) => json!(["header:event-type", "/type"]),
+            ("event_types", _) => json!([[], ["paid"], ["paid", "sent"]]),
             ("every", _) => json!(["300d", "366d"]),
             ("filter", _) => json!([{}, {"key": "k"}, {"any_json": ["/a:1", "/a:2"]}]),
             ("headers", _) => json!([{}, {"a": SECRETS[0]}, {"a": SECRETS[1]}]),
@@ -49,6 +51,7 @@ impl Generator {
             }
             ("roles", _) => json!([[], ["viewer"], ["consumer", "producer"]]),
             ("schema", _) => json!([{"value": {"subject": self.name("schemas", 0)}}]),
+            ("secret", _) => json!([format!("whsec_{}", "a".repeat(32)), "b".repeat(32)]),
             ("start", _) => json!(["earliest", "latest"]),
             ("timezone", _) => json!(["UTC", "Europe/Berlin"]),
             ("topic", _) => json!([a, b]),
@@ -190,7 +193,7 @@ async fn assert_holds(
                 .await
                 .success(),
         ),
-        "url" | "headers" => {
+        "url" | "headers" | "secret" => {
             let step = json!({"action": "compare", "kind": "subscription", "name": name, "settings": {field: stated}});
             let result = admin
                 .post("/v1/dry-run", json!({"step": step}))

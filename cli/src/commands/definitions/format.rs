@@ -1,6 +1,7 @@
 //! The JSON Schema of the file, derived from the OpenAPI document. It decides which fields are read, compared and
 //! exported, so a new setting of the API needs no change here.
 
+use pilgrimage::api::v1::DEFAULT_EVENT_TYPE_FROM;
 use serde_json::{Value, json};
 
 use super::model::{Kind, Settings, items};
@@ -14,9 +15,9 @@ pub(super) const DURATION: &str = "duration";
 pub(super) const DURATION_OR_NEVER: &str = "duration-or-never";
 
 /// The fields whose values no node returns.
-pub(super) const SECRETS: [&str; 3] = ["url", "headers", "password"];
+pub(super) const SECRETS: [&str; 4] = ["url", "headers", "password", "secret"];
 /// The lists whose order means nothing.
-const SETS: [&str; 2] = ["topics", "roles"];
+const SETS: [&str; 3] = ["topics", "roles", "event_types"];
 
 #[derive(Clone)]
 pub(super) struct Format(pub(super) Value);
@@ -61,6 +62,10 @@ impl Format {
                 (Some(DURATION | DURATION_OR_NEVER), Some(ms)) => output::millis(ms).into(),
                 (Some(DURATION_OR_NEVER), None) => "never".into(),
                 _ if name == "dead_letter" && description[name].is_null() => "".into(),
+                _ if name == "event_types" && description[name].is_null() => json!([]),
+                _ if name == "event_type_from" && description[name].is_null() => {
+                    DEFAULT_EVENT_TYPE_FROM.into()
+                }
                 _ => description[name].clone(),
             };
             if !SECRETS.contains(&name.as_str()) && (!value.is_null() || is_limit(name)) {

@@ -23,7 +23,7 @@ fn harmless(kind: Kind) -> &'static str {
         }
         Kind::Subscription => {
             "backoff batch concurrency fair headers key_concurrency key_ordered key_rate max_backoff rate_limit \
-             stable_ids start timeout url"
+             secret stable_ids start timeout url"
         }
         Kind::Schedule => "cron encode every record timezone topic",
     }
@@ -106,6 +106,18 @@ pub(super) fn verdict(
         "missed" => (*old == "all" || *new == "skip", "skips more missed times"),
         "filter" => (
             new.as_object().is_some_and(|it| !it.is_empty()),
+            "may skip records that were delivered until now",
+        ),
+        "event_types" => {
+            let (old, new) = (items(old), items(new));
+            let drops_one = old.is_empty() || old.iter().any(|it| !new.contains(it));
+            (
+                drops_one && !new.is_empty(),
+                "skips event types that were delivered until now",
+            )
+        }
+        "event_type_from" => (
+            !items(field(settings, "event_types")).is_empty(),
             "may skip records that were delivered until now",
         ),
         _ => return None,

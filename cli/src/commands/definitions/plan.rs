@@ -1,5 +1,6 @@
 //! Decides what turns the cluster's objects into those of the file. It does no I/O.
 
+use pilgrimage::api::v1::DEFAULT_EVENT_TYPE_FROM;
 use pilgrimage::types::{InvalidSettings, TopicConfig, TopicConfigPatch, TopicSettings, limits};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -180,6 +181,8 @@ pub(super) fn hidden_values(definitions: &Definitions, state: &State) -> Vec<(Id
 /// The settings that version 0.5.0 refuses, with their defaults. An export states them, but they are sent only if needed.
 fn later_settings() -> Vec<(&'static str, Value)> {
     vec![
+        ("event_type_from", json!(DEFAULT_EVENT_TYPE_FROM)),
+        ("event_types", json!([])),
         ("fair", json!(false)),
         ("key_concurrency", json!(0)),
         ("key_rate", json!("none")),

@@ -45,8 +45,8 @@ fn rename_existing(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn has_signing_secret(step: &Step) -> bool {
-    step.create && step.kind == Kind::Subscription
+fn generates_secret(step: &Step) -> bool {
+    step.create && step.kind == Kind::Subscription && !step.body.contains_key("secret")
 }
 
 impl SecretsOut<'_> {
@@ -61,7 +61,7 @@ impl SecretsOut<'_> {
         steps: &[Step],
     ) -> Result<Vec<Mistake>, Failure> {
         let mut mistakes = Vec::new();
-        for step in steps.iter().filter(|it| has_signing_secret(it)) {
+        for step in steps.iter().filter(|it| generates_secret(it)) {
             let why = match self.path(step) {
                 None if self.is_required => {
                     "name a directory for its signing secret with --secrets-out".to_owned()
@@ -88,7 +88,7 @@ impl SecretsOut<'_> {
 
     /// A new file that only its owner can read, if the step needs one.
     pub(super) fn prepare(self, step: &Step) -> Result<Option<NamedTempFile>, Failure> {
-        let Some(dir) = self.dir.filter(|_| has_signing_secret(step)) else {
+        let Some(dir) = self.dir.filter(|_| generates_secret(step)) else {
             return Ok(None);
         };
         let created = std::fs::DirBuilder::new()
@@ -105,6 +105,9 @@ impl SecretsOut<'_> {
         file: Option<NamedTempFile>,
         secret: &Secret,
     ) -> Result<(), Failure> {
+        if !generates_secret(step) {
+            return Ok(());
+        }
         let name = &step.name;
         let Some((mut file, path)) = file.zip(self.path(step)) else {
             output::warn(&format!(

@@ -104,6 +104,23 @@ fn a_setting_that_older_nodes_refuse_is_sent_only_if_it_matters() {
 }
 
 #[test]
+fn only_fewer_event_types_are_a_loss() {
+    for (old, new, loses) in [
+        (Value::Null, "[]", None),
+        (json!(["b", "a"]), "[a, b]", None),
+        (json!(["a"]), "[a, b]", Some(false)),
+        (json!(["a"]), "[]", Some(false)),
+        (json!(["a"]), "[b]", Some(true)),
+        (Value::Null, "[a]", Some(true)),
+    ] {
+        let text = format!("subscriptions: {{x: {{event_types: {new}}}}}");
+        let steps = plan(&text, Kind::Subscription, json!({"event_types": old})).unwrap();
+        let found = steps.first().map(|it| it.changes[0].loss.is_some());
+        assert_eq!(found, loses, "{old} to {new}");
+    }
+}
+
+#[test]
 fn the_defaults_of_fairness_are_sent_only_to_turn_it_off() {
     let off = json!({"fair": false, "key_concurrency": 0, "key_rate": "none"});
     let on = json!({"fair": true, "key_concurrency": 2, "key_rate": "1/1s"});

@@ -3,9 +3,10 @@
 mod settings;
 mod tables;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use pilgrimage::api::v1::{
     AttemptQuery, DeadLetterId, DeliveryAttempt, RotateSecretRequest, Subscription,
+    SubscriptionState,
 };
 use pilgrimage::client::{Client, ClientError};
 use pilgrimage::types::{Code, GroupName, Offset, Partition, TopicName, limits};
@@ -15,7 +16,7 @@ use crate::commands::messages::{self, MessageAction};
 use crate::connection::target::Target;
 use crate::failure::Failure;
 use crate::output::{self, Output};
-use settings::Settings;
+use settings::{Settings, given_secret};
 
 const CHANGE_HINT: &str = "`pilgrimage subscription set` changes an existing subscription";
 
@@ -24,6 +25,23 @@ const CHANGE_HINT: &str = "`pilgrimage subscription set` changes an existing sub
 pub(crate) struct SubscriptionArgs {
     #[command(subcommand)]
     action: Action,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum State {
+    Active,
+    Probing,
+    Paused,
+}
+
+impl From<State> for SubscriptionState {
+    fn from(state: State) -> Self {
+        match state {
+            State::Active => Self::Active,
+            State::Probing => Self::Probing,
+            State::Paused => Self::Paused,
+        }
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -58,7 +76,7 @@ enum Action {
         /// A topic whose records are delivered; may be repeated. Replaces the current topics.
         #[arg(long = "topic", short, value_name = "TOPIC")]
         topics: Vec<TopicName>,
-        /// Remove the filter.
+        /// Remove the filter. Keeps the event types.
         #[arg(long, conflicts_with_all = ["filter_key", "filter_header", "filter_json", "filter_text", "filter_any_header", "filter_any_json"])]
         no_filter: bool,
         /// Remove the extra headers.
@@ -68,7 +86,11 @@ enum Action {
         settings: Settings,
     },
     /// List the subscriptions.
-    List,
+    List {
+        /// Only those in this state. A subscription is probing while its endpoint is down.
+        #[arg(long, ignore_case = true)]
+        state: Option<State>,
+    },
     /// Show a subscription's settings, backlog, last error and recent attempts.
     Describe {
         /// The subscription's name.
@@ -135,6 +157,9 @@ enum Action {
         /// earlier rotations.
         #[arg(long, value_name = "DURATION")]
         overlap: Option<String>,
+        /// Read the new secret from the first line of stdin, instead of generating one.
+        #[arg(long)]
+        secret_stdin: bool,
     },
     /// Show the newest dead letters that have not been redriven.
     DeadLetters {
@@ -191,7 +216,8 @@ pub(crate) async fn run(
                 Some(Code::Conflict) => Failure::from(error).hint(CHANGE_HINT),
                 _ => error.into(),
             })?;
-            print_secret(&created, &format!("Subscription {name} created"), output)
+            let done = format!("Subscription {name} created");
+            print_secret(&created, patch.secret.is_some(), &done, output)
         }
         Action::Set {
             name,
@@ -208,15 +234,20 @@ pub(crate) async fn run(
             match client.subscription(&name).await {
                 Err(error) if is_whole && error.code() == Some(Code::GroupNotFound) => {
                     let created = client.create_subscription(&name, &patch).await?;
-                    return print_secret(&created, &format!("Subscription {name} created"), output);
+                    let done = format!("Subscription {name} created");
+                    return print_secret(&created, patch.secret.is_some(), &done, output);
                 }
                 found => found.map_err(failure)?,
             };
             let changed = client.put_subscription(&name, &patch).await?;
             output.one(&changed, || tables::describe(&changed))
         }
-        Action::List => {
-            let all = client.subscriptions().await?.subscriptions;
+        Action::List { state } => {
+            let list = match state {
+                Some(state) => client.subscriptions_in_state(state.into()).await?,
+                None => client.subscriptions().await?,
+            };
+            let all = list.subscriptions;
             output.many(&all, || tables::list(&all))
         }
         Action::Describe { name } => {
@@ -265,16 +296,21 @@ pub(crate) async fn run(
             let attempt = client.test_subscription(&name).await.map_err(failure)?;
             print_attempt(attempt, "test delivery", output)
         }
-        Action::RotateSecret { name, overlap } => {
+        Action::RotateSecret {
+            name,
+            overlap,
+            secret_stdin,
+        } => {
             let mut request = RotateSecretRequest::default();
             request.overlap = overlap;
+            request.secret = given_secret(secret_stdin)?;
             let rotated = client.rotate_subscription_secret(&name, &request).await;
             let rotated = rotated.map_err(failure)?;
             let done = match &rotated.previous_secret_expires_at {
                 Some(time) => format!("Secret rotated; the previous one also signs until {time}"),
                 None => "Secret rotated".to_owned(),
             };
-            print_secret(&rotated, &done, output)
+            print_secret(&rotated, secret_stdin, &done, output)
         }
         Action::DeadLetters { name, limit, key } => {
             let messages = client.subscription_messages(&name);
@@ -313,8 +349,16 @@ fn failure(error: ClientError) -> Failure {
     }
 }
 
-/// Prints the secret alone on stdout, for `SECRET=$(pilgrimage subscription create ...)`.
-fn print_secret(subscription: &Subscription, done: &str, output: Output) -> Result<(), Failure> {
+/// Prints the secret alone on stdout, for `SECRET=$(pilgrimage subscription create ...)`, unless the user has given it.
+fn print_secret(
+    subscription: &Subscription,
+    is_given: bool,
+    done: &str,
+    output: Output,
+) -> Result<(), Failure> {
+    if is_given {
+        return output.one(subscription, || format!("{done}."));
+    }
     let secret = subscription.secret.as_ref();
     let secret = secret.ok_or_else(|| Failure::failed("the response has no secret"))?;
     output.one(subscription, || {

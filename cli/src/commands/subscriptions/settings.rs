@@ -10,6 +10,7 @@ use crate::commands::fairness::FairnessArgs;
 use crate::failure::Failure;
 use crate::input;
 use crate::input::json_filter::{self, JsonFilter};
+use crate::input::prompt;
 
 #[derive(Debug, Args)]
 pub(super) struct Settings {
@@ -17,6 +18,18 @@ pub(super) struct Settings {
     /// (2026-01-31, RFC 3339, -1h, timestamp:MILLISECONDS).
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     start: Option<String>,
+    /// Only records of this event type; may be repeated. Replaces the current event types, and keeps the filter.
+    #[arg(long = "event-type", value_name = "TYPE", value_delimiter = ',')]
+    event_types: Vec<String>,
+    /// Deliver every event type, which is the default. Keeps the filter.
+    #[arg(long, conflicts_with = "event_types")]
+    all_event_types: bool,
+    /// Where a record has its event type. Default: header:event-type.
+    #[arg(long, value_name = "header:NAME|/POINTER")]
+    event_type_from: Option<String>,
+    /// Read a new subscription's signing secret from the first line of stdin, instead of generating one.
+    #[arg(long)]
+    secret_stdin: bool,
     /// Only records with this key. The --filter options together replace the current filter.
     #[arg(long, value_name = "KEY")]
     filter_key: Option<String>,
@@ -29,7 +42,7 @@ pub(super) struct Settings {
     /// Only records whose key, headers or value contain this text, in any case.
     #[arg(long, value_name = "TEXT")]
     filter_text: Option<String>,
-    /// Only records with at least one of these headers; repeat it for each, such as each event type.
+    /// Only records with at least one of these headers; repeat it for each.
     #[arg(long, value_name = "NAME=VALUE", value_parser = input::pair)]
     filter_any_header: Vec<(String, String)>,
     /// Only records whose JSON value matches at least one of these; repeat it for each.
@@ -102,6 +115,10 @@ impl Settings {
         patch.topics = (!topics.is_empty()).then(|| topics.into_iter().map(String::from).collect());
         patch.start = self.start;
         patch.filter = (filter != SubscriptionFilter::default()).then_some(filter);
+        let sets_types = self.all_event_types || !self.event_types.is_empty();
+        patch.event_types = sets_types.then_some(self.event_types);
+        patch.event_type_from = self.event_type_from;
+        patch.secret = given_secret(self.secret_stdin)?;
         patch.concurrency = self.concurrency;
         patch.rate_limit = self.rate_limit;
         patch.fair = self.fairness.fair;
@@ -120,6 +137,13 @@ impl Settings {
         }
         Ok(patch)
     }
+}
+
+/// The secret of `--secret-stdin`.
+pub(super) fn given_secret(is_given: bool) -> Result<Option<Secret>, Failure> {
+    is_given
+        .then(|| prompt::secret("Signing secret", true))
+        .transpose()
 }
 
 /// Parses the `--header` options. Clap does not, because its errors would quote a credential.

@@ -17,6 +17,11 @@ fn endpoint(one: &Subscription) -> String {
     format!("{}{note}", shown(&one.url))
 }
 
+/// A key as text, or in base64 if it is binary.
+fn key(text: Option<&str>, base64: Option<&str>) -> String {
+    shown(text.or(base64).unwrap_or_default())
+}
+
 fn count(count: Option<u64>) -> String {
     count.map_or_else(|| "unknown".into(), |count| count.to_string())
 }
@@ -89,12 +94,20 @@ pub(super) fn describe(one: &Subscription) -> String {
         true => "hidden".to_owned(),
         false => output::list(&conditions(&one.filter)),
     };
+    let event_types = match &one.event_type_from {
+        _ if one.redacted => "hidden".to_owned(),
+        Some(from) if !one.event_types.is_empty() => {
+            shown(&format!("{} (from {from})", one.event_types.join(", ")))
+        }
+        _ => "all".to_owned(),
+    };
     let head = output::fields(&[
         ("Subscription", one.name.clone()),
         ("State", state),
         ("Endpoint", endpoint(one)),
         ("Topics", one.topics.join(", ")),
         ("Filter", filter),
+        ("Event types", event_types),
         (
             "Order",
             if one.key_ordered { "by key" } else { "none" }.into(),
@@ -159,6 +172,7 @@ pub(super) fn attempts(attempts: &[DeliveryAttempt]) -> String {
             attempt.attempt.to_string(),
             format!("{}ms", attempt.duration_ms),
             result(attempt),
+            key(attempt.key.as_deref(), attempt.key_base64.as_deref()),
         ]
     });
     let headings = [
@@ -168,6 +182,7 @@ pub(super) fn attempts(attempts: &[DeliveryAttempt]) -> String {
         "ATTEMPT>",
         "DURATION>",
         "RESULT",
+        "KEY",
     ];
     output::table(&headings, rows.collect())
 }
@@ -180,10 +195,11 @@ pub(super) fn dead_letters(letters: &[Record]) -> String {
             shown(header(letter, "dead-letter-attempts")),
             format!("{}:{}", letter.partition, letter.offset),
             shown(header(letter, "dead-letter-reason")),
+            key(letter.key.as_deref(), letter.key_base64.as_deref()),
         ]
     });
     output::table(
-        &["TIME", "FROM", "DELIVERIES>", "LETTER", "REASON"],
+        &["TIME", "FROM", "DELIVERIES>", "LETTER", "REASON", "KEY"],
         rows.collect(),
     )
 }

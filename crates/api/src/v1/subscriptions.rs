@@ -20,6 +20,8 @@ pub const HEADER_ATTEMPT: &str = "pilgrimage-attempt";
 pub const HEADER_TOMBSTONE: &str = "pilgrimage-tombstone";
 /// Header of a delivery: `true` if it is a test and carries no record.
 pub const HEADER_TEST: &str = "pilgrimage-test";
+/// The default of `event_type_from`.
+pub const DEFAULT_EVENT_TYPE_FROM: &str = "header:event-type";
 
 /// The settings of a subscription. An absent field keeps its current or default value. Durations are strings such
 /// as `500ms` or `10s`.
@@ -38,9 +40,19 @@ pub struct SubscriptionPatch {
     /// `timestamp:T`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start: Option<String>,
-    /// Which records are delivered; `{}` means all.
+    /// Which records are delivered; `{}` means all. It replaces the whole filter, but keeps `event_types`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub filter: Option<SubscriptionFilter>,
+    /// The event types that are delivered, up to 128; `[]`, the default, means all. A record must also pass `filter`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub event_types: Option<Vec<String>>,
+    /// Where a record has its event type: `header:NAME`, or a JSON pointer into its value. By default `header:event-type`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub event_type_from: Option<String>,
+    /// The signing secret of a new subscription: `whsec_` and the base64 of 16 to 128 bytes. By default one is generated.
+    /// An existing subscription accepts only its current secret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret: Option<Secret>,
     /// Maximum requests in flight, 1 to 256; by default 16.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency: Option<u32>,
@@ -185,7 +197,13 @@ pub struct Subscription {
     pub url: String,
     /// Which records are delivered.
     pub filter: SubscriptionFilter,
-    /// Whether `url` lacks its path and `filter` is left empty, because the caller may not change the subscription.
+    /// The event types that are delivered; absent = all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub event_types: Vec<String>,
+    /// Where a record has its event type; absent if both this and `event_types` have their defaults.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub event_type_from: Option<String>,
+    /// Whether the path of `url`, the filter and the event types are left out, because the caller may not change the subscription.
     #[serde(default)]
     pub redacted: bool,
     /// Maximum requests in flight.
@@ -278,6 +296,13 @@ pub struct DeliveryAttempt {
     /// The offset of that record; absent for a test.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset: Option<u64>,
+    /// The key of that record, if it is UTF-8, has at most 1 KiB and is still stored. Only lists of a subscription's
+    /// attempts and resends have it, and only for a caller who may read the topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The key as base64, if it is not UTF-8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_base64: Option<String>,
     /// Number of records; 0 for a test.
     pub records: u32,
     /// The number of the attempt, from 1.
@@ -356,4 +381,7 @@ pub struct RotateSecretRequest {
     /// on, unless this is `0s`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overlap: Option<String>,
+    /// The new secret, `whsec_…`; by default one is generated. Giving the current one starts no new overlap.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret: Option<Secret>,
 }

@@ -54,6 +54,9 @@ pub struct TracedRecord {
     pub record: Record,
     /// The groups, queues and subscriptions, in that order and by name.
     pub consumers: Vec<ConsumerTrace>,
+    /// With `fold=true`, the number of subscriptions that are left out because their filter or event types exclude the record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub excluded: Option<u32>,
 }
 
 /// The state of one record in one group, queue or subscription.

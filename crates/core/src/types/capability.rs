@@ -79,6 +79,7 @@ capabilities! {
 
     7 EndReasons        "Queues store why a message ended without a consumer, and the request that excludes delivered ones."
     7 EventIdentity     "Stored replays, the headers that tie a subscription's letters and copies to their event, and `stable_ids`."
+    7 EventTypes        "A subscription's present and earlier event types. An older node would send all types."
     7 FairQueues        "The fairness, the limits for each key and the pause of a queue, and their requests."
     7 JavaLz4           "Java consumers get lz4 instead of gzip by default, if the cluster was founded at this level."
     7 KeyHistories      "Queues with `key_ordered` deliver during a rebuild, by looking up the earlier records of a key."

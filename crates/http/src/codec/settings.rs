@@ -195,7 +195,7 @@ fn take<T: DeserializeOwned>(
 }
 
 /// The settings of a subscription, and whether the body is a description. Any other body may hold only settings,
-/// because fields such as `secret` and `dead_letter` look like ones that could be set.
+/// because fields such as `state` and `dead_letter` look like ones that could be set.
 pub(crate) fn subscription(body: &[u8]) -> Result<(SubscriptionPatch, bool), ApiError> {
     let given = parse_json(body, MAX_DEPTH).unwrap_or_default();
     if given.get("created_at").is_none() {
@@ -207,6 +207,11 @@ pub(crate) fn subscription(body: &[u8]) -> Result<(SubscriptionPatch, bool), Api
         ));
     }
     Ok((patch(body)?, true))
+}
+
+/// Whether a subscription's description has a `secret`. That is no setting there, because it may be outdated.
+pub(crate) fn has_secret(description: &[u8]) -> bool {
+    parse_json(description, MAX_DEPTH).is_ok_and(|it| it["secret"].is_string())
 }
 
 /// The settings of a schedule, and the JSON of its record, which may have any form that a write takes.

@@ -400,9 +400,9 @@ fn state(phase: Phase) -> GroupState {
 #[into_params(parameter_in = Query)]
 pub(crate) struct PageParams {
     /// Maximum names per page, 1 to 1000; absent = 100.
-    limit: Option<usize>,
+    pub(crate) limit: Option<usize>,
     /// `next_page_token` of the previous page.
-    page_token: Option<String>,
+    pub(crate) page_token: Option<String>,
 }
 
 impl PageParams {

@@ -37,6 +37,8 @@ pub(crate) struct TraceParams {
     before: Option<u64>,
     /// Instead of a key, the record at this offset of `partition`. If none is stored there, `records` is empty.
     offset: Option<u64>,
+    /// With `true`, the subscriptions whose filter or event types exclude a record are only counted, in `excluded`.
+    fold: Option<bool>,
 }
 
 impl TraceParams {
@@ -85,6 +87,7 @@ pub(crate) async fn trace_key(
     caller: Caller,
     desk: Desk,
 ) -> Result<Response, ApiError> {
+    let folds = params.fold == Some(true);
     let target = params.target(&uri)?;
     let request = TraceRequest { topic, target };
     let room = desk.take(ROOM).await?;
@@ -97,7 +100,17 @@ pub(crate) async fn trace_key(
         }
         out.extend_from_slice(b"{\"record\":{");
         put_stored(&mut out, record.partition, &record.stored, &plain, layout);
-        let mut consumers = Vec::from_iter(traced.consumers.values().map(|it| &it[index]));
+        let mut consumers = Vec::new();
+        for (name, traces) in &traced.consumers {
+            let is_filtered = traced.filtered.get(name).and_then(|it| it.get(index));
+            if !folds || is_filtered != Some(&true) {
+                consumers.push(&traces[index]);
+            }
+        }
+        if folds {
+            out.extend_from_slice(b",\"excluded\":");
+            put(&mut out, &(traced.consumers.len() - consumers.len()));
+        }
         consumers.sort_by_key(|it| (it.kind, it.name.as_str()));
         out.extend_from_slice(b",\"consumers\":");
         put(&mut out, &consumers);

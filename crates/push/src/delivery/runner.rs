@@ -31,6 +31,7 @@ use super::next_permit::NextPermit;
 use super::renewal::{RENEW_BELOW, next_renewal};
 use crate::history::{QueueId, Recorder};
 use crate::pending::{Delivery, Pending};
+use crate::store::{PAUSED_AS_DOWN, PAUSED_AS_GONE};
 use crate::webhook::backoff;
 use crate::webhook::capacity::Permit;
 use crate::webhook::lineup::{Lineup, Turn};
@@ -599,7 +600,7 @@ impl Runner {
                 return self.lineup.hold((delivery, history), due);
             }
             Verdict::Pause => {
-                self.pause_reason = Some("the endpoint responded 410 Gone");
+                self.pause_reason = Some(PAUSED_AS_GONE);
                 return self.lineup.push((delivery, History::default()));
             }
         };
@@ -668,7 +669,7 @@ impl Runner {
             activity.record(attempt);
         });
         if !self.is_changing && limit.is_some_and(|limit| limit <= down_ms) {
-            self.pause_reason = Some("the endpoint was down for longer than pause_after");
+            self.pause_reason = Some(PAUSED_AS_DOWN);
         }
     }
 }

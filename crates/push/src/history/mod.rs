@@ -1,6 +1,7 @@
 //! Keeps the attempts of all subscriptions in one internal topic, whose retention bounds them. From cluster level 6.
 
 mod format;
+mod keys;
 mod queries;
 mod search;
 mod writer;
@@ -11,6 +12,7 @@ use arc_swap::ArcSwapOption;
 use tokio::sync::Semaphore;
 
 pub(crate) use self::format::QueueId;
+pub(crate) use self::keys::set_key;
 pub use self::queries::{AttemptSearch, KeptAttempts};
 pub(crate) use self::writer::Recorder;
 use pilgrimage_core::types::Partition;

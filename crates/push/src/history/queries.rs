@@ -55,6 +55,8 @@ impl Subscriptions {
             topic: topic.map(|it| it.entry.name.to_string()),
             partition: Some(place.1.0),
             offset: Some(place.2),
+            key: None,
+            key_base64: None,
             records: row.records,
             attempt: row.attempt,
             status: row.status,
@@ -63,7 +65,7 @@ impl Subscriptions {
         })
     }
 
-    /// A page of a subscription's attempts, newest first. Like its description, it shows no key and no value.
+    /// A page of a subscription's attempts, newest first.
     #[boxed]
     pub async fn subscription_attempts(
         &self,
@@ -99,6 +101,7 @@ impl Subscriptions {
         let mut attempts = Vec::from_iter(newest.map(|it| self.to_attempt(it)));
         let has_more = request.limit < attempts.len();
         attempts.truncate(request.limit);
+        self.add_keys(user, &mut attempts).await;
         let last = attempts.last().filter(|_| has_more);
         Ok(DeliveryAttempts::from(DeliveryAttemptsFields {
             next_page_token: last.map(|it| format!("{}.{}", it.timestamp, it.id)),

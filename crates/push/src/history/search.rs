@@ -17,7 +17,7 @@ use pilgrimage_node::node::Topic;
 /// The offsets of the first step back, and of the longest.
 const FIRST_STEP: u64 = 64;
 const LONGEST_STEP: u64 = 4_096;
-const READ_BYTES: usize = 256 * 1024;
+pub(super) const READ_BYTES: usize = 256 * 1024;
 /// The most attempts that a search holds.
 const FOUND_MAX: usize = 20_000;
 /// How far the clock of a runner may differ from the times in the log, in milliseconds.

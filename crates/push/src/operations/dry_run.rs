@@ -9,6 +9,7 @@ use super::{PutSubscription, Result, check_managing, patch_secrets};
 use crate::filter_changes::FilterChange;
 use crate::webhook::secrets::Secrets;
 use crate::webhook::sender::parse_url;
+use crate::webhook::signature;
 use crate::{Settings, SubscriptionError, Subscriptions, store};
 use pilgrimage_api::v1::{DryRunResult, SubscriptionPatch};
 use pilgrimage_core::auth::Operation;
@@ -19,7 +20,7 @@ use pilgrimage_messaging::auth::Authenticated;
 use pilgrimage_messaging::queues::FairnessPatch;
 
 /// Compares digests, so that the time taken says nothing about a common prefix.
-fn is_same(given: &str, stored: &str) -> bool {
+pub(super) fn is_same(given: &str, stored: &str) -> bool {
     digest(&SHA256, given.as_bytes()).as_ref() == digest(&SHA256, stored.as_bytes()).as_ref()
 }
 
@@ -112,7 +113,7 @@ impl Subscriptions {
         check_managing(user, Operation::Delete, &definition)
     }
 
-    /// Compares the `url` and `headers` of `patch` with the stored ones, only for a caller who may replace them.
+    /// Compares the `url`, `headers` and `secret` of `patch` with the stored ones, only for a caller who may replace them.
     #[boxed]
     pub async fn compare_secrets(
         &self,
@@ -139,6 +140,12 @@ impl Subscriptions {
             && !is_same(&as_sent(headers), &as_sent(&stored.headers))
         {
             result.differs.push("headers".into());
+        }
+        if let Some(secret) = &patch.secret
+            && !signature::given(secret)
+                .is_ok_and(|it| is_same(it.expose(), stored.signing.expose()))
+        {
+            result.differs.push("secret".into());
         }
         // Another owner would not help against an excluded host.
         if self.check_host_of(&of).is_ok() {

@@ -10,6 +10,7 @@ const FILTER_CHANGE_MS: i64 = 60_000;
 const ACKNOWLEDGEMENT_MS: i64 = 1_000;
 
 const FILTERED: &str = "the filter does not admit it";
+const WAS_FILTERED: &str = "the filter did not admit it";
 const NO_FILTER: &str = "its filter could not be applied";
 
 /// What is known of one record in one subscription, besides the attempts in its trace.
@@ -50,7 +51,7 @@ impl Evidence {
                 trace.set(State::Done, None);
             }
             (Status::Ended(Outcome::Excluded), _) if trace.detail.is_none() && may_be_filtered => {
-                trace.set(State::Excluded, Some("the filter did not admit it"));
+                trace.set(State::Excluded, Some(WAS_FILTERED));
             }
             (Status::AcceptedOrExcluded, State::Done | State::Unknown)
             | (Status::Ended(Outcome::Replaced), State::Replaced) => self.refine_ambiguous(trace),
@@ -58,6 +59,19 @@ impl Evidence {
                 self.refine_pending(trace)
             }
             _ => {}
+        }
+    }
+
+    /// Whether the filter rules the record out, so that its refined trace says nothing else of interest.
+    pub(super) fn is_filtered(&self, trace: &ConsumerTrace) -> bool {
+        let is_refused = self.is_admitted == Some(false);
+        match trace.state {
+            _ if !trace.attempts.is_empty() => false,
+            State::Excluded => is_refused || trace.detail.as_deref() == Some(WAS_FILTERED),
+            State::Skipped => is_refused,
+            // An earlier filter may have admitted it.
+            State::Expired | State::Unknown => is_refused && self.filter_changed_at.is_none(),
+            _ => false,
         }
     }
 
@@ -136,6 +150,8 @@ mod tests {
                 topic: None,
                 partition: None,
                 offset: None,
+                key: None,
+                key_base64: None,
                 records: 1,
                 attempt: 1,
                 status: Some(*status),
@@ -213,5 +229,24 @@ mod tests {
             (it.is_open, it.has_all_attempts) = (Some(false), false);
             assert_eq!(refined(it, reported, &[]), State::Unknown);
         }
+    }
+
+    #[test]
+    fn a_record_that_may_have_been_sent_is_not_folded() {
+        let folded = |it: Evidence| {
+            [State::Excluded, State::Skipped, State::Unknown, State::Done].map(|state| {
+                it.is_filtered(&ConsumerTrace::new(
+                    ConsumerKind::Subscription,
+                    "crm",
+                    state,
+                ))
+            })
+        };
+        let mut it = PLAIN;
+        assert_eq!(folded(it), [false; 4]);
+        it.is_admitted = Some(false);
+        assert_eq!(folded(it), [true, true, true, false]);
+        it.filter_changed_at = Some(NOW);
+        assert_eq!(folded(it), [true, true, false, false]);
     }
 }

@@ -184,6 +184,7 @@ impl Subscriptions {
             let traces = traced.consumers.get_mut(&of.queue).into_iter().flatten();
             let statuses = traced.statuses.get(&of.queue).into_iter().flatten();
             let mut replays = traced.replayed_at.get(&of.queue).into_iter().flatten();
+            let filtered = traced.filtered.entry(of.queue.clone()).or_default();
             for ((trace, status), record) in traces.zip(statuses).zip(&traced.records) {
                 let replayed_at = replays.next().copied().flatten();
                 let pending_from = replayed_at.unwrap_or(record.appended).max(of.created_at);
@@ -201,6 +202,7 @@ impl Subscriptions {
                     has_all_attempts: requests.kept_from.is_some_and(|from| from <= pending_from),
                 };
                 evidence.refine(trace);
+                filtered.push(evidence.is_filtered(trace));
                 if trace.state.is_unfinished() {
                     trace.detail = hindrance(of).or(trace.detail.take());
                 }

@@ -4,6 +4,7 @@ mod address;
 pub(crate) mod backoff;
 pub(crate) mod capacity;
 mod client;
+pub(crate) mod conditions;
 mod connector;
 pub(crate) mod exchange;
 pub(crate) mod lineup;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Refused;
+use super::conditions::{Conditions, EventTypes};
 use pilgrimage_api::v1::SubscriptionFilter;
 use pilgrimage_core::types::{Code, Secret, Timestamp};
 use pilgrimage_messaging::queues::routing::FilterHistory;
@@ -18,9 +19,11 @@ pub(crate) struct Secrets {
     pub headers: BTreeMap<String, Secret>,
     #[serde(default, skip_serializing_if = "is_empty")]
     pub filter: SubscriptionFilter,
-    /// The replaced filters that may still apply to pending records. From cluster level 6.
+    #[serde(default, skip_serializing_if = "EventTypes::is_default")]
+    pub event_types: EventTypes,
+    /// The replaced filters and event types that may still apply to pending records. From cluster level 6.
     #[serde(default, skip_serializing_if = "FilterHistory::is_empty")]
-    pub earlier_filters: FilterHistory<SubscriptionFilter>,
+    pub earlier_filters: FilterHistory<Conditions>,
     pub signing: Secret,
     /// The secret before the last rotation. The definition has its expiry.
     previous_signing: Option<Secret>,
@@ -39,10 +42,18 @@ impl Secrets {
             url: "".into(),
             headers: BTreeMap::new(),
             filter: SubscriptionFilter::default(),
+            event_types: EventTypes::default(),
             earlier_filters: FilterHistory::default(),
             signing,
             previous_signing: None,
             earlier_signing: Vec::new(),
+        }
+    }
+
+    pub(crate) fn conditions(&self) -> Conditions {
+        Conditions {
+            filter: self.filter.clone(),
+            event_types: self.event_types.clone(),
         }
     }
 

@@ -143,6 +143,7 @@ async fn what_needs_level_6_is_refused_at_level_5_and_changes_nothing() {
     }
     for refused in [
         api.put(hook, json!({"fair": true})).await,
+        api.put(hook, json!({"event_types": ["paid"]})).await,
         api.put(queue, json!({"key_rate": "1/s"})).await,
         api.post(&format!("{queue}/pause"), json!({})).await,
     ] {

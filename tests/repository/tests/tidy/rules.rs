@@ -78,6 +78,7 @@ pub(super) const PURE: &[&str] = &[
     "crates/push/src/history/format.rs",
     "crates/push/src/payload.rs",
     "crates/push/src/trace/evidence.rs",
+    "crates/push/src/webhook/conditions.rs",
     "crates/push/src/webhook/secrets.rs",
     "crates/push/src/webhook/signature.rs",
     "crates/push/src/webhook/backoff.rs",

@@ -82,6 +82,8 @@ pub struct Traced {
     pub statuses: BTreeMap<GroupName, Vec<Status>>,
     /// For each queue, when each record was last replayed. The list is empty if there was no replay.
     pub replayed_at: BTreeMap<GroupName, Vec<Option<Timestamp>>>,
+    /// For the queues of subscriptions, whether the filter rules out each record, as far as that is known.
+    pub filtered: BTreeMap<GroupName, Vec<bool>>,
     /// The queues that have limits for each key.
     limited: Vec<GroupName>,
     /// How far back the search went.
@@ -201,6 +203,7 @@ impl Consumers {
             consumers,
             statuses: BTreeMap::new(),
             replayed_at: BTreeMap::new(),
+            filtered: BTreeMap::new(),
             limited: Vec::new(),
             search: searches.summary(),
             warnings,
