@@ -380,6 +380,7 @@ impl Running {
             tasks.spawn("kafka", server.serve(kafka.listener, stop.clone()));
         }
         runners::start_push_and_schedules(brokers.own(), &tasks, &stop);
+        runners::start_source_upkeep(brokers.own(), &tasks, &stop);
         runners::start_access_key_encryption(brokers.own(), &tasks, &stop);
         if tls.is_some() {
             let reload = stop

@@ -62,6 +62,7 @@ pub(crate) async fn run(weak: Weak<Admin>) {
             let consumers = Vec::from_iter(samples.iter_mut().map(|it| &mut it.2));
             admin.consumers.add_withheld(consumers).await;
             samples.extend(admin.schedules.samples());
+            samples.extend(admin.sources.samples());
             let (monitor, now) = (&admin.sampler.monitor, admin.node.clock().uptime());
             monitor.store(Arc::new(
                 monitor.load().observe(samples, now.as_millis() as u64),
@@ -138,7 +139,7 @@ impl Admin {
                 _ => list.missing.push(self.name_of(peer)),
             }
         }
-        // Just after a coordinator has moved, two nodes report it. The worse report counts.
+        // Just after a coordinator has moved, two nodes report it, and all nodes report a source. The worst report counts.
         all.sort_by(|a, b| (a.kind, &a.name, a.state).cmp(&(b.kind, &b.name, b.state)));
         all.dedup_by(|a, b| (a.kind, &a.name) == (b.kind, &b.name));
         list.consumers = all;

@@ -68,6 +68,7 @@ use pilgrimage_node::partition;
 use pilgrimage_node::replica::Replicas;
 use pilgrimage_push::Subscriptions;
 use pilgrimage_schedules::Schedules;
+use pilgrimage_sources::Sources;
 
 /// The cluster, as the node knows it that was asked.
 #[derive(Debug, Clone, PartialEq)]
@@ -238,6 +239,7 @@ pub struct Admin {
     queues: Arc<Queues>,
     consumers: Arc<Consumers>,
     schedules: Arc<Schedules>,
+    sources: Arc<Sources>,
     subscriptions: Arc<Subscriptions>,
     kafka_transactions: Arc<KafkaTransactions>,
     readings: Readings,
@@ -260,6 +262,7 @@ impl Admin {
         membership: &Arc<Membership>,
         messaging: &Arc<Messaging>,
         schedules: &Arc<Schedules>,
+        sources: &Arc<Sources>,
         subscriptions: &Arc<Subscriptions>,
         object_storage: &ObjectStorage,
     ) -> Arc<Self> {
@@ -272,6 +275,7 @@ impl Admin {
             queues: messaging.queues.clone(),
             consumers: messaging.consumers.clone(),
             schedules: schedules.clone(),
+            sources: sources.clone(),
             subscriptions: subscriptions.clone(),
             kafka_transactions: messaging.kafka_transactions.clone(),
             readings: Readings::default(),

@@ -14,6 +14,7 @@ use crate::{
     Logins, Passed, SqsFeatures,
 };
 use pilgrimage_core::auth::AuthError;
+use pilgrimage_sources::{Hook, SourceError};
 
 /// What a listener has of its node. Its own methods are all that an unknown caller can reach. `F` is what the
 /// protocol's admitted requests get.
@@ -83,6 +84,11 @@ impl Admission {
     /// The admission of SQS calls to the node's own broker.
     pub fn for_sqs(&self) -> Admission<SqsFeatures> {
         Admission::granting(self.own.clone(), SqsFeatures::of(&self.own))
+    }
+
+    /// Begins a provider's request to a source. A valid signature admits one write, with the rights of its owner.
+    pub async fn hook(&self, source: &str) -> Result<Hook<'_>, SourceError> {
+        self.own.sources.hook(source).await
     }
 
     /// Whether the node is ready for requests.

@@ -19,6 +19,7 @@ use pilgrimage_node::shutdown::Shutdown;
 use pilgrimage_node::tier::Tiering;
 use pilgrimage_push::Subscriptions;
 use pilgrimage_schedules::Schedules;
+use pilgrimage_sources::Sources;
 
 /// All features: those of [`Messaging`], and those above it. A protocol gets them only from [`Admission`](crate::Admission).
 #[expect(missing_docs, reason = "their types describe them")]
@@ -26,6 +27,7 @@ pub struct Features {
     messaging: Arc<Messaging>,
     pub subscriptions: Arc<Subscriptions>,
     pub schedules: Arc<Schedules>,
+    pub sources: Arc<Sources>,
     pub autoscaling: Arc<Autoscaling>,
     pub admin: Arc<Admin>,
     pub compaction: Arc<Compaction>,
@@ -55,6 +57,7 @@ impl Features {
         let (messaging, background) = Messaging::new(&node, &replicas, &tiering, &coordinators);
         let subscriptions = Subscriptions::new(&node, &coordinators, &messaging, extra);
         let schedules = Schedules::new(&node, &coordinators, &messaging);
+        let sources = Sources::new(&node, &messaging);
         let object_storage = ObjectStorage::new(&node, &tiering, &shutdown);
         let admin = Admin::new(
             &node,
@@ -63,6 +66,7 @@ impl Features {
             &membership,
             &messaging,
             &schedules,
+            &sources,
             &subscriptions,
             &object_storage,
         );
@@ -73,6 +77,7 @@ impl Features {
             messaging,
             subscriptions,
             schedules,
+            sources,
             admin,
             object_storage,
             coordinators,
@@ -92,7 +97,7 @@ impl Features {
         KafkaGroups::new(&self.node, &self.coordinators, user)
     }
 
-    /// All API keys by id, each with the subscriptions and schedules that run with it.
+    /// All API keys by id, each with the subscriptions, schedules and sources that run with it.
     pub async fn api_keys(&self) -> Vec<ApiKey> {
         let keys = self.access.api_keys().await.into_iter();
         let mut keys = BTreeMap::from_iter(keys.map(|key| (key.id.clone(), key)));
@@ -103,6 +108,10 @@ impl Features {
         for (id, name) in self.schedules.api_key_uses() {
             keys.entry(id)
                 .and_modify(|key| key.schedules.push(name.to_string()));
+        }
+        for (id, name) in self.sources.api_key_uses() {
+            keys.entry(id)
+                .and_modify(|key| key.sources.push(name.to_string()));
         }
         keys.into_values().collect()
     }

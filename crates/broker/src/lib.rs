@@ -67,6 +67,11 @@ pub mod subscriptions {
     };
 }
 
+/// What protocols name of sources.
+pub mod sources {
+    pub use pilgrimage_sources::{HOOKS, Hook, Received, SourceError};
+}
+
 /// What protocols name of schedules.
 pub mod schedules {
     pub use pilgrimage_schedules::ScheduleError;

@@ -113,6 +113,7 @@ async fn serve_feature(features: &Features, path: &str, bytes: Bytes) -> Served 
     let Features {
         subscriptions,
         schedules,
+        sources,
         admin,
         autoscaling,
         compaction,
@@ -125,6 +126,9 @@ async fn serve_feature(features: &Features, path: &str, bytes: Bytes) -> Served 
     }
     if served.is_none() {
         served = pilgrimage_schedules::peer_server::serve(schedules, path, bytes.clone()).await;
+    }
+    if served.is_none() {
+        served = pilgrimage_sources::peer_server::serve(sources, path, bytes.clone()).await;
     }
     if served.is_none() {
         let serve = pilgrimage_admin::peer_server::serve;

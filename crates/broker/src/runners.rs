@@ -21,6 +21,14 @@ pub fn start_push_and_schedules(
     tasks.spawn("move-tasks", features.move_tasks.clone().run(stop.clone()));
 }
 
+/// Forgets deleted sources, and encrypts the secrets of the others once encryption at rest is on, until `stop`.
+pub fn start_source_upkeep(Broker { features }: &Broker, tasks: &Tasks, stop: &CancellationToken) {
+    let upkeep = stop
+        .clone()
+        .run_until_cancelled_owned(features.sources.clone().keep_up());
+    tasks.spawn("sources", async { upkeep.await.unwrap_or_default() });
+}
+
 /// Runs the autoscaler until `stop`, whenever this node is the controller.
 pub fn start_autoscaler(
     Broker { features }: &Broker,

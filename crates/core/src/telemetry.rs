@@ -182,6 +182,8 @@ pub const SCHEDULE_RECORDS: &str = "pilgrimage_schedule_records_total";
 pub const SCHEDULE_SKIPPED: &str = "pilgrimage_schedule_skipped_total";
 /// Schedules on this node that cannot write.
 pub const SCHEDULES_FAILING: &str = "pilgrimage_schedules_failing";
+/// Requests to sources that this node has served, by result.
+pub const SOURCE_REQUESTS: &str = "pilgrimage_source_requests_total";
 /// Messages of queues and subscriptions that were cancelled through this node.
 pub const QUEUE_CANCELLED: &str = "pilgrimage_queue_cancelled_total";
 /// Reads of the messages of queues that have failed.

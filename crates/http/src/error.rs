@@ -13,6 +13,7 @@ use super::auth::gate::AuditDetail;
 use pilgrimage_api::v1::{PROBLEM, Problem};
 use pilgrimage_broker::budget::Exhausted;
 use pilgrimage_broker::schedules::ScheduleError;
+use pilgrimage_broker::sources::SourceError;
 use pilgrimage_broker::subscriptions::SubscriptionError;
 use pilgrimage_broker::{
     AccessError, AuthError, ClusterError, FetchError, GroupError, MessageError, ObjectStoreError,
@@ -245,6 +246,18 @@ impl From<GroupError> for ApiError {
 impl From<released::GroupError> for ApiError {
     fn from(error: released::GroupError) -> Self {
         GroupError::from(error).into()
+    }
+}
+
+impl From<SourceError> for ApiError {
+    fn from(error: SourceError) -> Self {
+        match error {
+            SourceError::Auth(error) => error.into(),
+            SourceError::Invalid(field, _) => {
+                Self::invalid(error.to_string()).with_field(Some(field))
+            }
+            SourceError::Failed(code, _) => Self::from_cause(code, &error),
+        }
     }
 }
 

@@ -8,11 +8,13 @@ use std::task::{Context, Poll};
 use std::time::Instant;
 
 use axum::body::Body;
+use axum::extract::State;
 use axum::http::request::Parts;
 use axum::http::{Extensions, Method, Request, Response, StatusCode};
 use axum::response::IntoResponse;
 use axum::routing::Route;
 use futures_util::FutureExt;
+use futures_util::future::Either;
 use metrics::{Counter, Histogram};
 use tower::{Layer, Service};
 use utoipa::openapi::path::{self, ParameterIn};
@@ -25,6 +27,7 @@ use super::conn::holding::{ParsedBody, claim, claim_for_token, keep_while_stream
 use super::conn::middleware::Peer;
 use super::error::ApiError;
 use super::extract::{cut, group_name, is_charged, path_param, path_topic};
+use super::hooks::{is_hook, receive_webhook};
 use super::produce::publish;
 use crate::AdmittedApp;
 use crate::codec::misplaced::RouteOptions;
@@ -157,16 +160,30 @@ impl ApiRouter {
 
 /// Passes each request through the gate of its route to the handler.
 ///
-/// `POST …/publish` is matched here and not by axum, whose dispatch costs a tenth of a small write. It is among the
-/// `routes` too, for the document and for the response to other methods.
+/// `POST …/publish` and hooks are matched here and not by axum, whose dispatch costs a tenth of a small write. They are
+/// among the `routes` too, for the document and for the response to other methods.
 #[derive(Clone)]
 pub struct Router {
     routes: axum::Router,
     publish: Arc<(Arc<App>, GateInner)>,
+    hook: Arc<GateInner>,
 }
 
 impl Router {
-    pub(super) fn of(app: Arc<App>, routes: axum::Router<Arc<App>>, publish: Access) -> Self {
+    pub(super) fn of(
+        app: Arc<App>,
+        routes: axum::Router<Arc<App>>,
+        publish: Access,
+        hook: Access,
+    ) -> Self {
+        let hook = Arc::new(GateInner {
+            admission: Some(app.admission.clone()),
+            access: hook,
+            // Some providers add parameters of their own.
+            takes_query: true,
+            options: RouteOptions::default(),
+            meter: Meter::new("/v1/hooks/{name}".into()),
+        });
         let gate = GateInner {
             admission: Some(app.admission.clone()),
             access: publish,
@@ -178,6 +195,7 @@ impl Router {
         Self {
             routes: routes.with_state(app.clone()),
             publish: Arc::new((app, gate)),
+            hook,
         }
     }
 
@@ -187,14 +205,21 @@ impl Router {
         peer: Option<Arc<Peer>>,
         mut request: Request<Body>,
     ) -> impl Future<Output = Response<Body>> + Send {
+        let (app, gate) = &*self.publish;
+        if is_hook(&request) {
+            let state = State(app.clone());
+            let handler = move |request, _, _, _| Box::pin(receive_webhook(state, request));
+            return Either::Right(Either::Left(Box::pin(
+                self.hook.serve(peer, request, handler),
+            )));
+        }
         if !is_publish(&request) {
             if let Some(peer) = peer {
                 request.extensions_mut().insert(peer);
             }
             let response = self.routes.clone().call(request);
-            return response.map(|Ok(response)| response).right_future();
+            return Either::Right(Either::Right(response.map(|Ok(response)| response)));
         }
-        let (app, gate) = &*self.publish;
         // Boxed, because every connection keeps the memory of its caller's future.
         let handler = |request, resource, features: Option<Admitted>, user| {
             let Some(features) = features else {
@@ -208,7 +233,7 @@ impl Router {
             };
             Box::pin(publish::serve(app, resource, request)).right_future()
         };
-        Box::pin(gate.serve(peer, request, handler)).left_future()
+        Either::Left(Box::pin(gate.serve(peer, request, handler)))
     }
 }
 

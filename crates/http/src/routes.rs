@@ -19,7 +19,7 @@ use super::fetch::{self, key, raw};
 use super::handler::routes;
 use super::produce::{self, idempotency, publish};
 use super::router::{Access, ApiRouter, On, Router};
-use super::{App, dry_run, registry, resending, schedules, subscriptions};
+use super::{App, dry_run, hooks, registry, resending, schedules, sources, subscriptions};
 use crate::admin::kafka_transactions;
 use pilgrimage_broker::Admission;
 use pilgrimage_core::auth::Operation;
@@ -47,6 +47,7 @@ use pilgrimage_core::auth::Operation;
         (name = "Queues", description = "Topics consumed message by message: acquire, then accept, release or reject"),
         (name = "Subscriptions", description = "Records pushed to HTTP endpoints as signed webhooks"),
         (name = "Schedules", description = "Records that the cluster writes on a timetable"),
+        (name = "Sources", description = "Webhooks of providers, verified and appended to topics"),
         (name = "Schema registry", description = "Confluent's REST API. Errors have `error_code` and `message`, and every path may start with `/contexts/{context}`"),
         (name = "Cluster", description = "Nodes, partition leaders and reassignments"),
         (name = "Node", description = "The node, its health and its load"),
@@ -67,6 +68,8 @@ const fn on(operation: Operation, resource: On) -> Access {
 }
 
 const PUBLISH: Access = on(Operation::Write, On::Topic);
+/// The route itself grants nothing. A source writes with the rights of its owner.
+const HOOK: Access = on(Operation::Read, On::Public);
 
 fn routes(admission: Option<Admission>) -> ApiRouter {
     use Operation::{Admin, Alter, Create, Delete, Describe, Read, Write};
@@ -218,6 +221,11 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
         .on(on(Alter, On::Any), routes!(schedules::pause_schedule))
         .on(on(Alter, On::Any), routes!(schedules::resume_schedule))
         .on(on(Alter, On::Any), routes!(schedules::run_schedule))
+        .on_list(on(Describe, On::Any), routes!(sources::list_sources))
+        .on(on(Create, On::Any), routes!(sources::put_source))
+        .on(on(Describe, On::Any), routes!(sources::get_source))
+        .on(on(Delete, On::Any), routes!(sources::delete_source))
+        .on(HOOK, routes!(hooks::receive_webhook))
         .on(on(Describe, On::Any), routes!(dry_run::try_change))
         .on_list(on(Describe, On::Node), routes!(cluster::get_cluster))
         .on_list(
@@ -317,7 +325,7 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
 /// The whole router.
 pub fn router(app: Arc<App>) -> Router {
     let (routes, _) = routes(Some(app.admission.clone())).finish();
-    Router::of(app, routes, PUBLISH)
+    Router::of(app, routes, PUBLISH, HOOK)
 }
 
 /// The OpenAPI document of the HTTP interface.

@@ -63,8 +63,8 @@ fn decimal(text: &str) -> Option<(bool, String, i64)> {
     Some((text.starts_with('-'), digits.to_owned(), power))
 }
 
-/// The JSON text at the pointer.
-pub(crate) fn find<'a>(text: &'a str, pointer: &str) -> Option<&'a str> {
+/// The JSON text at the pointer (RFC 6901).
+pub fn find<'a>(text: &'a str, pointer: &str) -> Option<&'a str> {
     let mut found = text;
     for token in pointer.split('/').skip(1) {
         let token = token.replace("~1", "/").replace("~0", "~");

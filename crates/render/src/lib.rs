@@ -13,3 +13,4 @@ mod json_pointer;
 mod text_search;
 
 pub use decoded::Decoded;
+pub use json_pointer::find as json_at;

@@ -259,10 +259,13 @@ pub struct ApiKey {
     /// The schedules that run with this key, and fail when it ends.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub schedules: Vec<String>,
+    /// The sources that write with this key, and refuse events when it ends.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sources: Vec<String>,
 }
 
 impl ApiKey {
-    /// Names up to `limit` subscriptions and schedules that stop with this key, and says how to hand them to
+    /// Names up to `limit` subscriptions, schedules and sources that stop with this key, and says how to hand them to
     /// another. None if nothing stops.
     pub fn deletion_warning(&self, limit: usize) -> Option<String> {
         let (mut names, mut steps) = (Vec::new(), Vec::new());
@@ -277,6 +280,7 @@ impl ApiKey {
                 &self.schedules,
                 "`pilgrimage schedule set` with each schedule's settings",
             ),
+            ("source", &self.sources, "`pilgrimage source set NAME`"),
         ] {
             names.extend(all.iter().map(|name| format!("{kind} {name}")));
             steps.extend(all.first().map(|_| step));

@@ -47,7 +47,7 @@ pub enum DryRunAction {
 pub struct DryRunStep {
     /// What to try.
     pub action: DryRunAction,
-    /// One of `schema`, `topic`, `user`, `acl`, `queue`, `subscription` and `schedule`.
+    /// One of `schema`, `topic`, `user`, `acl`, `queue`, `subscription`, `schedule` and `source`.
     pub kind: String,
     /// The object's name. An ACL is deleted by its id, and a new one may have any name.
     pub name: String,
@@ -86,11 +86,11 @@ pub struct DryRunResult {
     pub refusal: Option<DryRunRefusal>,
     /// For `put`: the missing topics that would be created with default settings.
     pub creates_topics: Vec<String>,
-    /// For `compare`: those of `url`, `headers`, `password` and `tiered` that were given and are not as stored.
+    /// For `compare`: those of `url`, `headers`, `password`, `secrets` and `tiered` that were given and are not as stored.
     pub differs: Vec<String>,
     /// For `compare`: what the object has that its settings cannot state, such as SQS attributes.
     pub omitted: Vec<String>,
-    /// For `compare`: why the subscription's owner can no longer run it.
+    /// For `compare`: why the owner of the subscription or source can no longer run it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<String>,
 }

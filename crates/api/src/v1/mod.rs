@@ -33,6 +33,7 @@ mod schedules;
 mod schemas;
 #[doc(hidden)]
 pub mod size;
+mod sources;
 mod subscriptions;
 mod time;
 mod tokens;
@@ -66,6 +67,7 @@ pub use queues::*;
 pub use records::*;
 pub use schedules::*;
 pub use schemas::*;
+pub use sources::*;
 pub use subscriptions::*;
 pub use time::*;
 pub use tokens::*;

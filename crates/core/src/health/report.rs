@@ -20,6 +20,8 @@ pub enum ConsumerKind {
     Subscription,
     /// A schedule.
     Schedule,
+    /// A source of webhooks.
+    Source,
 }
 
 impl ConsumerKind {
@@ -30,6 +32,7 @@ impl ConsumerKind {
             Self::Queue => "queue",
             Self::Subscription => "subscription",
             Self::Schedule => "schedule",
+            Self::Source => "source",
         }
     }
 }
@@ -39,7 +42,7 @@ impl ConsumerKind {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum HealthState {
-    /// A subscription's endpoint is down, or a schedule cannot write.
+    /// A subscription's endpoint is down, a schedule cannot write, or a source refuses events.
     Failing,
     /// A subscription or a schedule is paused.
     Paused,
@@ -188,6 +191,9 @@ impl ConsumerProblem {
         let describe = format!("to see why: pilgrimage {noun} describe {name}");
         let (what, hint): (String, &str) = match (state, kind) {
             (HealthState::Failing, Schedule) => ("cannot write".into(), &describe),
+            (HealthState::Failing, ConsumerKind::Source) => {
+                ("fails to store events".into(), &describe)
+            }
             (HealthState::Failing, _) => ("has a failing endpoint".into(), &describe),
             (HealthState::Paused, _) => ("is paused".into(), "it does nothing until it is resumed"),
             (HealthState::Full, _) => (

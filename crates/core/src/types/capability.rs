@@ -89,4 +89,5 @@ capabilities! {
     7 OpenRequests      "The request for the records that a node is sending to endpoints, for a trace."
     7 QueueExchanges    "The requests with which acknowledgements share an append with the locks of the next acquire."
     7 QueueWakeups      "The long poll for the queues whose waiting consumers should ask again."
+    7 Sources           "Stored sources of webhooks, and the request for their counts."
 }

@@ -41,6 +41,8 @@ pub mod cost {
     pub const SUBSCRIPTION: usize = 24 * KIB;
     /// A schedule without its entry, likewise.
     pub const SCHEDULE: usize = 8 * KIB;
+    /// A source without its entry, on every node: an estimate for its keys, its health and 20 refusals.
+    pub const SOURCE: usize = 12 * KIB;
     /// An idempotency key in one partition, once its page is on disk.
     pub const IDEMPOTENCY_KEY: usize = 20;
     /// A producer with its last batches, in one partition.

@@ -26,7 +26,7 @@ pub(crate) struct HealthParams {
     name: Option<String>,
 }
 
-/// Lists the health of groups, queues, subscriptions and schedules.
+/// Lists the health of groups, queues, subscriptions, schedules and sources.
 ///
 /// Nodes sample them every 10 seconds, and more often while this route is in use.
 #[utoipa::path(get, path = "/v1/consumer-health", tag = "Groups", params(HealthParams),

@@ -174,6 +174,7 @@ const HELP: &[(&str, &str)] = &[
         "Missed times of schedules that got no record.",
     ),
     (SCRUBBED_BYTES, "Batch bytes verified by the scrubber."),
+    (SOURCE_REQUESTS, "Requests to sources, by result."),
     (
         SUBSCRIPTION_BACKLOG,
         "Records that a subscription has not delivered.",

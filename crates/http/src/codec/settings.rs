@@ -1,4 +1,4 @@
-//! Settings of topics, queues, subscriptions and schedules as people write them, and as a `GET` returns them.
+//! Settings of topics, queues, subscriptions, schedules and sources as people write them, and as a `GET` returns them.
 
 use std::sync::Arc;
 
@@ -12,7 +12,9 @@ use serde_json::{Map, Value};
 use crate::App;
 use crate::error::ApiError;
 use crate::extract::{cut, json_body, parse};
-use pilgrimage_api::v1::{QueueConfigPatch, QueuePatch, ScheduleSettings, SubscriptionPatch};
+use pilgrimage_api::v1::{
+    QueueConfigPatch, QueuePatch, ScheduleSettings, SourceSettings, SubscriptionPatch,
+};
 use pilgrimage_core::types::{TopicConfigPatch, duration_hint, parse_size, parse_span};
 use pilgrimage_schema::nesting::parse_json;
 
@@ -130,6 +132,35 @@ impl Patch for SubscriptionPatch {
             "pause_after",
         ];
         Ok(as_duration(name, value, &durations))
+    }
+}
+
+impl Patch for SourceSettings {
+    const READ_ONLY: &[&str] = &[
+        "name",
+        "path",
+        "secret_count",
+        "owner",
+        "created_at",
+        "may_change",
+        "may_delete",
+        "accepted",
+        "duplicates",
+        "refused",
+        "last_accepted_at",
+        "warning",
+        "recent_refusals",
+        "missing",
+    ];
+
+    fn canonical(name: String, value: Value) -> Result<(String, Value), ApiError> {
+        let value = match (name.as_str(), value) {
+            ("verify" | "encoding", Value::String(word)) => Value::from(word.to_ascii_lowercase()),
+            // Serde's refusal of a single secret would quote it.
+            ("secrets", one @ (Value::String(_) | Value::Number(_))) => Value::Array(vec![one]),
+            (_, value) => value,
+        };
+        Ok((name, value))
     }
 }
 

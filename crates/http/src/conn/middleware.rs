@@ -24,7 +24,7 @@ use crate::admin::legacy::Stopping;
 use crate::codec::body::{Pace, PacedBody};
 use crate::error::ApiError;
 use crate::extract::records_type;
-use crate::{App, Router, assets, registry, sqs};
+use crate::{App, Router, assets, hooks, registry, sqs};
 use pilgrimage_api::v1::{NDJSON, PROBLEM};
 use pilgrimage_broker::budget::Connection;
 use pilgrimage_core::auth::guard::{AllowedHosts, Provenance, check};
@@ -219,6 +219,10 @@ fn admit(app: &App, peer: &Peer, request: &Request<Incoming>) -> Result<(), ApiE
     }
     // A kubelet names the pod's address. DNS rebinding needs a name.
     if asks_for_health && origin.is_none() && authority.or(host.as_deref()).is_some_and(is_ip) {
+        return Ok(());
+    }
+    // A tunnel passes its public name on. A web page cannot use this, because its POST has an origin.
+    if app.hosts.is_empty() && origin.is_none() && hooks::is_hook(request) {
         return Ok(());
     }
     let site = text_of(headers, const { HeaderName::from_static("sec-fetch-site") })?;

@@ -4,6 +4,7 @@
 mod access;
 mod delivery;
 mod schemas;
+mod sources;
 mod topics;
 
 use futures_util::FutureExt;
@@ -63,6 +64,9 @@ impl Trial {
             ("subscription", Compare) => self.compare_subscription(name, body).boxed(),
             ("schedule", Put) => self.put_schedule(name, body).boxed(),
             ("schedule", Delete) => self.delete_schedule(name).boxed(),
+            ("source", Put) => self.put_source(name, body).boxed(),
+            ("source", Delete) => self.delete_source(name).boxed(),
+            ("source", Compare) => self.compare_source(name, body).boxed(),
             (kind, _) => {
                 let detail = format!("this action does not apply to the kind {:?}", cut(kind));
                 return Err(ApiError::invalid(detail));

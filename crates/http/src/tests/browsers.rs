@@ -60,6 +60,11 @@ async fn no_web_page_of_another_origin_reaches_any_route() {
             ),
         ] {
             let answer = node.ask(method, &path, headers, b"").await;
+            // A provider may name any host, and is refused for its missing signature.
+            if path.starts_with("/v1/hooks/") && headers[0].0 != "origin" {
+                assert_eq!(answer.status, 401, "{headers:?}");
+                continue;
+            }
             if crate::registry::protocol::is_route(&path) {
                 let status = if code == "invalid_request" { 400 } else { 403 };
                 assert_eq!(answer.status, status, "{method} {path} {headers:?}");

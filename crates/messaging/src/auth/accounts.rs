@@ -50,6 +50,7 @@ fn key_of(id: &str, key: &KeyRecord, now: Timestamp) -> ApiKey {
         key: None,
         subscriptions: Vec::new(),
         schedules: Vec::new(),
+        sources: Vec::new(),
         access_key: key.signing.is_some(),
         user: key.user.clone(),
         name: key.name.clone(),

@@ -12,11 +12,12 @@ use crate::support::caller::{Caller, Reply};
 use crate::support::server::{NODE_ID, Server};
 
 /// The only operations that need no credentials.
-const PUBLIC: [&str; 7] = [
+const PUBLIC: [&str; 8] = [
     "GET /healthz",
     "GET /openapi.json",
     "GET /readyz",
     "GET /v1/login/methods",
+    "POST /v1/hooks/{name}",
     "POST /v1/login",
     "POST /v1/login/oidc",
     "POST /v1/login/oidc/callback",
@@ -42,6 +43,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("GET /openapi.json", &[], OK),
     ("GET /readyz", &[], OK),
     ("GET /v1/login/methods", &[], OK),
+    ("POST /v1/hooks/{name}", &[], 401),
     ("POST /v1/login", &[], 400),
     ("POST /v1/login/oidc", &[], 400),
     ("POST /v1/login/oidc/callback", &[], 400),
@@ -55,6 +57,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("GET /v1/kafka/transactions", &[], OK),
     ("GET /v1/queues", &[], OK),
     ("GET /v1/schedules", &[], OK),
+    ("GET /v1/sources", &[], OK),
     ("GET /v1/subscriptions", &[], OK),
     ("GET /v1/topic-health", &[], OK),
     ("GET /v1/consumer-health", &[], OK),
@@ -126,6 +129,11 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("POST /v1/schedules/{name}/pause", &["describe group"], 404),
     ("POST /v1/schedules/{name}/resume", &["describe group"], 404),
     ("POST /v1/schedules/{name}/run", &["describe group"], 404),
+
+    // What depends on a source's owner is tested in the smoke tests.
+    ("PUT /v1/sources/{name}", &["read group"], 400),
+    ("GET /v1/sources/{name}", &["describe group"], 404),
+    ("DELETE /v1/sources/{name}", &["describe group"], 404),
 
     // What depends on a subscription's owner is tested in `push::access`.
     ("PUT /v1/subscriptions/{name}", &["read group"], 400),

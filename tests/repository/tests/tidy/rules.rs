@@ -70,6 +70,10 @@ pub(super) const PURE: &[&str] = &[
     "crates/tier/src/manifest.rs",
     "crates/tier/src/names.rs",
     "crates/schedules/src/timetable.rs",
+    "crates/sources/src/activity.rs",
+    "crates/sources/src/event.rs",
+    "crates/sources/src/settings.rs",
+    "crates/sources/src/signature.rs",
     "crates/account/src/ledger.rs",
     "crates/account/src/objects.rs",
     "crates/messaging/src/queues/fair/patch.rs",
@@ -167,6 +171,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/messaging/src/kafka_transactions/completion.rs", 1),
     // The open requests to endpoints: each adds and removes itself, and traces read them.
     ("crates/push/src/open_requests.rs", 1),
+    // The parsed sources, and the counts of each: every request looks its source up, and counts itself.
+    ("crates/sources/src/loaded.rs", 2),
     // The list of running tasks.
     ("crates/core/src/tasks.rs", 1),
     // The entries of the Raft log: the leader reads them for each follower while it adds more.
