@@ -19,8 +19,8 @@ use clap::{CommandFactory, Parser, Subcommand};
 
 use commands::{
     acls, api_keys, autoscaler, backup, bench, brokers, cluster, completions, consume, context,
-    definitions, get, groups, keys, log, login, node, produce, queues, schedules, schemas, start,
-    subscriptions, tls, tokens, topics, trace, transactions, users, variables,
+    definitions, get, groups, keys, log, login, node, produce, queues, schedules, schemas, sources,
+    start, subscriptions, tls, tokens, topics, trace, transactions, users, variables,
 };
 use connection::target::Target;
 use failure::{EXIT_CODES, Exit, Failure};
@@ -70,6 +70,7 @@ enum Command {
     Queue(Box<queues::QueueArgs>),
     Subscription(Box<subscriptions::SubscriptionArgs>),
     Schedule(Box<schedules::ScheduleArgs>),
+    Source(Box<sources::SourceArgs>),
     Schema(schemas::SchemaArgs),
     Export(definitions::ExportArgs),
     Diff(definitions::DiffArgs),
@@ -125,6 +126,7 @@ impl Cli {
             Command::Queue(args) => queues::run(*args, &target, output).await,
             Command::Subscription(args) => subscriptions::run(*args, &target, output).await,
             Command::Schedule(args) => schedules::run(*args, &target, output).await,
+            Command::Source(args) => sources::run(*args, &target, output).await,
             Command::Schema(args) => schemas::run(args, &target, output).await,
             Command::Export(args) => definitions::export(args, &target, output).await,
             Command::Diff(args) => definitions::diff(args, &target, output).await,
@@ -257,6 +259,7 @@ mod tests {
             "subscription create s http://x:1 -t a -t b --key-ordered --start -1h -H @headers",
             "subscription set s --endpoint http://x:1 --no-headers --no-filter",
             "schedule set s tick -t t --cron @daily --timezone UTC --missed all -k k -H a=b",
+            "source set s -t t --verify hmac --header h --encoding base64 --secret-stdin",
             "consume --topic t --from earliest --partition 0 --limit 5 --format raw",
             "consume --topic t --from timestamp:1700000000000 --follow --format ndjson",
             "consume --topic t --filter-key k --filter-header a=b --filter-json /id=7",

@@ -29,6 +29,7 @@ pub(crate) mod queues;
 pub(crate) mod recover;
 pub(crate) mod schedules;
 pub(crate) mod schemas;
+pub(crate) mod sources;
 pub(crate) mod start;
 pub(crate) mod subscriptions;
 pub(crate) mod tls;

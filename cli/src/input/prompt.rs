@@ -48,6 +48,25 @@ pub(crate) fn secret(label: &str, from_stdin: bool) -> Result<Secret, Failure> {
     }
 }
 
+/// Prompts for one secret on a terminal. Otherwise each line of stdin is one.
+pub(crate) fn secrets(label: &str) -> Result<Vec<Secret>, Failure> {
+    if is_interactive() {
+        return Ok(vec![secret(label, true)?]);
+    }
+    let (mut input, mut decoder) = (Vec::new(), Decoder::default());
+    let read = std::io::stdin()
+        .take(LINE_BYTES_MAX as u64)
+        .read_to_end(&mut input);
+    read.map_err(|error| Failure::failed(format!("read stdin: {error}")))?;
+    let bytes = [decoder.decode(&input)?, decoder.decode(&[])?].concat();
+    let text = String::from_utf8(bytes).map_err(|_| Failure::usage("stdin is not UTF-8"))?;
+    Ok(text
+        .lines()
+        .filter(|it| !it.is_empty())
+        .map(Secret::from)
+        .collect())
+}
+
 /// A new password. On a terminal it is typed twice.
 pub(crate) fn new_password(from_stdin: bool) -> Result<Secret, Failure> {
     let password = secret("New password", from_stdin)?;

@@ -63,6 +63,7 @@ mod records;
 mod schedules;
 mod schemas;
 mod security;
+mod sources;
 mod stream;
 mod subscriptions;
 mod tokens;

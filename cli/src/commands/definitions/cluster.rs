@@ -62,6 +62,13 @@ async fn names(client: &Client, kind: Kind) -> Result<Vec<String>, Failure> {
             let all = client.subscriptions().await?.subscriptions;
             all.into_iter().map(|it| it.name).collect()
         }
+        // An older node lacks the route, and its cluster has no sources.
+        Kind::Source => {
+            let all = if_present(client.sources().await)?
+                .into_iter()
+                .flat_map(|it| it.sources);
+            all.map(|it| it.name).collect()
+        }
         Kind::Schedule => {
             let all = client.schedules().await?.schedules;
             all.into_iter().map(|it| it.name).collect()
@@ -148,6 +155,7 @@ async fn description(client: &Client, (kind, name): &Id) -> Result<Option<Value>
         Kind::Acl => Ok(None),
         Kind::Queue => described(client.queue_details(&name.parse()?).await),
         Kind::Subscription => described(client.subscription(&name.parse()?).await),
+        Kind::Source => described(client.source(&name.parse()?).await),
         Kind::Schedule => {
             let Some(mut schedule) = if_present(client.schedule(&name.parse()?).await)? else {
                 return Ok(None);
@@ -237,6 +245,7 @@ async fn delete(client: &Client, kind: Kind, name: &str) -> Result<(), Failure> 
         Kind::Queue => client.delete_queue(&name.parse()?).await,
         Kind::Subscription => client.delete_subscription(&name.parse()?).await,
         Kind::Schedule => client.delete_schedule(&name.parse()?).await,
+        Kind::Source => client.delete_source(&name.parse()?).await,
     };
     if_present(deleted).map(|_| ())
 }
@@ -291,6 +300,9 @@ pub(super) async fn send(client: &Client, step: &Step) -> Result<Option<Secret>,
             if step.resumes.is_some() && stored.paused_reason == step.resumes {
                 client.resume_subscription(&name).await?;
             }
+        }
+        Kind::Source => {
+            client.put_source(&name.parse()?, &typed(&body)?).await?;
         }
         Kind::Schedule => {
             client.put_schedule(&name.parse()?, &typed(&body)?).await?;

@@ -91,7 +91,7 @@ pub(super) fn is_mistake(step: &Step, refused: &DryRunRefusal) -> bool {
                 && versions.all(|it| items(&it["references"]).is_empty())
         }
         Kind::User => step.name != FIRST_USER,
-        Kind::Queue | Kind::Subscription | Kind::Schedule => {
+        Kind::Queue | Kind::Subscription | Kind::Schedule | Kind::Source => {
             refused.field.as_deref() != Some("url")
                 && !CLUSTER_CAUSES.iter().any(|it| refused.detail.contains(it))
         }

@@ -82,6 +82,12 @@ pub(super) fn file(state: &State, has_store: bool) -> Value {
                 object[secret] = json!({"env": variable(name, secret, &mut variables)});
             }
         }
+        if let Some(count) = description["secret_count"].as_u64() {
+            let secrets = ["secret", "old_secret"].into_iter().take(count as usize);
+            object["secrets"] = secrets
+                .map(|it| json!({"env": variable(name, it, &mut variables)}))
+                .collect();
+        }
         if *kind == Kind::Subscription {
             object["start"] = "latest".into();
         }

@@ -85,7 +85,7 @@ fn checked_name(kind: Kind, name: &str, value: &Value) -> Result<String, String>
                 return Err(format!("{name} is an internal topic"));
             }
         }
-        Kind::Queue | Kind::Subscription | Kind::Schedule => {
+        Kind::Queue | Kind::Subscription | Kind::Schedule | Kind::Source => {
             name.parse::<GroupName>().map_err(|it| it.to_string())?;
         }
         Kind::Schema => return Ok(spelling::subject(name).to_owned()),

@@ -15,7 +15,7 @@ pub(super) const DURATION: &str = "duration";
 pub(super) const DURATION_OR_NEVER: &str = "duration-or-never";
 
 /// The fields whose values no node returns.
-pub(super) const SECRETS: [&str; 4] = ["url", "headers", "password", "secret"];
+pub(super) const SECRETS: [&str; 5] = ["url", "headers", "password", "secret", "secrets"];
 /// The lists whose order means nothing.
 const SETS: [&str; 3] = ["topics", "roles", "event_types"];
 
@@ -148,6 +148,7 @@ impl Api<'_> {
             Kind::Queue => (named("QueuePatch"), "QueueSettings"),
             Kind::Subscription => (named("SubscriptionPatch"), "Subscription"),
             Kind::Schedule => (named("ScheduleSettings"), "Schedule"),
+            Kind::Source => (named("SourceSettings"), "Source"),
         };
         object["description"] = format!("A {kind}. An omitted field keeps its value.").into();
         let (fields, description) = (&mut object["properties"], &self.0[description]);
@@ -185,7 +186,7 @@ impl Api<'_> {
                     fields[name]["minProperties"] = 1.into();
                 }
             }
-            Kind::Subscription | Kind::Queue | Kind::Schedule | Kind::Acl => {}
+            Kind::Subscription | Kind::Queue | Kind::Schedule | Kind::Source | Kind::Acl => {}
             Kind::User => fields["password"] = reference(),
         }
         or_null(object)

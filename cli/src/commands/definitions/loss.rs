@@ -26,6 +26,7 @@ fn harmless(kind: Kind) -> &'static str {
              secret stable_ids start timeout url"
         }
         Kind::Schedule => "cron encode every record timezone topic",
+        Kind::Source => "encoding header prefix secrets topic verify",
     }
 }
 
@@ -36,6 +37,7 @@ pub(super) fn of_deletion(kind: Kind) -> Option<&'static str> {
         Kind::Topic => Some("removes its records"),
         Kind::Queue | Kind::Subscription => Some("gives up its unfinished messages"),
         Kind::User | Kind::Acl | Kind::Schedule => None,
+        Kind::Source => Some("refuses its provider's events"),
     }
 }
 
@@ -74,6 +76,7 @@ pub(super) fn verdict(
         }
         "cleanup" => (gains("compact") || gains("delete"), "removes more records"),
         "partitions" => (!shrinks, "moves keys to other partitions"),
+        "key_from" => (!old.is_null(), "moves events to other partitions"),
         "autoscaling" => (
             old["max_partitions"].as_u64() < new["max_partitions"].as_u64(),
             "lets keys move to other partitions",

@@ -40,7 +40,7 @@ use reconcile::Plan;
 pub(crate) use reconcile::File;
 pub(crate) use signing::{ExistingSecret, SecretsOut};
 
-/// Print the topics, queues, subscriptions, schedules, schemas, users and ACLs as a file for `apply`.
+/// Print the topics, queues, subscriptions, schedules, sources, schemas, users and ACLs as a file for `apply`.
 #[derive(Debug, Args)]
 pub(crate) struct ExportArgs {
     /// Print the JSON Schema of such files instead, for an editor. It needs no node.
@@ -82,10 +82,10 @@ struct Source {
     /// A definitions file in YAML or JSON, a directory of them, or - for standard input. Can be repeated.
     #[arg(long, short, required = true, num_args = 1..)]
     file: Vec<PathBuf>,
-    /// Treat all URLs, headers and passwords as changed. Without it, no password is replaced.
+    /// Treat all URLs, headers, passwords and sources' secrets as changed. Without it, no password is replaced.
     #[arg(long)]
     update_secrets: bool,
-    /// Let the file's subscriptions and schedules run with your credential, for example a new API key.
+    /// Let the file's subscriptions, schedules and sources run with your credential, for example a new API key.
     #[arg(long)]
     take_over: bool,
     /// Remove the rights that the file does not give its principals, and schema versions later than the file's.

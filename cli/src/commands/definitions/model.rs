@@ -27,10 +27,11 @@ pub(super) enum Kind {
     Queue,
     Subscription,
     Schedule,
+    Source,
 }
 
 impl Kind {
-    pub(super) const ALL: [Self; 7] = [
+    pub(super) const ALL: [Self; 8] = [
         Self::Schema,
         Self::Topic,
         Self::User,
@@ -38,6 +39,7 @@ impl Kind {
         Self::Queue,
         Self::Subscription,
         Self::Schedule,
+        Self::Source,
     ];
 
     /// The name of its section in the file.
@@ -56,7 +58,7 @@ impl Kind {
             Self::Schema | Self::Topic => &[Self::Schema],
             Self::User | Self::Acl => &[],
             Self::Queue => &[Self::Topic],
-            Self::Subscription | Self::Schedule => &[Self::Topic, Self::User],
+            Self::Subscription | Self::Schedule | Self::Source => &[Self::Topic, Self::User],
         }
     }
 }

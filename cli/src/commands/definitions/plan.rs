@@ -228,7 +228,7 @@ fn step(
         {
             step.set("roles", old, json!([]));
         }
-        Kind::User | Kind::Acl => {}
+        Kind::User | Kind::Acl | Kind::Source => {}
         Kind::Queue | Kind::Subscription => complete_consumer(&mut step, wanted, found)?,
         // A schedule is replaced as a whole.
         Kind::Schedule => step.body = merged(old.unwrap_or(&Settings::new()), &wanted.settings),
@@ -245,7 +245,7 @@ fn step(
             *value = secret.map_err(|why| (name.clone(), format!("{name}: {why}")))?;
         }
     }
-    let takes_over = id.0 == Kind::Schedule || step.body.contains_key("url");
+    let takes_over = matches!(id.0, Kind::Schedule | Kind::Source) || step.body.contains_key("url");
     let owner = found.and_then(|it| it.description["owner"].as_str());
     step.previous_owner = owner.filter(|_| takes_over).map(str::to_owned);
     Ok(step)
@@ -263,6 +263,8 @@ fn differs(name: &str, wanted: &Wanted, found: &Found, options: Options<'_>) -> 
         ("partitions", _) if found.settings.contains_key("autoscaling") => {
             old.as_u64() < new.as_u64()
         }
+        // An empty string removes these settings of a source, and its description then lacks them.
+        ("key_from" | "header" | "prefix", _) if *new == "" => !old.is_null(),
         (_, Some(secret)) => options.update_secrets || secret_differs(name, secret, found),
         (_, None) => !same(old, new),
     }
@@ -357,6 +359,7 @@ fn secret_differs(name: &str, secret: &Result<Value, String>, found: &Found) -> 
             public_part(url).is_ok_and(|it| description["url"] != it)
         }
         ("headers", Ok(Value::Object(all))) => description["header_count"] != all.len(),
+        ("secrets", Ok(Value::Array(all))) => description["secret_count"] != all.len(),
         ("headers", _) => description["header_count"] == 0,
         _ => false,
     }

@@ -40,7 +40,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Whether it has a subscription or schedule, which keeps running with the caller's credentials.
+    /// Whether it has a subscription, schedule or source, which keeps running with the caller's credentials.
     pub(crate) fn needs_owner(&self) -> bool {
         self.steps
             .iter()

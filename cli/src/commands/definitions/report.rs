@@ -133,6 +133,9 @@ pub(super) fn doubts(definitions: &Definitions, state: &State, steps: &[Step]) -
             );
         } else if let Some(why) = description["error"]["detail"]
             .as_str()
+            .or(description["warning"]
+                .as_str()
+                .filter(|_| id.0 == Kind::Source))
             .filter(|_| step.is_none())
         {
             say("", format!("it is failing: {why}"));

@@ -16,6 +16,10 @@ pub(super) fn resolve(definitions: &mut Definitions, dir: &Path) -> Vec<Mistake>
             let secret = match (name, wanted.settings.get(name)) {
                 (_, None) => continue,
                 ("headers", Some(given)) => headers(given, dir),
+                ("secrets", Some(given)) => items(given)
+                    .iter()
+                    .map(|it| line(it, dir))
+                    .collect::<Result<Value, String>>(),
                 (_, Some(given)) => line(given, dir).map(Value::from),
             };
             wanted.secrets.insert(name.into(), secret);
@@ -50,6 +54,7 @@ pub(super) fn masked(name: &str, given: &Value) -> Value {
     match given {
         Value::Object(all) if is_reference && all.len() == 1 => given.clone(),
         Value::Object(all) => all.iter().map(|(at, it)| (at, masked("", it))).collect(),
+        Value::Array(all) => all.iter().map(|it| masked("", it)).collect(),
         Value::String(url) if name == "url" => public_part(url).unwrap_or_default().into(),
         _ => "(secret)".into(),
     }
@@ -60,6 +65,7 @@ pub(super) fn referenced_files(definitions: &Definitions) -> Vec<&str> {
     let mut given = Vec::<&Value>::new();
     for settings in definitions.values().map(|it| &it.settings) {
         given.extend(SECRETS.map(|name| field(settings, name)));
+        given.extend(items(field(settings, "secrets")));
         given.extend(
             field(settings, "headers")
                 .as_object()

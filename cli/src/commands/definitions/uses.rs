@@ -45,7 +45,7 @@ pub(super) fn used((kind, name): &Id, settings: &Settings) -> Vec<Id> {
             let letters = named(Kind::Topic, field(settings, "dead_letter"));
             all.push(letters.unwrap_or_else(|| (Kind::Topic, format!("{name}.dead-letters"))));
         }
-        Kind::Schedule => all.extend(named(Kind::Topic, field(settings, "topic"))),
+        Kind::Schedule | Kind::Source => all.extend(named(Kind::Topic, field(settings, "topic"))),
         Kind::User | Kind::Subscription => {}
     }
     all
