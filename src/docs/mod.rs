@@ -49,6 +49,9 @@ pub mod push {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("schedules.md"))]
 pub mod schedules {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("sources.md"))]
+pub mod sources {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("tracing.md"))]
 pub mod tracing {}
 
