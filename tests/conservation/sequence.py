@@ -61,6 +61,8 @@ LIMITING_SUBSCRIPTION = [("set_fairness", {}), ("set_fairness", {}), ("set_fairn
 CHANGING_TYPES = [("change_event_types", {}), ("change_event_types", {}), ("change_event_types", {"every": None})]
 # Limits and pauses slow the other steps down or leave them without messages, so they last for only a part of a sequence.
 LIMITED_GAPS = 40
+# A provider sends events, and later repeats them unless another write has come in between.
+RECEIVING = [("receive_webhooks", {}), ("retry_write", {"which": 99})] * 3
 
 
 class Step(NamedTuple):
@@ -106,10 +108,11 @@ def generate(seed: int) -> list[Step]:
     insert(steps, LIMITING_QUEUE, random.choice(QUEUES), random, LIMITED_GAPS)
     insert(steps, LIMITING_SUBSCRIPTION, random.choice(SUBSCRIPTIONS), random, LIMITED_GAPS)
     insert(steps, CHANGING_TYPES, random.choice(SUBSCRIPTIONS), random)
+    insert(steps, RECEIVING, None, random)
     return steps
 
 
-def insert(steps: list[Step], script: list[tuple[str, dict[str, Any]]], queue: str, random: Random, within: int | None = None) -> None:
+def insert(steps: list[Step], script: list[tuple[str, dict[str, Any]]], queue: str | None, random: Random, within: int | None = None) -> None:
     """Spreads `script` over all gaps between steps, or over `within` consecutive ones. It separates no step from one that interferes with it."""
     gaps = [it for it in range(len(OPENING) + 1, len(steps)) if steps[it - 1].name not in INTERFERENCE]
     if within:
@@ -118,4 +121,4 @@ def insert(steps: list[Step], script: list[tuple[str, dict[str, Any]]], queue: s
     places = sorted(random.choices(gaps, k=len(script)))
     for place, (name, fixed) in reversed(list(zip(places, script, strict=True))):
         drawn = {argument: random.choice(values) for argument, values in OPERATIONS[name].choices.items()}
-        steps.insert(place, Step(name, drawn | fixed | {"queue": queue}))
+        steps.insert(place, Step(name, drawn | fixed | ({"queue": queue} if queue else {})))

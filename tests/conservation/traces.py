@@ -5,7 +5,7 @@ from urllib.parse import quote
 
 from drivers.waiting import eventually, expect
 from model.queue import Queue
-from model.records import Position, Record
+from model.records import Position, Record, id_in
 from model.rules import require
 from model.subscription import Subscription
 from model.trace import PENDING, allows
@@ -69,7 +69,7 @@ def check_trace(world: World, topic: str, key: str) -> None:
 
 
 def check_states(world: World, record: Record, traced: Any) -> None:
-    require(dict(traced["record"]["headers"])["id"] == str(record.id), "a trace has another record", record, traced)
+    require(id_in(dict(traced["record"]["headers"])) == str(record.id), "a trace has another record", record, traced)
     listed = {it["name"]: it for it in traced["consumers"]}
     for consumer in world.consumers():
         if consumer.name in world.queues:

@@ -28,6 +28,7 @@ mod log;
 mod operations;
 mod schemas;
 mod security;
+mod sources;
 mod sqs;
 mod storage;
 mod trace;

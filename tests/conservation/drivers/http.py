@@ -54,6 +54,9 @@ class Http:
         if body is not None:
             headers |= {"content-type": "application/json", "content-encoding": self.encoding}
             content = COMPRESSORS[self.encoding](json.dumps(body, ensure_ascii=False).encode())
+        return self.exchange(method, path, content, headers)
+
+    def exchange(self, method: str, path: str, content: bytes | None, headers: dict[str, str]) -> Any:
         try:
             response = self.pool.request(method, self.url() + path, content, headers=headers)
         except urllib3.exceptions.DecodeError as error:
@@ -61,7 +64,7 @@ class Http:
         except urllib3.exceptions.HTTPError as error:
             self.unknown_outcomes += 1
             raise NotYet("a node does not respond", f"{method} {path}: {error}") from None
-        if response.status < 300 and accept == batches.MEDIA_TYPE:
+        if response.status < 300 and headers.get("accept") == batches.MEDIA_TYPE:
             return response.data
         text = response.data.decode()
         result = json.loads(text) if text and "json" in response.headers.get("content-type", "") else text

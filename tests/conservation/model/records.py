@@ -96,3 +96,12 @@ class Seen:
     headers: dict[str, str]
     position: Position | None = None
     timestamp: int | None = None
+
+    def __post_init__(self) -> None:
+        if record_id := id_in(self.headers):
+            self.headers["id"] = record_id
+
+
+def id_in(headers: dict[str, str]) -> str | None:
+    """A source lets no sender set `id`, so its records have their id as that of the event."""
+    return headers.get("id") or headers.get("event-id")

@@ -14,6 +14,7 @@ from operations import (  # noqa: F401
     reminders,
     replicas,
     resending,
+    sources,
     subscriptions,
     topics,
     transactions,

@@ -2,6 +2,7 @@
 
 mod browser;
 mod downstream;
+mod providers;
 mod python;
 mod third_party;
 mod typescript;

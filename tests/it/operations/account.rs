@@ -96,6 +96,11 @@ async fn a_full_node_refuses_every_new_object_and_keeps_those_that_it_has_workin
         (Method::PUT, "/v1/groups/new/offsets", reset),
         (Method::PUT, "/v1/subscriptions/new", hook),
         (Method::PUT, "/v1/schedules/new", schedule),
+        (
+            Method::PUT,
+            "/v1/sources/new",
+            json!({"topic": "t", "verify": "github", "secrets": ["s"]}),
+        ),
     ];
     for (method, path, body) in creations {
         let reply = Reply::to(api.request(method, path).json(&body)).await;

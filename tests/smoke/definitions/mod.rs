@@ -328,3 +328,45 @@ async fn limits_for_each_key_are_checked_and_compared_and_a_paused_queue_is_name
     assert_eq!(exported.json()["queues"]["q"]["key_rate"], "100/1m");
     assert_says(&exported.err, "the pause of queue q");
 }
+
+#[tokio::test]
+async fn a_source_is_applied_rotated_taken_over_exported_and_pruned() {
+    let team = Team::start().await;
+    let admin = &team.0.admin;
+    let send = async |token: &str| {
+        let provider = admin.with_header("x-token", token);
+        provider.post("/v1/hooks/git", json!({})).await.status
+    };
+    team.write(
+        "d.yaml",
+        "sources: {git: {topic: t, verify: token, secrets: [x]}}",
+    );
+    team.run("diff -f d.yaml").failed(2, "header must name");
+    let text = "sources: {git: {topic: t, verify: token, header: X-Token, key_from: '', secrets: [{file: token}]}}";
+    team.write("d.yaml", text);
+    let (key, pipeline) = admin.api_key("admin").await;
+    for token in ["planted-first", "planted-second"] {
+        team.write("token", token);
+        assert!(
+            !team
+                .run_as(&pipeline, "apply -f d.yaml")
+                .text()
+                .contains("planted")
+        );
+        assert_eq!(send(token).await, 200);
+    }
+    assert_eq!(send("planted-first").await, 401);
+    team.run("diff -f d.yaml --check").ok();
+
+    admin.delete(&key).await.expect(204);
+    assert_says(team.run("apply -f d.yaml").text(), "credential");
+    assert_eq!(send("planted-second").await, 200);
+    assert_says(team.run("export").text(), "GIT_SECRET");
+
+    team.write("d.yaml", "topics: {t: {}}");
+    team.run("apply -f d.yaml --prune --scope sources")
+        .failed(2, "needs --allow-loss");
+    team.run("apply -f d.yaml --prune --scope sources --allow-loss")
+        .ok();
+    assert_eq!(send("planted-second").await, 401);
+}

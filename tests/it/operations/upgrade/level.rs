@@ -54,6 +54,11 @@ async fn the_level_rises_when_an_operator_finalizes_with_all_nodes_there() {
     let caller = Caller::anonymous(&nodes[0]);
     let refused = caller.schedule("ticks", json!({})).await.expect(409);
     assert!(refused.field("detail").contains("cluster finalize"));
+    let source = json!({"topic": "plain", "verify": "github", "secrets": ["s"]});
+    caller
+        .put("/v1/sources/new", source)
+        .await
+        .failed(409, "cluster finalize");
     let hook = json!({"topics": ["plain"], "url": url, "give_up_after": "1h"});
     for (path, settings) in [
         ("/v1/queues/new", json!({"latest_per_key": true})),

@@ -1,0 +1,194 @@
+//! Sources: storing an event once, refusals, owners, encrypted secrets, and a cluster.
+
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::support::caller::{Caller, Reply};
+use crate::support::cluster::Cluster;
+use crate::support::server::Server;
+use crate::support::shell::Shell;
+use crate::support::{Node, eventually, require};
+
+const SOURCE: &str = "/v1/sources/git";
+const SECRET: &str = "whsec_c291cmNlcyBhcmUgdGVzdGVkIQ==";
+const BODY: &str = r#"{"name": "Zoë"}"#;
+/// Made by GitHub's library.
+const SIGNATURE: &str = "sha256=af7cee1bec1a16a14ef72f074731814b313b28c27df826145435173b3cc60b85";
+
+fn settings() -> Value {
+    json!({"topic": "pushes", "verify": "github", "secrets": [SECRET]})
+}
+
+/// Sends an event as it comes out of a tunnel.
+async fn send(node: &Node, id: &str, body: &str) -> Reply {
+    let request = Caller::anonymous(node)
+        .request(Method::POST, "/v1/hooks/git?attempt=1")
+        .header("host", "tunnel.example")
+        .header("x-hub-signature-256", SIGNATURE)
+        .header("x-github-delivery", id);
+    Reply::to(request.body(body.to_owned())).await
+}
+
+async fn counts(api: &Caller) -> [u64; 3] {
+    let source = api.get(SOURCE).await.ok();
+    ["accepted", "duplicates", "refused"].map(|name| source[name].as_u64().unwrap())
+}
+
+async fn await_health(api: &Caller, state: &str) {
+    eventually("the health of the source", async || {
+        let all = api.get("/v1/consumer-health?kind=source").await.json();
+        require(all["consumers"][0]["state"] == state, all)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_owner_sees_why_requests_were_refused() {
+    let shell = Shell::start(&[]).await;
+    let (node, api) = (&shell.node, Caller::anonymous(&shell.node));
+    api.create("pushes", json!({"max_record_bytes": 2048}))
+        .await;
+    let unknown = send(node, "1", BODY).await.expect(401);
+    let line =
+        Vec::from_iter("source set git --topic pushes --verify github --secret-stdin".split(' '));
+    shell
+        .feed(&line, format!("new\r\n{SECRET}\n").as_bytes())
+        .ok();
+    assert_eq!(send(node, "1", BODY).await.expect(200).body, "");
+    assert_eq!(
+        send(node, "2", "forged").await.expect(401).body,
+        unknown.body
+    );
+    assert_eq!(api.get(SOURCE).await.ok().get("warning"), None);
+    send(node, "3", &"x".repeat(3000)).await.expect(413);
+    await_health(&api, "failing").await;
+    let described = shell.line("source describe git");
+    for reason in ["matches none", "larger than 2048 bytes", "must send again"] {
+        assert!(described.text().contains(reason), "{}", described.text());
+    }
+
+    // A description can be sent back, and saving ends the warning.
+    let description = api.get(SOURCE).await;
+    assert!(!description.body.contains(SECRET));
+    api.put(SOURCE, description.json()).await.expect(200);
+    await_health(&api, "healthy").await;
+    assert_eq!(counts(&api).await, [1, 0, 2]);
+    assert_eq!(api.read("pushes").await.values(), [BODY]);
+
+    api.delete("/v1/topics/pushes").await.success();
+    send(node, "4", BODY).await.expect(404);
+    api.put(SOURCE, json!({"secrets": ["new"]}))
+        .await
+        .expect(200);
+    send(node, "4", BODY).await.expect(401);
+    shell.line("source delete git").ok();
+    api.put(SOURCE, settings()).await.expect(201);
+    assert_eq!(counts(&api).await, [0, 0, 0]);
+}
+
+#[tokio::test]
+async fn a_source_writes_only_while_its_owner_may() {
+    let server = Server::start().await;
+    let (node, admin) = (&server.node, &server.admin);
+    admin.topic("pushes", &[]).await;
+    let reader = admin.user("reader", &["consumer"]).await;
+    let other = admin.user("other", &["consumer", "producer"]).await;
+    let ada = admin.user("ada", &["consumer", "producer"]).await;
+    let (key, with_key) = admin.api_key("ada").await;
+    reader.put(SOURCE, settings()).await.expect(403);
+    with_key.put(SOURCE, settings()).await.expect(201);
+    other.put(SOURCE, json!({})).await.expect(403);
+    other.delete(SOURCE).await.expect(403);
+    let guess =
+        json!({"action": "compare", "kind": "source", "name": "git", "settings": settings()});
+    other
+        .post("/v1/dry-run", json!({"step": guess}))
+        .await
+        .expect(403);
+    send(node, "1", BODY).await.expect(200);
+
+    let deleted = admin.delete(&key).await.expect(204);
+    assert!(deleted.header("pilgrimage-warning").contains("source git"));
+    send(node, "2", BODY).await.expect(403);
+    assert!(
+        ada.get(SOURCE)
+            .await
+            .field("warning")
+            .contains("was revoked")
+    );
+    assert!(
+        !other
+            .get(SOURCE)
+            .await
+            .expect(200)
+            .body
+            .contains("was revoked")
+    );
+    ada.put(SOURCE, json!({})).await.expect(200);
+    send(node, "2", BODY).await.expect(200);
+    admin.delete("/v1/users/ada").await.success();
+    send(node, "3", BODY).await.expect(403);
+    assert_eq!(admin.read("pushes").await.values(), [BODY; 2]);
+}
+
+#[tokio::test]
+async fn secrets_are_encrypted_and_an_event_is_recognised_after_a_kill() {
+    let mut shell = Shell::start(&[]).await;
+    let (storage, key) = (
+        shell.dir.path().join("data"),
+        shell.dir.path().join("master.key"),
+    );
+    let with_key = ["--master-key-file", key.to_str().unwrap()];
+    let metadata_has = |text: &str| {
+        let files = ["metadata.db", "metadata.db-wal"]
+            .map(|it| std::fs::read(storage.join(it)).unwrap_or_default());
+        String::from_utf8_lossy(&files.concat()).contains(text)
+    };
+    let api = Caller::anonymous(&shell.node);
+    api.put(SOURCE, settings()).await.expect(201);
+    send(&shell.node, "1", BODY).await.expect(200);
+    shell.node.kill();
+
+    shell.line("keys generate master.key").ok();
+    shell.node = Node::start_in(&storage, &with_key).await;
+    eventually("the encryption of the old secret", async || {
+        require(metadata_has(r#""secrets":{"encrypted""#), "plain")
+    })
+    .await;
+    let api = api.at(&shell.node);
+    api.put(SOURCE, json!({"secrets": ["planted", SECRET]}))
+        .await
+        .expect(200);
+    shell.line("keys generate --append master.key").ok();
+    api.post("/v1/encryption/rewrap", json!({}))
+        .await
+        .expect(200);
+    shell.node.kill();
+    assert!(!metadata_has("planted"));
+
+    let keys = std::fs::read_to_string(&key).unwrap();
+    std::fs::write(&key, keys.lines().last().unwrap()).unwrap();
+    shell.node = Node::start_in(&storage, &with_key).await;
+    for id in ["1", "2"] {
+        send(&shell.node, id, BODY).await.expect(200);
+    }
+    assert_eq!(api.at(&shell.node).read("pushes").await.values(), [BODY; 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_node_receives_and_their_counts_are_summed() {
+    let cluster = Cluster::start().await;
+    cluster.topic("pushes", 3).await;
+    let api = Caller::anonymous(&cluster.nodes[0]);
+    api.put(SOURCE, settings()).await.expect(201);
+    for node in &cluster.nodes {
+        send(node, "1", BODY).await.expect(200);
+        send(node, "2", "forged").await.expect(401);
+    }
+    assert_eq!(counts(&api).await, [1, 2, 3]);
+    assert_eq!(
+        api.get(SOURCE).await.each("recent_refusals", "code"),
+        ["forbidden"; 3]
+    );
+    assert_eq!(api.read("pushes").await.values(), [BODY]);
+}
