@@ -15,7 +15,7 @@ use super::index::Entry;
 use super::transactions::{MarkerCache, MarkerWeight, Searched};
 use crate::deduplication::DeduplicationMemory;
 use crate::descriptors::Descriptors;
-use pilgrimage_account::Gauge;
+use pilgrimage_account::{Gauge, Meter};
 use pilgrimage_core::record::TransactionKey;
 use pilgrimage_core::types::memory::MemoryPlan;
 
@@ -60,6 +60,16 @@ impl std::fmt::Debug for FileCache {
         f.debug_struct("FileCache")
             .field("open", &self.open.len())
             .finish_non_exhaustive()
+    }
+}
+
+impl Meter for FileCache {
+    fn size(&self) -> usize {
+        (self.indexes.capacity() + self.markers.capacity()) as usize
+    }
+
+    fn used(&self) -> usize {
+        (self.indexes.weight() + self.markers.weight()) as usize
     }
 }
 

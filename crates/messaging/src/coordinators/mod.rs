@@ -42,6 +42,7 @@ use pilgrimage_node::node::{Node, Round, Route, Site, Topic, TopicError};
 use pilgrimage_node::partition::{PartitionHandle, Role};
 
 const ACTIVE_INDEXES: Part = Part::memory("active_indexes", Exhausted::Requests);
+const SEALED_INDEXES: Part = Part::memory("sealed_indexes", Exhausted::Requests);
 const WAITING_MESSAGES: Part = Part::memory("waiting_messages", Exhausted::Requests);
 
 /// The coordinators on this node, and the way to those on others.
@@ -64,6 +65,7 @@ impl Coordinators {
         account.add(WAITING_MESSAGES, Arc::new(parking.gauge()));
         if let Some(indexes) = node.files().active_indexes() {
             account.add(ACTIVE_INDEXES, Arc::new(indexes));
+            account.add(SEALED_INDEXES, node.files().clone());
         }
         Self {
             node: node.clone(),

@@ -9,7 +9,6 @@ use tokio::time::Instant;
 
 use super::ended::Ended;
 use super::fold::Fold;
-use super::task::READ_BYTES;
 use crate::partition::PartitionHandle;
 use pilgrimage_core::types::Offset;
 
@@ -20,6 +19,8 @@ const EVERY: Duration = pause(Duration::from_secs(600));
 /// would take most of an unoptimised node's CPU.
 const REST_FACTOR: u32 = 50;
 const LONGEST_REST: Duration = Duration::from_secs(30);
+/// Parsed records take several times their size, and an audit is in no hurry.
+const READ_BYTES: usize = 256 * 1024;
 
 /// Builds for tests look all the time: their coordinators do not live long.
 const fn pause(at_work: Duration) -> Duration {
