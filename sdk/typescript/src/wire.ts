@@ -610,7 +610,7 @@ export type SubscriptionState = "active" | "probing" | "paused";
 
 export type TracedRecord = {
   consumers: Array<ConsumerTrace>;
-  excluded?: number;
+  excluded?: number | null;
   record: Record;
 };
 
@@ -643,7 +643,7 @@ export type Source = {
   owner?: string | null;
   path: string;
   prefix?: string | null;
-  recent_refusals?: Array<SourceRefusal>;
+  recent_refusals: Array<SourceRefusal>;
   refused: number;
   secret_count: number;
   topic: string;
@@ -720,12 +720,12 @@ export type UnsearchedRecords = {
 export type KeyLimit = "key_concurrency" | "key_rate";
 
 export type SourceRefusal = {
-  code: string;
+  code: Code;
   detail: string;
   timestamp: number;
 };
 
-export type ConsumerKind = "group" | "queue" | "subscription" | "schedule";
+export type ConsumerKind = "group" | "queue" | "subscription" | "schedule" | "source";
 
 export type MessageState = "not_reached"
   | "excluded"
