@@ -1,5 +1,9 @@
 //! Compaction, backups and object storage.
 
+use std::fs;
+
+use serde_json::json;
+
 use crate::support::Node;
 use crate::support::caller::Caller;
 use crate::support::shell::Shell;
@@ -50,4 +54,52 @@ async fn a_node_with_an_empty_disk_is_restored_from_its_object_store() {
         second.line("consume --topic t --format raw").text(),
         "uploaded"
     );
+}
+
+#[tokio::test]
+async fn the_history_of_a_key_survives_tiering_restarts_and_a_corrupt_index() {
+    let (dir, bucket) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let store = format!("--object-store=file://{}", bucket.path().display());
+    let storage = dir.path().join("data");
+    let history = async |node: &Node| {
+        let api = Caller::anonymous(node);
+        let mut events = api
+            .events("/v1/topics/t/records?from=earliest&key=k7")
+            .await;
+        for turn in 0..10 {
+            events.receive(&format!("turn {turn}")).await;
+        }
+    };
+    let files = || {
+        let partitions = fs::read_dir(storage.join("key-index")).unwrap();
+        let files = partitions.flat_map(|it| fs::read_dir(it.unwrap().path()).unwrap());
+        Vec::from_iter(files.map(|it| it.unwrap().path()))
+    };
+    let mut node = Node::start_in(&storage, &[&store]).await;
+    let api = Caller::anonymous(&node);
+    let settings = json!({"partitions": 1, "local_retention_bytes": 0, "segment_bytes": 65536});
+    api.create("t", settings).await;
+    for turn in 0..10 {
+        let records =
+            (0..1000).map(|key| json!({"key": format!("k{key}"), "value": format!("turn {turn}")}));
+        api.post("/v1/topics/t/records", records.collect())
+            .await
+            .success();
+    }
+    assert!(node.terminate().success());
+
+    // A restored node reads the records from the object store.
+    fs::remove_dir_all(&storage).unwrap();
+    let mut node = Node::start_in(&storage, &[&store, "--restore"]).await;
+    history(&node).await;
+    assert!(node.terminate().success());
+    assert!(!files().is_empty());
+    for file in files() {
+        fs::write(&file, vec![0_u8; fs::read(&file).unwrap().len()]).unwrap();
+    }
+    let mut node = Node::start_in(&storage, &[&store]).await;
+    history(&node).await;
+    node.kill();
+    let is_rebuilt = |file| fs::read(file).unwrap().iter().any(|byte| *byte != 0);
+    assert!(files().into_iter().any(is_rebuilt));
 }

@@ -167,6 +167,7 @@ impl Messaging {
         tasks.spawn("queue-needs", needs);
         let scans = background_scans::run(Arc::downgrade(&self.queues));
         tasks.spawn("queue-scans", scans);
+        tasks.spawn("key-indexes", self.reader.key_indexes.clone().keep_swept());
     }
 }
 

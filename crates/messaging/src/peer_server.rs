@@ -14,6 +14,7 @@ use crate::objects::{Growth, Reserve};
 use crate::queues::backlog::{CountScheduled, DescribeRetained};
 use crate::read::keys::FindKey;
 use crate::read::keys::all::FindRecords;
+use crate::read::keys::fetch::FetchKey;
 use crate::read::keys::hidden::FindHidden;
 use crate::read::peer::{Bounds, Fetch, Resolve};
 use crate::read::remote_watch;
@@ -112,6 +113,7 @@ pub async fn serve(messaging: &Messaging, path: &str, bytes: Bytes) -> Served {
     Some(match path {
         Fetch::PATH => on(bytes, |ask, _| reader.serve_fetch(ask)).await,
         Resolve::PATH => on(bytes, |ask, _| reader.serve_resolve(ask)).await,
+        FetchKey::PATH => on(bytes, |ask, key| reader.serve_fetch_key(ask, key)).await,
         FindKey::PATH => on(bytes, |ask, key| reader.serve_find_key(ask, key)).await,
         FindRecords::PATH => on(bytes, |ask, key| reader.serve_find_records(ask, key)).await,
         FindHidden::PATH => on(bytes, |ask, keys| reader.serve_find_hidden(ask, keys)).await,

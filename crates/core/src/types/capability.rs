@@ -83,6 +83,7 @@ capabilities! {
     7 FairQueues        "The fairness, the limits for each key and the pause of a queue, and their requests."
     7 JavaLz4           "Java consumers get lz4 instead of gzip by default, if the cluster was founded at this level."
     7 KeyHistories      "Queues with `key_ordered` deliver during a rebuild, by looking up the earlier records of a key."
+    7 KeyIndexes        "The files of the key index, and the request that fetches the records of one key."
     7 KeyRotation       "The replaced secrets of an API key, and the browser tokens of a rotated key."
     7 KeptWindows       "The file that says how far a node has shortened its windows of deduplication."
     7 MixedGroups       "Classic members in a group that uses KIP-848."

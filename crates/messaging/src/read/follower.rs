@@ -33,6 +33,38 @@ const FOLLOWER: Duration = Duration::from_millis(250);
 const LEADER: Duration = Duration::from_secs(1);
 
 impl Reader {
+    /// This node's replica, if it follows, is in sync and has applied every trim, as far as this node has heard.
+    pub(super) fn follower(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+    ) -> Option<PartitionHandle> {
+        let topic = self.node.find_topic(topic)?;
+        let place = topic.place(partition).ok()?;
+        let (record, own) = (&place.record, self.node.id());
+        let follows = record.isr.contains(&own) && record.leader.is_some_and(|id| id != own);
+        let replica = place.hosted.clone().filter(|_| follows)?;
+        // Until its process is registered, a node has only the metadata of its last run.
+        replica.role().leader?;
+        let start = replica.learn_start(&self.node.store().catalog());
+        (start <= replica.reader().log_start()).then_some(replica)
+    }
+
+    /// The end of what a follower shows to a reader at `from`.
+    pub(super) async fn follower_end(
+        &self,
+        copy: &PartitionHandle,
+        from: FetchPosition,
+    ) -> Result<Offset, FetchError> {
+        self.check_kept(copy, from)?;
+        let committed = copy.reader().high_watermark();
+        if committed < from.offset {
+            return Ok(committed);
+        }
+        let end = self.coordinators.stable_end(copy, from.offset).await?;
+        Ok(end.max(from.offset))
+    }
+
     /// A partition to read.
     pub fn source(
         self: &Arc<Self>,
@@ -61,21 +93,12 @@ impl Source {
         self.partition
     }
 
-    /// This node's replica, if that is to be read, follows, is in sync and has applied every trim, as far as this
-    /// node has heard.
+    /// This node's replica, if that is to be read and can be.
     fn follower(&self) -> Option<PartitionHandle> {
         if self.replica == ReadReplica::Leader {
             return None;
         }
-        let topic = self.reader.node.find_topic(&self.topic)?;
-        let place = topic.place(self.partition).ok()?;
-        let (record, own) = (&place.record, self.reader.node.id());
-        let follows = record.isr.contains(&own) && record.leader.is_some_and(|id| id != own);
-        let replica = place.hosted.clone().filter(|_| follows)?;
-        // Until its process is registered, a node has only the metadata of its last run.
-        replica.role().leader?;
-        let start = replica.learn_start(&self.reader.node.store().catalog());
-        (start <= replica.reader().log_start()).then_some(replica)
+        self.reader.follower(&self.topic, self.partition)
     }
 
     /// Sees to it that what is read from now on is no older than `seen`, up to where the reader has had the
@@ -173,16 +196,7 @@ impl Source {
         let reader = &self.reader;
         let is_on_disk = |copy: &PartitionHandle| copy.reader().log_start() <= from.offset;
         if let Some(copy) = self.follower().filter(is_on_disk) {
-            reader.check_kept(&copy, from)?;
-            let committed = copy.reader().high_watermark();
-            let end = match committed < from.offset {
-                true => committed,
-                false => reader
-                    .coordinators
-                    .stable_end(&copy, from.offset)
-                    .await?
-                    .max(from.offset),
-            };
+            let end = reader.follower_end(&copy, from).await?;
             if end <= from.offset {
                 return Ok(Fetched {
                     batches: Bytes::new(),

@@ -80,7 +80,7 @@ pub struct Reader {
     pub(crate) coordinators: Arc<Coordinators>,
     watches: Watches,
     positions: Desks,
-    pub(crate) key_indexes: KeyIndexes,
+    pub(crate) key_indexes: Arc<KeyIndexes>,
     key_tables: KeyTables,
     catch_ups: CatchUps,
     pub(crate) budget: ReadBudget,
@@ -102,7 +102,7 @@ impl Reader {
             coordinators: coordinators.clone(),
             watches,
             positions,
-            key_indexes: KeyIndexes::new(node.memory(), budget.decompression.clone()),
+            key_indexes: KeyIndexes::new(node, budgets),
             key_tables: KeyTables::new(&budgets.key_readers),
             catch_ups: CatchUps::default(),
             budget: budget.clone(),
@@ -339,6 +339,31 @@ impl Reader {
         position: FetchPosition,
         max_bytes: usize,
     ) -> Result<Result<(Bytes, Offset), FetchError>, NotLeader> {
+        let from = position.offset;
+        let end = match self.end_of_read(handle, position).await? {
+            Ok(Some(end)) => end,
+            Ok(None) => return Ok(Ok((Bytes::new(), from))),
+            Err(error) => return Ok(Err(error)),
+        };
+        self.learn_missed_trims(handle).await;
+        let batches = match handle.read(from, max_bytes).await {
+            Ok(batches) => batches,
+            // The partition went to another node: that one has the records.
+            Err(ReadError::Closed) => return Err(NotLeader::default()),
+            Err(error) => {
+                self.replicas.read_failed(handle, from, &error);
+                return Ok(Err(self.unread(handle, from, error)));
+            }
+        };
+        Ok(Ok((batches, end)))
+    }
+
+    /// The end of what a reader at `position` may see, or none if it is at that end.
+    async fn end_of_read(
+        &self,
+        handle: &PartitionHandle,
+        position: FetchPosition,
+    ) -> Result<Result<Option<Offset>, FetchError>, NotLeader> {
         if let Err(error) = self.check_kept(handle, position) {
             return Ok(Err(error));
         }
@@ -378,19 +403,9 @@ impl Reader {
             {
                 return Ok(Err(error.into()));
             }
-            return Ok(Ok((Bytes::new(), from)));
+            return Ok(Ok(None));
         }
-        self.learn_missed_trims(handle).await;
-        let batches = match handle.read(from, max_bytes).await {
-            Ok(batches) => batches,
-            // The partition went to another node: that one has the records.
-            Err(ReadError::Closed) => return Err(NotLeader::default()),
-            Err(error) => {
-                self.replicas.read_failed(handle, from, &error);
-                return Ok(Err(self.unread(handle, from, error)));
-            }
-        };
-        Ok(Ok((batches, end)))
+        Ok(Ok(Some(end)))
     }
 
     /// R3: confirms that no other replica leads by now, unless there is none.

@@ -78,6 +78,8 @@ pub(super) const PURE: &[&str] = &[
     "crates/account/src/objects.rs",
     "crates/messaging/src/queues/fair/patch.rs",
     "crates/messaging/src/queues/routing/table.rs",
+    "crates/messaging/src/read/keys/format.rs",
+    "crates/messaging/src/read/keys/plan.rs",
     "crates/push/src/webhook/address.rs",
     "crates/push/src/history/format.rs",
     "crates/push/src/payload.rs",
@@ -220,8 +222,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/messaging/src/queues/unreadable_delays.rs", 1),
     // Batches that consumers of queues have just read: each request looks its offset up, or adds what it read.
     ("crates/messaging/src/queues/read_cache.rs", 1),
-    // The key index of a partition: each lookup extends it, on a blocking thread.
-    ("crates/messaging/src/read/keys/mod.rs", 1),
+    // The key index of a partition: one search at a time extends it, on a blocking thread.
+    ("crates/messaging/src/read/keys/runs.rs", 1),
     // The readers of keys: each asks what to read next, while the partitions' tasks give them records.
     ("crates/messaging/src/read/by_key/mod.rs", 3),
     // When a read last waited in vain for the metadata: each read of a stale node looks, and may set it.

@@ -10,7 +10,7 @@ use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 
 use super::index::Index;
-use super::{CONCURRENT_LOOKUPS, Turn, partitions_of, prune, read_any_tier};
+use super::{CONCURRENT_LOOKUPS, Turn, partitions_of, read_any_tier};
 use crate::FetchError;
 use crate::read::Reader;
 use pilgrimage_core::record::{Header, RecordRef, RedrivenCopy, StoredRecord};
@@ -81,14 +81,13 @@ impl Searched {
 
 /// Searches back from `end`. What it has indexed stays, so the next search gets further in the same time. Blocking.
 fn search(
-    index: &mut Index,
+    index: &Index<'_>,
     (handle, turn): (&PartitionHandle, &Turn),
     key: &[u8],
     end: Offset,
     (most, deadline): (usize, Instant),
 ) -> Searched {
     let (start, hits) = (handle.start(), RefCell::new(BTreeMap::new()));
-    prune(index, handle, start);
     let read = |at, bytes| match Instant::now() < deadline {
         true => turn.read(|| read_any_tier(handle, at, bytes)),
         false => Err(ReadError::Closed),

@@ -1,28 +1,32 @@
-//! The key index of one partition: key fingerprints by offset range, in memory, built by the lookups themselves.
+//! Searches one partition for a key, in either direction, and indexes the offsets that no search has passed yet.
 //!
-//! A lookup walks from the end of the log to its start. It skips the ranges that lack its fingerprint, and
-//! indexes those that no lookup has read yet. Compaction only removes records, so a range stays valid
-//! across rewrites.
+//! The index only says where to read. Compaction only removes records, so a run stays valid across rewrites.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use pilgrimage_core::record::{Batch, Header, RecordRef, StoredRecord};
-use pilgrimage_core::types::Offset;
+use super::format::{Label, Take, WriteRun};
+use super::runs::{Run, Runs};
+use crate::budget::Share;
+use pilgrimage_core::record::{Batch, BatchError, Header, RecordRef, Span, StoredRecord, Unpacked};
+use pilgrimage_core::types::{FetchPosition, Offset};
 use pilgrimage_storage::ReadError;
 
-/// Decompressed bytes per block, and so what a lookup reads; more if one batch is larger.
-const BLOCK_BYTES: usize = 256 * 1024;
-/// Memory of a block besides its fingerprints.
-const BLOCK_OVERHEAD: usize = 128;
+/// The size of a read of consecutive batches.
+const READ_BYTES: usize = 256 * 1024;
 /// Offsets that a lookup indexes first. It doubles them until it finds its key.
 const FIRST_STEP: u64 = 4096;
-/// The most that it indexes at a time, and so the most whose results are lost if it is interrupted.
-const LARGEST_STEP: u64 = 256 * 1024;
+/// The most offsets that are indexed at a time, which bounds the memory of a search.
+const LARGEST_STEP: u64 = 32 * 1024;
+/// The time after which a step ends early, so that other searches get their turn.
+const STEP_TIME: Duration = Duration::from_millis(100);
+/// A search reads a gap of up to this many offsets itself instead of waiting for another search.
+const SMALL_GAP: u64 = 1024;
+/// The most offsets that one probe returns.
+const HITS: u64 = 256;
 
 /// Reads batches as [`LogReader::read`](pilgrimage_storage::LogReader::read) does.
 pub(super) type ReadLog<'a> = &'a dyn Fn(Offset, usize) -> Result<Bytes, ReadError>;
@@ -30,59 +34,115 @@ pub(super) type ReadLog<'a> = &'a dyn Fn(Offset, usize) -> Result<Bytes, ReadErr
 /// Whether a record with the sought key may be the result.
 pub(super) type Counts<'a> = &'a dyn Fn(&Header, &RecordRef<'_>) -> bool;
 
-/// The keys of a range of offsets.
-#[derive(Default)]
-struct Block {
-    offsets: Range<u64>,
-    /// Sorted, once the block is in the index.
-    fingerprints: Vec<u32>,
-    /// Size of its batches, decompressed and as stored.
-    bytes: usize,
-    stored_bytes: u64,
+/// One search's access to the index of a partition. All offsets must be committed, and all methods block.
+pub(super) struct Index<'a> {
+    pub(super) runs: &'a Runs,
+    /// Whether the caller holds [`Runs::building`].
+    pub(super) is_builder: bool,
+    /// Whether what has been read so far may be indexed in files.
+    pub(super) may_write: &'a dyn Fn() -> bool,
+    /// Releases what the builder may need, before this search waits for it.
+    pub(super) before_wait: &'a dyn Fn(),
 }
 
-impl Block {
-    fn starting_at(offset: u64) -> Self {
-        Self {
-            offsets: offset..offset,
-            ..Self::default()
+/// A read of the records of one key, oldest first.
+pub(super) struct History {
+    pub(super) key: Bytes,
+    pub(super) end: Offset,
+    pub(super) max_bytes: usize,
+    /// The key's records before `next`.
+    pub(super) batches: Vec<u8>,
+    pub(super) next: FetchPosition,
+}
+
+impl History {
+    pub(super) fn is_done(&self) -> bool {
+        self.end <= self.next.offset || self.max_bytes.max(1) <= self.batches.len()
+    }
+
+    /// Takes the key's records and moves past the batch, or ends the read if they do not fit.
+    fn push(&mut self, batch: &Batch) -> Result<(), BatchError> {
+        let (header, unpacked) = (&batch.header, batch.unpack()?);
+        let from = self.next.offset.max(header.base_offset);
+        let (mut span, mut is_empty) = (Span::new(header, from), true);
+        each_keyed(&unpacked, from.0..u64::MAX, |key, record| {
+            if *key == *self.key {
+                span.add(header, std::slice::from_ref(record));
+                is_empty = false;
+            }
+        })?;
+        if !is_empty {
+            let level = (span.was_compressed() && batch.bytes().len() < span.bytes()).then_some(1);
+            let own = span.build(level, None)?;
+            if !self.batches.is_empty() && self.max_bytes < self.batches.len() + own.bytes().len() {
+                self.end = self.next.offset;
+                return Ok(());
+            }
+            self.batches.extend_from_slice(own.bytes());
         }
+        self.next = FetchPosition {
+            offset: header.end_offset(),
+            epoch: Some(header.leader_epoch),
+        };
+        Ok(())
     }
 }
 
-pub(super) struct Index {
-    /// By end offset, each with its share of the budget.
-    blocks: BTreeMap<u64, (Block, OwnedSemaphorePermit)>,
-    stored_bytes: u64,
-    /// One permit per byte, shared by all indexes. What does not fit is read again by each lookup that needs it.
-    budget: Arc<Semaphore>,
-}
-
-impl Index {
-    pub(super) fn new(budget: Arc<Semaphore>) -> Self {
-        Self {
-            blocks: BTreeMap::new(),
-            stored_bytes: 0,
-            budget,
+impl Index<'_> {
+    /// Continues `history` until it is done or `is_late`. Unless this is the builder, it also stops at a large gap.
+    pub(super) fn advance(
+        &self,
+        read: ReadLog<'_>,
+        history: &mut History,
+        is_late: &dyn Fn() -> bool,
+    ) -> Result<(), ReadError> {
+        let (wanted, began) = (
+            self.runs.secret.fingerprint(&history.key),
+            history.next.offset,
+        );
+        let stops =
+            |history: &History| history.is_done() || (began < history.next.offset && is_late());
+        while !stops(history) {
+            let (from, end) = (history.next.offset.0, history.end.0);
+            let Some(run) = self.run_at(read, from..end, false)? else {
+                break;
+            };
+            let to = run.label.end.min(end);
+            let Some(mut hits) = self.probe(&run, wanted, from..to, Take::First(HITS)) else {
+                continue;
+            };
+            let is_complete = (hits.len() as u64) < HITS;
+            if is_complete && to < run.label.end {
+                // Only the log knows the leader epoch inside a run.
+                hits.push(to - 1);
+            }
+            let mut batches = Bytes::new();
+            for (number, &hit) in hits.iter().enumerate() {
+                if hit < history.next.offset.0 {
+                    continue;
+                }
+                let is_dense = hits.get(number + 32).is_some_and(|later| later - hit < 256);
+                let batch = batch_at(
+                    read,
+                    &mut batches,
+                    hit,
+                    if is_dense { READ_BYTES } else { 1 },
+                )?;
+                history.push(&batch).map_err(corrupt(hit))?;
+                if stops(history) {
+                    return Ok(());
+                }
+            }
+            if is_complete && history.next.offset.0 < to {
+                history.next = run.label.next();
+            }
         }
+        Ok(())
     }
 
-    pub(super) fn clear(&mut self) {
-        self.blocks.clear();
-        self.stored_bytes = 0;
-    }
-
-    /// Frees the memory of records that are gone from a log with this start and size.
-    pub(super) fn prune(&mut self, log_start: Offset, log_bytes: u64) {
-        while self.remove_oldest(log_start.0) {}
-        if log_bytes.saturating_mul(2) < self.stored_bytes {
-            self.clear();
-        }
-    }
-
-    /// The last record with this key among `offsets`, which must be committed. It may be a tombstone. Blocking.
+    /// The last record with this key among `offsets`. It may be a tombstone.
     pub(super) fn find(
-        &mut self,
+        &self,
         read: ReadLog<'_>,
         key: &[u8],
         counts: Counts<'_>,
@@ -94,280 +154,234 @@ impl Index {
     /// As [`find`](Self::find). After each step without a result, `continues` gets the offset from which all records were
     /// searched, and can end the search.
     pub(super) fn walk(
-        &mut self,
+        &self,
         read: ReadLog<'_>,
         key: &[u8],
         counts: Counts<'_>,
         offsets: Range<Offset>,
         continues: &mut dyn FnMut(Offset) -> bool,
     ) -> Result<Option<StoredRecord>, ReadError> {
-        let (start, mut to) = (offsets.start.0, offsets.end.0);
-        let (wanted, mut step) = (fingerprint(key), FIRST_STEP);
+        let (mut start, mut to) = (offsets.start.0, offsets.end.0);
+        let (wanted, mut step) = (self.runs.secret.fingerprint(key), FIRST_STEP);
         while start < to {
-            let below = self.blocks.range(..=to).next_back();
-            let (from, found) = match below.map(|(_, (block, _))| block) {
-                Some(block) if block.offsets.end == to => {
-                    let from = block.offsets.start.max(start);
-                    match block.fingerprints.binary_search(&wanted) {
-                        Ok(_) => (from, scan(read, key, counts, from..to, None)?),
-                        Err(_) => (from, None),
-                    }
+            let (from, hits) = match self.last_hits(read, wanted, start..to, &mut step) {
+                Err(ReadError::Trimmed { start: left }) if start < left.0 => {
+                    start = left.0;
+                    continue;
                 }
-                below => {
-                    let indexed = below.map_or(0, |block| block.offsets.end);
-                    let from = to.saturating_sub(step).max(indexed).max(start);
-                    match scan(read, key, counts, from..to, Some(self)) {
-                        // Corrupt records matter only if the key has no record after them.
-                        Err(ReadError::Corrupt { .. }) if 1 < to - from => {
-                            step = (to - from) / 2;
-                            continue;
-                        }
-                        found => {
-                            step = LARGEST_STEP.min(2 * step);
-                            (from, found?)
-                        }
-                    }
-                }
+                found => found?,
             };
-            if found.is_some() || !continues(Offset(from)) {
-                return Ok(found);
+            for hit in hits.into_iter().rev() {
+                if !(start..to).contains(&hit) {
+                    continue;
+                }
+                let batch = match batch_at(read, &mut Bytes::new(), hit, 1) {
+                    Err(ReadError::Trimmed { start: left }) if hit < left.0 => {
+                        start = left.0;
+                        continue;
+                    }
+                    batch => batch?,
+                };
+                let (unpacked, mut found) = (batch.unpack().map_err(corrupt(hit))?, None);
+                let searched = each_keyed(&unpacked, start..to, |its, record| {
+                    if its == key && counts(&batch.header, record) {
+                        found = Some(record.to_stored());
+                    }
+                });
+                searched.map_err(corrupt(hit))?;
+                to = batch.header.base_offset.0.clamp(start, hit);
+                if found.is_some() || !continues(Offset(to)) {
+                    return Ok(found);
+                }
             }
-            to = from;
+            to = to.min(from);
+            if !continues(Offset(to)) {
+                return Ok(None);
+            }
+        }
+        if offsets.start.0 < start {
+            // The rest was deleted during the search.
+            continues(offsets.start);
         }
         Ok(None)
     }
 
-    fn insert(&mut self, mut block: Block) {
-        // Without merging, each lookup after a write would leave a tiny block.
-        let below = self.blocks.get(&block.offsets.start);
-        if below.is_some_and(|(below, _)| below.bytes + block.bytes <= BLOCK_BYTES)
-            && let Some(below) = self.remove(block.offsets.start)
-        {
-            block.offsets.start = below.offsets.start;
-            block.fingerprints.extend(below.fingerprints);
-            block.bytes += below.bytes;
-            block.stored_bytes += below.stored_bytes;
-        }
-        block.fingerprints.sort();
-        block.fingerprints.dedup();
-        block.fingerprints.shrink_to_fit();
-        let bytes = BLOCK_OVERHEAD + size_of_val(&block.fingerprints[..]);
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        self.remove(block.offsets.end);
+    /// An offset among `offsets`, and all of them from there on that have this fingerprint.
+    fn last_hits(
+        &self,
+        read: ReadLog<'_>,
+        wanted: u32,
+        offsets: Range<u64>,
+        step: &mut u64,
+    ) -> Result<(u64, Vec<u64>), ReadError> {
+        let to = offsets.end;
         loop {
-            if let Ok(permit) = self.budget.clone().try_acquire_many_owned(bytes) {
-                self.stored_bytes += block.stored_bytes;
-                self.blocks.insert(block.offsets.end, (block, permit));
-                return;
-            }
-            // Every lookup passes the newest blocks, and few reach the oldest.
-            if !self.remove_oldest(block.offsets.start) {
-                return;
+            match self.runs.at(to - 1) {
+                Ok(run) => {
+                    let from = run.label.start.max(offsets.start);
+                    if let Some(hits) = self.probe(&run, wanted, from..to, Take::Last(HITS)) {
+                        let is_complete = (hits.len() as u64) < HITS;
+                        return Ok((if is_complete { from } else { hits[0] }, hits));
+                    }
+                }
+                Err(gap) => {
+                    let from = to.saturating_sub(*step).max(gap.start).max(offsets.start);
+                    match self.all_hits(read, wanted, from..to) {
+                        // Corrupt records matter only if the key has no record after them.
+                        Err(ReadError::Corrupt { .. }) if 1 < to - from => *step = (to - from) / 2,
+                        hits => {
+                            *step = LARGEST_STEP.min(2 * *step);
+                            return Ok((from, hits?));
+                        }
+                    }
+                }
             }
         }
     }
 
-    fn remove(&mut self, end: u64) -> Option<Block> {
-        let (block, _) = self.blocks.remove(&end)?;
-        self.stored_bytes -= block.stored_bytes;
-        Some(block)
+    fn all_hits(
+        &self,
+        read: ReadLog<'_>,
+        wanted: u32,
+        offsets: Range<u64>,
+    ) -> Result<Vec<u64>, ReadError> {
+        let (mut from, mut all) = (offsets.start, Vec::new());
+        while from < offsets.end {
+            let run = self
+                .run_at(read, from..offsets.end, true)?
+                .ok_or(ReadError::Closed)?;
+            let to = run.label.end.min(offsets.end);
+            if let Some(hits) = self.probe(&run, wanted, from..to, Take::First(to - from)) {
+                all.extend(hits);
+                from = to;
+            }
+        }
+        Ok(all)
     }
 
-    /// Removes the oldest block if it ends at or before `offset`.
-    fn remove_oldest(&mut self, offset: u64) -> bool {
-        let oldest = self.blocks.keys().next().copied();
-        let oldest = oldest.filter(|end| *end <= offset);
-        oldest.and_then(|end| self.remove(end)).is_some()
+    /// Removes the run if it cannot be read, so that the next attempt rebuilds it.
+    fn probe(&self, run: &Run, wanted: u32, offsets: Range<u64>, take: Take) -> Option<Vec<u64>> {
+        let hits = run.probe(wanted, offsets, take);
+        if hits.is_none() {
+            self.runs.remove(&[run.label]);
+        }
+        hits
+    }
+
+    /// Finds or builds a run with the first of `offsets`. Returns none if that needs a wait and `waits` is false.
+    fn run_at(
+        &self,
+        read: ReadLog<'_>,
+        offsets: Range<u64>,
+        waits: bool,
+    ) -> Result<Option<Arc<Run>>, ReadError> {
+        let Range { start, end } = offsets;
+        let guard = match self.runs.at(start) {
+            Ok(run) => return Ok(Some(run)),
+            Err(_) if self.is_builder => None,
+            Err(gap) if gap.end.min(end) - start <= SMALL_GAP => self.runs.building.try_lock().ok(),
+            Err(_) if waits => {
+                (self.before_wait)();
+                Some(self.runs.building.blocking_lock())
+            }
+            Err(_) => return Ok(None),
+        };
+        let end = match self.runs.at(start) {
+            Ok(run) => return Ok(Some(run)),
+            Err(gap) => gap.end.min(end).min(start + LARGEST_STEP),
+        };
+        let (label, entries) = self.scan(read, start..end)?;
+        let fill = |write: WriteRun<'_>| {
+            let mut entries = entries.iter().copied();
+            label.encode(|| entries.next(), write)
+        };
+        if self.is_builder || guard.is_some() {
+            (self.before_wait)();
+            self.runs.add(label, &fill, (self.may_write)());
+        }
+        // The search uses a copy of its own, so it gets on even if nothing can be kept.
+        Ok(Run::in_memory(label, Share::default(), &fill).map(Arc::new))
+    }
+
+    /// The sorted entries of the first batches among `offsets`. It fails only if the very first cannot be read.
+    fn scan(&self, read: ReadLog<'_>, offsets: Range<u64>) -> Result<(Label, Vec<u64>), ReadError> {
+        let (Range { start, end }, secret) = (offsets, &self.runs.secret);
+        let mut label = Label {
+            start,
+            end: start,
+            tag: secret.tag,
+            ..Label::default()
+        };
+        let (mut entries, mut batches, began) = (Vec::new(), Bytes::new(), Instant::now());
+        loop {
+            let at = label.end;
+            let indexed = batch_at(read, &mut batches, at, READ_BYTES).and_then(|batch| {
+                let unpacked = batch.unpack().map_err(corrupt(at))?;
+                let added = each_keyed(&unpacked, at..end, |key, record| {
+                    entries.push(label.entry(secret.fingerprint(key), record.offset.0));
+                });
+                added.map_err(corrupt(at))?;
+                Ok(batch.header.clone())
+            });
+            let header = match indexed {
+                Err(_) if start < at => break,
+                header => header?,
+            };
+            (label.end, label.epoch) = (header.end_offset().0.min(end), header.leader_epoch);
+            label.entries = entries.len() as u64;
+            // A batch that several runs share counts for the last of them.
+            if header.end_offset().0 <= end {
+                label.log_bytes += u64::from(header.batch_len);
+            }
+            if label.end == end || STEP_TIME < began.elapsed() {
+                break;
+            }
+        }
+        entries.truncate(label.entries as usize);
+        entries.sort_unstable();
+        Ok((label, entries))
     }
 }
 
-/// A collision only costs a read.
-fn fingerprint(key: &[u8]) -> u32 {
-    crc32c::crc32c(key)
+fn corrupt(offset: u64) -> impl Fn(BatchError) -> ReadError {
+    move |_| ReadError::Corrupt {
+        offset: Offset(offset),
+    }
 }
 
-/// Reads `offsets` for the last record with this key, and adds them to `index` if there is one.
-fn scan(
+/// The batch with `offset`, from the rest of an earlier read in `batches` or else from a read of `bytes`.
+fn batch_at(
     read: ReadLog<'_>,
-    key: &[u8],
-    counts: Counts<'_>,
-    offsets: Range<u64>,
-    mut index: Option<&mut Index>,
-) -> Result<Option<StoredRecord>, ReadError> {
-    let (mut at, end) = (offsets.start, offsets.end);
-    let (mut block, mut batches, mut found) = (Block::starting_at(at), Bytes::new(), None);
-    while at < end {
+    batches: &mut Bytes,
+    offset: u64,
+    bytes: usize,
+) -> Result<Batch, ReadError> {
+    loop {
         if batches.is_empty() {
-            batches = match read(Offset(at), BLOCK_BYTES) {
-                Err(ReadError::Trimmed { start }) if at < start.0 => {
-                    (at, found) = (start.0, None);
-                    block = Block::starting_at(at);
-                    continue;
-                }
-                // The log was truncated, so this replica no longer leads.
-                Ok(batches) if batches.is_empty() => return Err(ReadError::Closed),
-                batches => batches?,
-            };
+            *batches = read(Offset(offset), bytes)?;
         }
-        let corrupt = move |_| ReadError::Corrupt { offset: Offset(at) };
-        let batch = Batch::take(&mut batches).map_err(corrupt)?;
-        let unpacked = batch.unpack().map_err(corrupt)?;
-        let mut last = None;
-        for record in unpacked.records() {
-            let record = record.map_err(corrupt)?;
-            let Some(its) = record.key.filter(|_| (at..end).contains(&record.offset.0)) else {
-                continue;
-            };
-            if its == key && counts(&batch.header, &record) {
-                last = Some(record);
-            }
-            if index.is_some() {
-                block.fingerprints.push(fingerprint(its));
-            }
+        if batches.is_empty() {
+            // The log was truncated, so this replica no longer leads.
+            return Err(ReadError::Closed);
         }
-        found = last.map(|record| record.to_stored()).or(found);
-        let batch_end = batch.header.end_offset().0;
-        at = batch_end.min(end);
-        block.offsets.end = at;
-        block.bytes += batch.bytes().len().max(batch.header.unpacked_len as usize);
-        // A batch that several blocks share counts for the last of them.
-        if batch_end <= end {
-            block.stored_bytes += batch.bytes().len() as u64;
-        }
-        if let Some(index) = index.as_deref_mut()
-            && (at == end || BLOCK_BYTES <= block.bytes)
-        {
-            index.insert(std::mem::replace(&mut block, Block::starting_at(at)));
+        let batch = Batch::take(batches).map_err(corrupt(offset))?;
+        if offset < batch.header.end_offset().0 {
+            return Ok(batch);
         }
     }
-    Ok(found)
 }
 
-#[cfg(test)]
-mod tests {
-    use std::cell::Cell;
-
-    use bytes::BytesMut;
-
-    use super::*;
-    use pilgrimage_core::record::{Assignment, BatchBuilder, Codec, Producer, Record, assign};
-    use pilgrimage_core::types::{LeaderEpoch, Partition, Timestamp, TopicId};
-
-    const BATCH_RECORDS: u64 = 100;
-
-    /// Batches in memory. The record at offset N has the key `N % keys`.
-    #[derive(Default)]
-    struct Log {
-        batches: Vec<Bytes>,
-        corrupt_batch: Option<u64>,
-        bytes_read: Cell<usize>,
-    }
-
-    impl Log {
-        fn append(&mut self, batches: u64, keys: u64) {
-            for _ in 0..batches {
-                let (base, mut builder) = (self.end(), BatchBuilder::default());
-                for offset in base.0..base.0 + BATCH_RECORDS {
-                    let record = Record::binary(vec![0; 100]).with_key((offset % keys).to_string());
-                    builder.push(&record, Timestamp(0));
-                }
-                let batch = builder.build(Codec::None, Producer::default()).unwrap();
-                let mut bytes = BytesMut::from(&batch.bytes()[..]);
-                let assignment = Assignment {
-                    topic_id: TopicId(uuid::Uuid::nil()),
-                    partition: Partition(0),
-                    leader_epoch: LeaderEpoch(0),
-                    base_offset: base,
-                    durable_at_append: base,
-                    append_time: Timestamp(0),
-                    use_append_time: false,
-                    prev_crc: 0,
-                };
-                assign(&mut bytes, &assignment).unwrap();
-                self.batches.push(bytes.freeze());
-            }
-        }
-
-        fn end(&self) -> Offset {
-            Offset(self.batches.len() as u64 * BATCH_RECORDS)
-        }
-
-        fn find(&self, index: &mut Index, key: u64) -> Result<Option<u64>, ReadError> {
-            self.bytes_read.set(0);
-            let read = |offset: Offset, _| {
-                let number = offset.0 / BATCH_RECORDS;
-                if self.corrupt_batch == Some(number) {
-                    return Err(ReadError::Corrupt { offset });
-                }
-                let batch = self.batches[number as usize].clone();
-                self.bytes_read.set(self.bytes_read.get() + batch.len());
-                Ok(batch)
-            };
-            let found = index.find(
-                &read,
-                key.to_string().as_bytes(),
-                &|_, _| true,
-                Offset::ZERO..self.end(),
-            )?;
-            Ok(found.map(|record| record.offset.0))
+/// Visits the records among `offsets` that have a key.
+fn each_keyed(
+    batch: &Unpacked<'_>,
+    offsets: Range<u64>,
+    mut visit: impl FnMut(&[u8], &RecordRef<'_>),
+) -> Result<(), BatchError> {
+    for record in batch.records() {
+        let record = record?;
+        if let Some(key) = record.key.filter(|_| offsets.contains(&record.offset.0)) {
+            visit(key, &record);
         }
     }
-
-    fn index(budget: usize) -> Index {
-        Index::new(Arc::new(Semaphore::new(budget)))
-    }
-
-    #[test]
-    fn a_lookup_reads_one_block_once_the_log_is_indexed() {
-        let (mut log, mut index) = (Log::default(), index(1 << 20));
-        log.append(400, 30_000);
-        assert_eq!(log.find(&mut index, 9_999).unwrap(), Some(39_999));
-        assert!(log.bytes_read.get() < 2 * BLOCK_BYTES);
-        assert_eq!(log.find(&mut index, 30_000).unwrap(), None);
-        for (key, offset) in [(0, 30_000), (10_000, 10_000), (29_999, 29_999)] {
-            assert_eq!(log.find(&mut index, key).unwrap(), Some(offset));
-            assert!(log.bytes_read.get() < BLOCK_BYTES * 11 / 10);
-        }
-        assert_eq!(log.find(&mut index, 30_001).unwrap(), None);
-        assert_eq!(log.bytes_read.get(), 0);
-    }
-
-    #[test]
-    fn new_records_extend_the_last_block() {
-        let (mut log, mut index) = (Log::default(), index(1 << 20));
-        for _ in 0..10 {
-            log.append(1, 100);
-            assert_eq!(log.find(&mut index, 7).unwrap(), Some(log.end().0 - 93));
-        }
-        assert_eq!(index.blocks.len(), 1);
-    }
-
-    #[test]
-    fn keys_beyond_the_budget_are_found_by_reading() {
-        let (mut log, mut index) = (Log::default(), index(20_000));
-        log.append(200, u64::MAX);
-        for key in [0, 19_999, 7_000, 0] {
-            assert_eq!(log.find(&mut index, key).unwrap(), Some(key));
-        }
-        assert_eq!(log.find(&mut index, 20_000).unwrap(), None);
-        assert_eq!(index.blocks.keys().last(), Some(&20_000));
-        assert!(index.budget.available_permits() < 10_000);
-        // The log has shrunk to a fraction of what is indexed.
-        index.prune(Offset::ZERO, 1000);
-        assert_eq!(index.budget.available_permits(), 20_000);
-    }
-
-    #[test]
-    fn corrupt_records_fail_only_the_keys_that_they_may_supersede() {
-        let (mut log, mut index) = (Log::default(), index(1 << 20));
-        log.append(10, u64::MAX);
-        log.corrupt_batch = Some(5);
-        assert_eq!(log.find(&mut index, 600).unwrap(), Some(600));
-        for key in [499, 550, 1_000] {
-            let found = log.find(&mut index, key);
-            assert!(matches!(found, Err(ReadError::Corrupt { .. })), "{key}");
-        }
-        log.corrupt_batch = None;
-        assert_eq!(log.find(&mut index, 550).unwrap(), Some(550));
-    }
+    Ok(())
 }

@@ -1,41 +1,39 @@
 //! Finds the latest value of a key for a lookup or a redrive, at the leader of the key's partition.
 
 pub(crate) mod all;
+pub(crate) mod fetch;
+mod format;
 pub(crate) mod hidden;
 mod index;
+mod indexes;
+mod plan;
+mod runs;
+#[cfg(test)]
+mod tests;
 
-use std::cell::Cell;
-use std::convert::Infallible;
+pub(crate) use indexes::KeyIndexes;
+
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
-use quick_cache::sync::Cache;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 
 use self::index::Index;
+use self::indexes::Turn;
 use super::Reader;
 use crate::FetchError;
-use crate::budget::{Decompression, Holder, Share};
 use pilgrimage_core::record::{
     Batch, BatchBuilder, Codec, Header, Producer, RecordRef, RedrivenCopy, StoredRecord,
     partition_for_key,
 };
-use pilgrimage_core::types::memory::MemoryPlan;
-use pilgrimage_core::types::{Code, LeaderEpoch, Offset, Partition, TopicName};
+use pilgrimage_core::types::{Code, Offset, Partition, TopicName};
 use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
 use pilgrimage_node::node::{RouteError, Topic};
 use pilgrimage_node::partition::PartitionHandle;
 use pilgrimage_storage::ReadError;
 
-/// Memory of all key indexes of a node.
-const INDEX_BYTES: usize = 128 * 1024 * 1024;
-/// Partitions that have an index at one time.
-const INDEXES: usize = 8192;
-/// Time without a lookup after which an index is dropped, if memory is short.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Lookups that read logs at the same time.
 const CONCURRENT_LOOKUPS: usize = 16;
 /// How often one lookup searches: the log, and then what was appended meanwhile.
@@ -95,115 +93,6 @@ ask!(
     Result<Result<Option<Offset>, FetchError>, NotLeader>
 );
 
-struct Indexed {
-    index: Index,
-    /// Under another leader the log may have been truncated.
-    epoch: LeaderEpoch,
-    used: Instant,
-}
-
-type SharedIndex = Arc<tokio::sync::Mutex<Indexed>>;
-
-/// The key indexes of the partitions that this node leads.
-pub(crate) struct KeyIndexes {
-    indexes: Cache<PartitionKey, SharedIndex>,
-    budget: Arc<Semaphore>,
-    lookups: Arc<Semaphore>,
-    /// The size of `budget`.
-    bytes: usize,
-    decompression: Decompression,
-}
-
-/// The turn of a blocking search to decompress what it has read last.
-struct Turn {
-    decompression: Decompression,
-    share: Cell<Share>,
-}
-
-impl Turn {
-    /// Reads, and waits for the turn for those batches.
-    fn read(&self, read: impl FnOnce() -> Result<Bytes, ReadError>) -> Result<Bytes, ReadError> {
-        drop(self.share.take());
-        let batches = read()?;
-        let turn = self.decompression.for_batches(&batches);
-        self.share.set(Handle::current().block_on(turn));
-        Ok(batches)
-    }
-}
-
-impl KeyIndexes {
-    pub(super) fn new(memory: MemoryPlan, decompression: Decompression) -> Self {
-        let bytes = memory.cache(INDEX_BYTES);
-        Self {
-            bytes,
-            decompression,
-            indexes: Cache::new(INDEXES),
-            budget: Arc::new(Semaphore::new(bytes)),
-            lookups: Arc::new(Semaphore::new(CONCURRENT_LOOKUPS)),
-        }
-    }
-
-    /// Drops all indexes. A search that runs keeps its own.
-    pub(crate) fn clear(&self) {
-        self.indexes.clear();
-    }
-
-    fn of(&self, partition: PartitionKey) -> SharedIndex {
-        if self.budget.available_permits() < self.bytes / 8 {
-            self.indexes.retain(|other, index| {
-                let index = index.try_lock();
-                *other == partition || !index.is_ok_and(|it| IDLE_TIMEOUT < it.used.elapsed())
-            });
-        }
-        let Ok(index) = self.indexes.get_or_insert_with(&partition, || {
-            let empty = Indexed {
-                index: Index::new(self.budget.clone()),
-                epoch: LeaderEpoch::default(),
-                used: Instant::now(),
-            };
-            Ok::<_, Infallible>(SharedIndex::new(empty.into()))
-        });
-        index
-    }
-
-    /// Runs a blocking search. If the caller gives up, the search goes on, so a retry finds more indexed.
-    async fn with_index<T: Send + 'static>(
-        &self,
-        handle: &PartitionHandle,
-        search: impl FnOnce(&mut Index, &PartitionHandle, &Turn) -> Result<T, ReadError>
-        + Send
-        + 'static,
-    ) -> Result<T, ReadError> {
-        let mut indexed = self.of(PartitionKey::of(handle)).lock_owned().await;
-        let permit = self.lookups.clone().acquire_owned().await;
-        let (handle, epoch) = (handle.clone(), handle.role().epoch);
-        let turn = Turn {
-            decompression: self.decompression.clone(),
-            share: Cell::default(),
-        };
-        let holder = Holder::current();
-        let found = tokio::task::spawn_blocking(move || {
-            if std::mem::replace(&mut indexed.epoch, epoch) != epoch {
-                indexed.index.clear();
-            }
-            let found = holder.enter(|| search(&mut indexed.index, &handle, &turn));
-            indexed.used = Instant::now();
-            drop(permit);
-            found
-        });
-        found.await.unwrap_or(Err(ReadError::Closed))
-    }
-}
-
-/// Frees what the index holds of deleted records, before a search that begins at `from`.
-fn prune(index: &mut Index, handle: &PartitionHandle, from: Offset) {
-    let reader = handle.reader();
-    match reader.log_start() <= from {
-        true => index.prune(from, reader.stats().bytes),
-        false => index.prune(from, u64::MAX),
-    }
-}
-
 /// Reads from the local log, or else from the object store. Blocking.
 fn read_any_tier(handle: &PartitionHandle, at: Offset, bytes: usize) -> Result<Bytes, ReadError> {
     match handle.reader().read(at, bytes) {
@@ -213,7 +102,7 @@ fn read_any_tier(handle: &PartitionHandle, at: Offset, bytes: usize) -> Result<B
 }
 
 fn search(
-    index: &mut Index,
+    index: &Index<'_>,
     handle: &PartitionHandle,
     turn: &Turn,
     key: &[u8],
@@ -221,7 +110,6 @@ fn search(
 ) -> Result<Option<StoredRecord>, ReadError> {
     let reader = handle.reader();
     let (mut from, mut found) = (origin.map_or(reader.log_start(), |_| handle.start()), None);
-    prune(index, handle, from);
     let read = |at, bytes| {
         turn.read(|| match origin {
             Some(_) => read_any_tier(handle, at, bytes),
