@@ -168,7 +168,7 @@ pub(crate) async fn serve<F: Future<Output = Response<Body>>>(
             let handler = |request| handler(request, resource, Some(admitted), Some(user.clone()));
             run(&user, access, request, handler).await
         }
-        Err(error) => ApiError::from(error).into_response(),
+        Err(error) => tokens::without_issuer(&user, error).into_response(),
     };
     let ending = match response.status() {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Ending::Denied,

@@ -66,6 +66,16 @@ pub(super) fn refuse_other_in_url(parts: &Parts) -> Result<(), AuthError> {
     }
 }
 
+/// A refusal as its caller may see it. Those for rights and quotas begin with the user, whom a page must not learn.
+pub(super) fn without_issuer(user: &Authenticated, mut error: AuthError) -> ApiError {
+    if user.browser_token().is_some()
+        && let AuthError::Forbidden(detail) | AuthError::Throttled(detail, _) = &mut error
+    {
+        *detail = detail.replace(&format!("user {} ", user.name()), "the token's issuer ");
+    }
+    error.into()
+}
+
 /// The key to which a read is limited, if it came with a browser token for one.
 pub(crate) fn only_key(
     user: Option<&Authenticated>,

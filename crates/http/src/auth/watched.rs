@@ -15,6 +15,7 @@ use bytes::Bytes;
 use hyper::body::{Body as _, Frame, SizeHint};
 use tokio::time::{Instant, Sleep};
 
+use super::tokens::without_issuer;
 use crate::codec::response_encoding::WasWhole;
 use crate::error::ApiError;
 use pilgrimage_broker::Authenticated;
@@ -88,7 +89,7 @@ async fn while_allowed(
 fn recheck(user: &Authenticated) -> Result<(), ApiError> {
     // The request may have appended or committed before.
     user.recheck()
-        .map_err(|error| ApiError::from(error).with_outcome(Outcome::Unknown))
+        .map_err(|error| without_issuer(user, error).with_outcome(Outcome::Unknown))
 }
 
 /// A body that is counted, and that fails once its caller is no longer allowed what it was.
