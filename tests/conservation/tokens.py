@@ -1,4 +1,6 @@
-"""The last check of a run: a browser token for each key reads exactly the records of that key, in every partition."""
+"""The last check of a run: a browser token for each key reads exactly the records of that key, in every partition and in order."""
+
+from urllib.parse import quote
 
 from drivers.http import Http, from_json
 from drivers.waiting import eventually, expect
@@ -23,14 +25,18 @@ def check_tokens(world: World) -> None:
 def compare(world: World, topic: str, key: str, token: str) -> None:
     """Compaction and retention may remove records between the two reads, but not during every attempt."""
     whole = [seen for it in range(world.log(topic).settings["partitions"]) for seen in world.http.read(topic, it)]
-    found = sorted(read_with(Http(world.cluster.urls), topic, token), key=lambda it: it.position.partition)
+    history = read_pages(Http(world.cluster.urls), topic, f"access_token={token}&limit=50")
+    found = sorted(history, key=lambda it: it.position.partition)
     expected = [it for it in whole if it.key == key]
     expect(found == expected, "a token does not read exactly its key", topic, key, found, expected)
+    world.log(topic).check_history(history)
+    filtered = read_pages(world.http, topic, f"key={quote(key)}&limit=7")
+    expect(filtered == history, "a key filter with small pages reads another history", topic, key, filtered, history)
 
 
-def read_with(page: Http, topic: str, token: str) -> list[Seen]:
+def read_pages(page: Http, topic: str, query: str) -> list[Seen]:
     found, position = [], "earliest"
-    while (result := page.once("GET", f"/v1/topics/{topic}/records?from={position}&limit=50&access_token={token}"))["next"] != position:
+    while (result := page.once("GET", f"/v1/topics/{topic}/records?from={position}&{query}"))["next"] != position:
         found += [from_json(topic, it) for it in result["records"]]
         position = result["next"]
     return found

@@ -22,6 +22,7 @@ mod failover;
 mod fairness;
 mod http_input;
 mod kafka;
+mod key_history;
 mod key_rotation;
 mod last_release;
 mod log;

@@ -11,6 +11,7 @@ use utoipa::openapi::{Object, OpenApi, Ref, RefOr};
 use utoipa::{IntoParams, PartialSchema, ToSchema};
 
 use super::error::ProblemMembers;
+use super::fetch::position::Gap;
 use pilgrimage_api::v1::{
     Ack, CompactionStatus, ObjectStoreState, PartitionTiers, Produced, ProducedBatches,
     QueueConfigPatch, QueueDetails, QueueExits, QueueItem, RedriveOutcome, ReleaseWithReason,
@@ -120,6 +121,13 @@ pub(super) fn add_later_fields(document: &mut OpenApi) {
     schemas.insert(CleanupPolicy::name().into(), CleanupPolicy::schema());
     schemas.insert(CompactionStatus::name().into(), CompactionStatus::schema());
     schemas.insert(QueueExits::name().into(), QueueExits::schema());
+    schemas.insert(Gap::name().into(), Gap::schema());
+    let gaps = ArrayBuilder::new()
+        .items(Ref::from_schema_name(Gap::name()))
+        .description(Some(
+            "With `trimmed=skip`, the deleted offsets that were skipped.",
+        ));
+    let gaps = ObjectBuilder::new().property("gaps", gaps);
     let status = ObjectBuilder::new().property(
         "compaction",
         Ref::from_schema_name(CompactionStatus::name()),
@@ -155,6 +163,7 @@ pub(super) fn add_later_fields(document: &mut OpenApi) {
         ("Queue", QueueDetails::schema()),
         ("QueuePatch", QueueConfigPatch::schema()),
         ("QueueSummary", QueueItem::schema()),
+        ("RecordPage", gaps.into()),
         ("Redriven", RedriveOutcome::schema()),
         ("Release", ReleaseWithReason::schema()),
     ] {

@@ -114,6 +114,15 @@ class Log:
         lost = [it for it in absent if not (self.may_be_hidden(it) or self.may_be_gone(it, start))]
         require(not lost, "acknowledged records are missing", f"the log starts at {start}", lost)
 
+    def check_history(self, read: list[Seen]) -> None:
+        """Checks that no record of a key follows one that was sent after its acknowledgement, whatever their partitions."""
+        last_sent = 0.0
+        for seen in read:
+            record = self.identify(seen)
+            if record.position == seen.position:
+                require(last_sent <= record.committed_at, "a key's history is out of order", record, read)
+                last_sent = max(last_sent, record.sent_at)
+
     @staticmethod
     def may_be_gone(record: Record, start: int) -> bool:
         return bool(record.removable if record.position.offset < start else record.removable & {Rule.COMPACTION, Rule.TOMBSTONE})

@@ -1,5 +1,6 @@
 //! The three JSON formats in which records are read.
 
+use super::position::Gap;
 use super::records::Shape;
 use super::scan::{Scan, Sink};
 use crate::error::ApiError;
@@ -16,6 +17,8 @@ pub(crate) struct Renderer {
     pub(crate) layout: Layout,
     pub(crate) count: usize,
     pub(crate) every_position: bool,
+    /// The gaps of a page, if it was asked to skip them.
+    pub(crate) gaps: Option<Vec<Gap>>,
 }
 
 impl Renderer {
@@ -44,8 +47,18 @@ impl Renderer {
             self.out.extend_from_slice(b"\",\"high_watermark\":");
             self.out
                 .extend_from_slice(scan.high_watermark().to_string().as_bytes());
+            if let Some(gaps) = &self.gaps {
+                self.out.extend_from_slice(b",\"gaps\":");
+                self.out
+                    .extend(serde_json::to_vec(gaps).unwrap_or_default());
+            }
             self.out.push(b'}');
         }
+    }
+
+    /// Whether a poll has something to return.
+    pub(crate) fn has_news(&self) -> bool {
+        self.count != 0 || self.gaps.as_ref().is_some_and(|gaps| !gaps.is_empty())
     }
 
     /// Says where a stretch of events ends, if the events themselves do not.
@@ -72,6 +85,21 @@ impl Renderer {
 impl Sink for Renderer {
     fn held(&self) -> usize {
         self.out.len()
+    }
+
+    fn put_gap(&mut self, gap: Gap, next: &dyn Fn() -> String) {
+        if self.shape != Shape::Events {
+            self.gaps.get_or_insert_default().push(gap);
+            return;
+        }
+        let id = match self.every_position {
+            true => format!("id: {}\n", next()),
+            false => String::new(),
+        };
+        let data = serde_json::to_string(&gap).unwrap_or_default();
+        self.out
+            .extend_from_slice(format!("event: gap\n{id}data: {data}\n\n").as_bytes());
+        self.count += 1;
     }
 
     fn put(

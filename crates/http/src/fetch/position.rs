@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use serde::Serialize;
 use tokio::time::Instant;
+use utoipa::ToSchema;
 
 use crate::error::ApiError;
 use crate::extract::{cut, plain_number};
@@ -22,6 +24,19 @@ pub(crate) struct Start {
     pub(crate) min_offset: Option<From>,
     /// All partitions share one wait for that.
     pub(crate) asked: Instant,
+    /// Whether deleted records are reported as a [`Gap`] instead of an error.
+    pub(crate) skips_trimmed: bool,
+}
+
+/// Offsets that were deleted before the reader came to them. They may have had records that match its filters.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct Gap {
+    /// The index of the partition.
+    pub(crate) partition: u32,
+    /// The first offset that was skipped.
+    pub(crate) from: u64,
+    /// The offset at which the read continued.
+    pub(crate) to: u64,
 }
 
 /// A reader's place in one partition.
@@ -35,11 +50,12 @@ pub(crate) struct Cursor {
 }
 
 impl Start {
-    /// From `from=`, `replica=` and `min_offset=`.
+    /// From `from=`, `replica=`, `min_offset=` and `trimmed=`.
     pub(crate) fn parse(
         from: &str,
         replica: ReadReplica,
         min_offset: Option<&str>,
+        skips_trimmed: bool,
         now: Timestamp,
     ) -> Result<Self, ApiError> {
         let min_offset = min_offset.map(|text| match From::parse(text, now) {
@@ -55,6 +71,7 @@ impl Start {
             replica,
             min_offset: min_offset.transpose()?,
             asked: Instant::now(),
+            skips_trimmed,
         })
     }
 
@@ -69,12 +86,18 @@ impl Start {
         if let Some(seen) = self.min_offset.as_ref().and_then(|min| min.of(partition)) {
             source.reach(seen, self.asked).await?;
         }
-        let (at, floating) = self.from.resolve(features, topic, &source).await?;
+        let resolved = self.from.resolve(features, topic, &source).await;
+        let (at, floating) = match resolved {
+            // The first read reports the gap.
+            Err(FetchError::Trimmed { asked, .. }) if self.skips_trimmed => (asked.into(), false),
+            resolved => resolved?,
+        };
         Ok(Cursor {
             high_watermark: source.high_watermark().await?,
             source,
             at,
-            floating,
+            // Only a position that names the partition can show a gap in it.
+            floating: floating && !self.skips_trimmed,
         })
     }
 }

@@ -110,6 +110,7 @@ pub(crate) async fn get_record(
         replica: ReadReplica::Leader,
         min_offset: None,
         asked: Instant::now(),
+        skips_trimmed: false,
     };
     let bounds = Bounds {
         records: 1,

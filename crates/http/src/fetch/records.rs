@@ -84,6 +84,16 @@ pub(crate) struct ReadParams {
     #[param(value_type = Option<String>)]
     #[expect(dead_code, reason = "the gate has read it")]
     access_token: Option<Secret>,
+    /// With `skip`, a read continues after deleted records instead of failing with 410. A page lists them in `gaps`, and
+    /// an event stream sends a `gap` event.
+    trimmed: Option<String>,
+    /// The header `Last-Event-ID`, as polyfills of `EventSource` send it. Unless it is empty, it overrides `from`.
+    #[serde(rename = "lastEventId", alias = "evs_last_event_id")]
+    last_event_id: Option<String>,
+    /// Any text. Polyfills of `EventSource` add it to bypass caches.
+    #[serde(rename = "r", alias = "evs_buffer_size_limit")]
+    #[expect(dead_code, reason = "it asks nothing of the node")]
+    cache_buster: Option<String>,
 }
 
 /// What to read, checked.
@@ -132,18 +142,25 @@ impl Wanted {
             limits::READ_BYTES_MAX
         });
         // An event stream that broke off goes on where it was.
-        let from = match headers.get("last-event-id") {
-            Some(id) => Some(
-                id.to_str()
-                    .map_err(|_| ApiError::invalid("Last-Event-ID is not a position"))?,
-            ),
-            None => params.from.as_deref(),
-        };
+        let last = headers
+            .get("last-event-id")
+            .map(HeaderValue::to_str)
+            .transpose();
+        let last = last.map_err(|_| ApiError::invalid("Last-Event-ID is not a position"))?;
+        let mut ids = last.into_iter().chain(params.last_event_id.as_deref());
+        let from = ids.find(|id| !id.is_empty()).or(params.from.as_deref());
+        let trimmed = params.trimmed.as_deref();
+        if trimmed.is_some_and(|it| !it.eq_ignore_ascii_case("skip")) {
+            return Err(ApiError::invalid(
+                "query parameter trimmed: the only value is skip",
+            ));
+        }
         Ok(Self {
             start: Start::parse(
                 from.unwrap_or("earliest"),
                 params.replica,
                 params.min_offset.as_deref(),
+                trimmed.is_some(),
                 now,
             )?,
             limit,
@@ -278,6 +295,11 @@ async fn read(
     headers: &HeaderMap,
 ) -> Result<Response, ApiError> {
     let shape = shape(headers, wanted.follow)?;
+    if wanted.start.skips_trimmed && !matches!(shape, Shape::Page | Shape::Events) {
+        return Err(ApiError::invalid(
+            "trimmed=skip needs a format that can report a gap: set Accept to application/json or text/event-stream",
+        ));
+    }
     let cursors = match partition {
         None => charge_cursors(&app, &topic)?,
         Some(_) => Share::default(),
@@ -304,7 +326,7 @@ async fn read(
 }
 
 /// The memory of a reader for each partition.
-const CURSOR_BYTES: usize = 160;
+const CURSOR_BYTES: usize = 200;
 /// The partitions that the fixed cost of a request covers.
 const PREPAID_CURSORS: u32 = 16;
 
@@ -368,6 +390,7 @@ async fn rendered(
             layout,
             count: 0,
             every_position,
+            gaps: wanted.start.skips_trimmed.then(Vec::new),
         },
         desk,
         room: None,
@@ -511,7 +534,7 @@ impl Flow {
                     self.wait_for_more().await;
                 }
                 Step::CaughtUp => {
-                    if self.renderer.count != 0 {
+                    if self.renderer.has_news() {
                         self.end();
                     } else if !self.wait_for_first().await {
                         self.scan.pass_other_keys();

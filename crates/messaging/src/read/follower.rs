@@ -88,6 +88,20 @@ impl Source {
         self._open = broker;
     }
 
+    /// As [`fetch`](Self::fetch), but it may leave out the records of other keys.
+    #[doc(hidden)]
+    pub async fn fetch_key(
+        &self,
+        from: FetchPosition,
+        max_bytes: usize,
+        key: &Bytes,
+    ) -> Result<Fetched, FetchError> {
+        let (reader, local) = (&self.reader, self.replica == ReadReplica::Local);
+        reader
+            .fetch_key(&self.topic, self.partition, from, max_bytes, key, local)
+            .await
+    }
+
     /// The partition.
     pub fn partition(&self) -> Partition {
         self.partition

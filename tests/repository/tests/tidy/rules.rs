@@ -54,6 +54,7 @@ pub(super) const PURE: &[&str] = &[
     "crates/schema/src/",
     "crates/kafka-wire/src/",
     "crates/sqs/src/protocol/",
+    "crates/http/src/fetch/scan/merge.rs",
     "crates/kafka/src/acls.rs",
     "crates/kafka/src/configs/",
     "crates/kafka/src/error.rs",

@@ -16,11 +16,13 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
 use self::table::{ReaderId, Table};
-use super::{Fetched, Reader, Source};
+use super::{Reader, Source};
 use crate::FetchError;
 use crate::budget::{Budget, Holder};
-use pilgrimage_core::record::Batch;
-use pilgrimage_core::types::{FetchPosition, Offset, Partition, ReadReplica, TopicId, TopicName};
+use pilgrimage_core::record::{Batch, RecordRef, partition_for_key};
+use pilgrimage_core::types::{
+    FetchPosition, Offset, Partition, ReadReplica, Timestamp, TopicId, TopicName,
+};
 
 const READ_BYTES: usize = 256 * 1024;
 /// How long a partition is followed without readers, which may be between two polls or about to reconnect.
@@ -57,6 +59,33 @@ impl Shared {
 }
 
 impl Reader {
+    /// Each partition that the hash of `key` has chosen as the topic grew, and since when. The oldest comes first.
+    pub fn homes_of_key(
+        &self,
+        name: &TopicName,
+        key: &[u8],
+    ) -> Result<Vec<(Partition, Timestamp)>, FetchError> {
+        let topic = self.heard_topic(name)?;
+        let (mut homes, mut count) = (Vec::new(), 0);
+        for added in topic
+            .partitions
+            .chunk_by(|a, b| a.record.added_at == b.record.added_at)
+        {
+            count += added.len() as u32;
+            let since = added[0].record.added_at.unwrap_or(Timestamp(i64::MIN));
+            homes.push((Partition(partition_for_key(key, count)), since));
+        }
+        homes.dedup_by_key(|home| home.0);
+        Ok(homes)
+    }
+
+    /// Whether one node leads all partitions of the topic, so that their append times come from one clock.
+    pub fn has_one_leader(&self, name: &TopicName) -> Result<bool, FetchError> {
+        let topic = self.heard_topic(name)?;
+        let mut pairs = topic.partitions.windows(2);
+        Ok(pairs.all(|pair| pair[0].record.leader == pair[1].record.leader))
+    }
+
     /// Registers a reader of `key`. If it `decodes`, every key in the schema registry's wire format concerns it too.
     pub fn wait_for_key(
         self: &Arc<Self>,
@@ -106,12 +135,15 @@ impl KeyWait {
         table.next((self.id, partition), at, high_watermark)
     }
 
-    /// Must be told of each read that [`next`](Self::next) has asked for.
-    pub fn on_fetched(&self, partition: Partition, fetched: &Fetched) {
-        let (shared, is_there) = (&self.shared, fetched.batches.is_empty());
-        if fetched.next.offset == fetched.high_watermark
-            && (shared.table()).on_end((self.id, partition), fetched.next, is_there)
-        {
+    /// Whether the record's key is in the schema registry's wire format, and may thus decode to any key.
+    pub fn is_encoded(record: &RecordRef<'_>) -> bool {
+        table::is_encoded(record)
+    }
+
+    /// Must be called when a read that [`next`](Self::next) has asked for has brought the reader to the partition's `end`.
+    pub fn on_end(&self, partition: Partition, end: FetchPosition) {
+        let shared = &self.shared;
+        if shared.table().on_end((self.id, partition), end) {
             let (tasks, task) = (
                 shared.reader.node.tasks(),
                 TailTask(shared.clone(), partition),

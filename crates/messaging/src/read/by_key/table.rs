@@ -1,6 +1,6 @@
 //! Which new records of a topic concern which readers.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 use std::sync::Arc;
 
@@ -9,18 +9,14 @@ use foldhash::fast::RandomState;
 use tokio::sync::Notify;
 
 use crate::FetchError;
-use crate::budget::{Budget, Holder, Share};
+use crate::budget::{Budget, Holder};
 use pilgrimage_core::record::{BatchError, Header, RecordRef, Records, Span};
 use pilgrimage_core::types::{FetchPosition, Offset, Partition};
 use pilgrimage_schema::wire::{Framed, KEY_HEADER};
 
-/// Most recent records of a topic whose keys are remembered.
-const MARKS: usize = 128 * 1024;
 /// Most records that are kept for one reader, and the size of the largest.
 const COPIES: usize = 64;
 const COPY_BYTES: usize = 16 * 1024;
-/// A key that recurs within this many records is cheaper to scan for than to read batch by batch.
-const DENSE_MARKS: usize = 64;
 
 pub(super) type ReaderId = u64;
 /// The hash of a key. None stands for all keys in the schema registry's wire format, which may decode to any key.
@@ -33,17 +29,8 @@ pub enum NextRead {
     Nothing(Option<FetchError>),
     /// It takes this batch of one record.
     Copy(Bytes),
-    /// It reads one batch from the log.
-    Batch,
-    /// It scans the log.
-    Scan,
-}
-
-/// A recent record.
-#[derive(Clone, Copy)]
-struct Mark {
-    key: KeyHash,
-    at: FetchPosition,
+    /// It reads the log.
+    Log,
 }
 
 /// The end of a partition that is being followed.
@@ -52,39 +39,23 @@ struct Tail {
     head: FetchPosition,
     high_watermark: Offset,
     open_end: Option<FetchError>,
-    /// Every record with a key from here to `head` has a mark.
-    marked_from: Offset,
-    marks: VecDeque<Mark>,
-    memory: Share,
 }
 
 impl Tail {
-    fn mark(&mut self, mark: Mark, most: usize, memory: &Budget) {
-        let len = self.marks.len();
-        if len == self.marks.capacity() {
-            let grown = (2 * len).max(16).min(most);
-            let bytes = grown * size_of::<Mark>();
-            if len < grown && memory.cover(&mut self.memory, bytes).is_ok() {
-                self.marks.reserve_exact(grown - len);
-            } else {
-                let oldest = self.marks.pop_front();
-                self.marked_from = Offset(oldest.unwrap_or(mark).at.offset.0 + 1);
-                if oldest.is_none() {
-                    return;
-                }
-            }
-        }
-        self.marks.push_back(mark);
+    /// Whether every record from `at` on is yet to be distributed. With another epoch, an unclean election may have
+    /// replaced what either has read, and only the leader can tell.
+    fn will_cover(&self, at: FetchPosition) -> bool {
+        self.head.offset <= at.offset && (at.epoch.is_none() || at.epoch == self.head.epoch)
     }
 }
 
 /// The state of a reader in a partition whose end it has reached at least once.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
-    /// It relies on the marks and the log.
+    /// It relies on the log.
     Reading,
-    /// It has a copy of each of its records before the head.
-    Waiting,
+    /// It has a copy of each of its records from this offset to the head.
+    Waiting(Offset),
     /// The same, but only before this position.
     Missed(FetchPosition),
 }
@@ -100,7 +71,6 @@ struct Waiter {
 pub(super) struct Table {
     partitions: usize,
     hasher: RandomState,
-    marks_memory: Budget,
     copies_memory: Budget,
     tails: BTreeMap<Partition, Tail>,
     next_id: ReaderId,
@@ -113,7 +83,6 @@ impl Table {
         Self {
             partitions,
             hasher: RandomState::default(),
-            marks_memory: memory.of(&Holder::default().task("marks")),
             copies_memory: memory.of(&Holder::default().task("copies")),
             tails: BTreeMap::new(),
             next_id: 0,
@@ -150,7 +119,9 @@ impl Table {
     /// The number of partitions in which the reader's position follows the head.
     pub(super) fn waiting_in(&self, id: ReaderId) -> usize {
         let places = self.waiters.get(&id).into_iter().flat_map(|it| &it.places);
-        places.filter(|(_, it)| **it == Place::Waiting).count()
+        places
+            .filter(|(_, it)| matches!(it, Place::Waiting(_)))
+            .count()
     }
 
     /// Moves `at` past the records that do not concern the reader, and raises `high_watermark` to the one last seen.
@@ -161,7 +132,7 @@ impl Table {
         high_watermark: &mut Offset,
     ) -> NextRead {
         let Some(waiter) = self.waiters.get_mut(&id) else {
-            return NextRead::Scan;
+            return NextRead::Log;
         };
         let tail = self.tails.get(&partition);
         if let Some(tail) = tail {
@@ -181,61 +152,39 @@ impl Table {
             advance(at, first);
             **place = Place::Reading;
         }
-        let Some(tail) = tail else {
-            return NextRead::Scan;
-        };
-        let nothing = || NextRead::Nothing(tail.open_end.clone());
-        if place.as_deref() == Some(&Place::Waiting) {
-            advance(at, tail.head);
-            return nothing();
-        }
-        if tail.head.offset < at.offset {
-            return place.map_or(NextRead::Scan, |_| nothing());
-        }
-        let first = tail.marks.partition_point(|it| it.at.offset < at.offset);
-        let following = tail.marks.get(first).map_or(tail.head, |it| it.at);
-        // With another epoch, an unclean election may have replaced what either has read. Only the leader can tell.
-        if at.offset < tail.marked_from || (at.epoch.is_some() && at.epoch != following.epoch) {
-            return NextRead::Scan;
-        }
-        let (mut marks, keys) = (tail.marks.range(first..), waiter.keys);
-        if let Some(mark) = marks.find(|it| keys.contains(&it.key)) {
-            advance(at, mark.at);
-            return match marks.take(DENSE_MARKS).any(|it| keys.contains(&it.key)) {
-                true => NextRead::Scan,
-                false => NextRead::Batch,
-            };
-        }
-        advance(at, tail.head);
         // The head may lag, so a new reader finds the end itself: it must see all that was acknowledged before it came.
-        place.map_or(NextRead::Scan, |place| {
-            *place = Place::Waiting;
-            nothing()
-        })
+        let (Some(tail), Some(place)) = (tail, place) else {
+            return NextRead::Log;
+        };
+        match *place {
+            Place::Waiting(_) => advance(at, tail.head),
+            _ if tail.will_cover(*at) => *place = Place::Waiting(at.offset),
+            _ => return NextRead::Log,
+        }
+        NextRead::Nothing(tail.open_end.clone())
     }
 
-    /// Notes that the reader's own read has ended at the partition's `end`, and whether the reader `is_there` already.
-    /// Returns true if the partition must be followed from now on.
+    /// Notes that the reader's own read has brought it to the partition's `end`. Returns true if the partition must be
+    /// followed from now on.
     pub(super) fn on_end(
         &mut self,
         (id, partition): (ReaderId, Partition),
         end: FetchPosition,
-        is_there: bool,
     ) -> bool {
         let is_new = !self.tails.contains_key(&partition);
         let tail = self.tails.entry(partition).or_insert_with(|| Tail {
             head: end,
             high_watermark: end.offset,
             open_end: None,
-            marked_from: end.offset,
-            marks: VecDeque::new(),
-            memory: Share::default(),
         });
-        let mut place = Place::Reading;
-        if is_there && tail.head.offset == end.offset {
+        let is_at_head = tail.head.offset == end.offset;
+        if is_at_head {
             tail.head.epoch = tail.head.epoch.or(end.epoch);
-            place = Place::Waiting;
         }
+        let place = match is_at_head || tail.will_cover(end) {
+            true => Place::Waiting(end.offset),
+            false => Place::Reading,
+        };
         if let Some(waiter) = self.waiters.get_mut(&id) {
             waiter.places.insert(partition, place);
         }
@@ -275,6 +224,17 @@ impl Table {
             offset,
             epoch: Some(header.leader_epoch),
         };
+        if tail.head.epoch != Some(header.leader_epoch) {
+            // A reader that is ahead may have read records that this leader has replaced.
+            for waiter in self.waiters.values_mut() {
+                if let Some(&Place::Waiting(from)) = waiter.places.get(&partition)
+                    && tail.head.offset < from
+                {
+                    waiter.places.remove(&partition);
+                    waiter.wake.notify_one();
+                }
+            }
+        }
         let mut given = 0;
         for record in records.skip_to(tail.head.offset) {
             let record = record?;
@@ -283,14 +243,12 @@ impl Table {
             let Some(key) = record.key else { continue };
             let (hash, mut copy) = (hash(&self.hasher, key), None);
             for key in std::iter::once(hash).chain(is_encoded(&record).then_some(None)) {
-                let most = MARKS / self.partitions.max(1);
-                tail.mark(Mark { key, at }, most, &self.marks_memory);
                 for (_, id) in self.by_key.range((key, 0)..=(key, ReaderId::MAX)) {
                     let Some(waiter) = self.waiters.get_mut(id) else {
                         continue;
                     };
                     waiter.wake.notify_one();
-                    let Some(place @ Place::Waiting) = waiter.places.get_mut(&partition) else {
+                    let Some(place @ Place::Waiting(_)) = waiter.places.get_mut(&partition) else {
                         continue;
                     };
                     match copy.get_or_insert_with(|| copy_of(header, record, &self.copies_memory)) {
@@ -313,7 +271,7 @@ impl Table {
             return;
         };
         for waiter in self.waiters.values_mut() {
-            if let Some(place @ Place::Waiting) = waiter.places.get_mut(&partition) {
+            if let Some(place @ Place::Waiting(_)) = waiter.places.get_mut(&partition) {
                 *place = Place::Missed(tail.head);
             }
             waiter.wake.notify_one();
@@ -331,7 +289,7 @@ fn advance(at: &mut FetchPosition, to: FetchPosition) {
     }
 }
 
-fn is_encoded(record: &RecordRef<'_>) -> bool {
+pub(super) fn is_encoded(record: &RecordRef<'_>) -> bool {
     let header = record.headers().filter(|(name, _)| *name == KEY_HEADER);
     let header = header.last().map(|(_, value)| value);
     let framed = record.key.map(|key| Framed::parse(key, header));
@@ -344,8 +302,10 @@ fn copy_of(header: &Header, record: RecordRef<'_>, memory: &Budget) -> Option<By
         return None;
     }
     let mut span = Span::new(header, record.offset);
-    span.add(header, &[record]);
-    span.end_at(Offset(record.offset.0 + 1));
+    // `Span::end_at` would drop the append time, by which readers order their records.
+    let mut source = header.clone();
+    source.last_offset_delta = (record.offset.0 - header.base_offset.0) as u32;
+    span.add(&source, &[record]);
     let copy = span.build(None, None).ok()?.bytes().clone();
     Some(memory.try_take(copy.len()).ok()?.attach(copy))
 }

@@ -116,11 +116,10 @@ impl World {
         let batch = match self.next(page) {
             NextRead::Nothing(_) => return false,
             NextRead::Copy(mut copy) => Some(Batch::take(&mut copy).unwrap()),
-            NextRead::Batch | NextRead::Scan => {
+            NextRead::Log => {
                 let batch = self.batch_at(page.at);
-                let next = batch.as_ref().map_or(page.at, end_of);
-                if next.offset == self.end().offset {
-                    self.table.on_end((page.id, P), next, batch.is_none());
+                if batch.is_none() {
+                    self.table.on_end((page.id, P), page.at);
                 }
                 batch
             }
@@ -154,17 +153,15 @@ fn a_record_wakes_only_its_readers_and_the_others_advance_without_reading() {
 }
 
 #[test]
-fn a_reader_that_reconnects_reads_only_the_batches_with_its_key() {
+fn a_reader_that_is_ahead_of_the_task_needs_no_further_read() {
     let world = &mut World::new(1 << 20);
     world.write(&["eve"]);
-    let gone = world.waiting("ada");
-    world.table.leave(gone.id);
-    for n in 0..1000 {
-        world.write(&[if n == 500 { "ada" } else { "eve" }]);
-    }
-    let mut page = world.open("ada", gone.at);
+    world.waiting("eve");
+    world.append(&["ada"]);
+    let mut page = world.waiting("ada");
+    world.write(&["eve", "ada", "eve"]);
     world.catch_up(&mut page);
-    assert_eq!((page.received, page.compared), (vec![501], 1));
+    assert_eq!((page.received, page.compared), (vec![3], 1));
 }
 
 #[test]
@@ -182,13 +179,15 @@ fn a_slow_reader_holds_few_copies_and_finds_the_rest_in_the_log() {
 #[test]
 fn a_position_from_a_replaced_log_is_left_for_the_leader_to_refuse() {
     let world = &mut World::new(1 << 20);
+    world.write(&["eve"]);
     world.waiting("eve");
     world.append(&["eve"; 3]);
     let mut page = world.waiting("ada");
     let lost = page.at;
-    (world.log, world.epoch) = (Vec::new(), LeaderEpoch(2));
+    world.log.truncate(1);
+    world.epoch = LeaderEpoch(2);
     world.write(&["ada", "eve", "eve", "eve"]);
-    assert!(matches!(world.next(&mut page), NextRead::Scan));
+    assert!(matches!(world.next(&mut page), NextRead::Log));
     assert_eq!(page.at, lost);
 }
 

@@ -1,12 +1,16 @@
 //! Scans one partition or a whole topic for a reader, tracking its position and applying its filter.
 
+mod history;
+mod merge;
+
 use bytes::Bytes;
 use tokio::sync::watch;
 
-use super::position::{Cursor, From, Start};
+use self::history::History;
+use super::position::{Cursor, From, Gap, Start};
 use crate::codec::decoded::{decode_portions, json_bytes};
 use crate::error::ApiError;
-use pilgrimage_broker::{Admitted, FetchError, KeyWait, NextRead, Portion};
+use pilgrimage_broker::{Admitted, FetchError, Fetched, KeyWait, NextRead, Portion};
 use pilgrimage_core::record::{Batch, RecordRef};
 use pilgrimage_core::types::{
     Code, FetchPosition, Offset, Partition, ReadReplica, TopicName, TopicPartition,
@@ -24,6 +28,9 @@ pub(crate) trait Sink {
         decoded: &Decoded,
         next: &dyn Fn() -> String,
     );
+
+    /// Learns of deleted records that the scan has skipped, which it does only if its [`Start`] says so.
+    fn put_gap(&mut self, _gap: Gap, _next: &dyn Fn() -> String) {}
 
     /// Bytes that it holds.
     fn held(&self) -> usize;
@@ -59,6 +66,8 @@ pub(crate) struct Scan {
     stands: bool,
     filter: Filter,
     decodes: bool,
+    skips_trimmed: bool,
+    history: History,
     left: Bounds,
     progress: watch::Receiver<u64>,
     /// Present if it waits for the records of one key.
@@ -134,6 +143,8 @@ impl Scan {
             stands: true,
             filter,
             decodes: false,
+            skips_trimmed: start.skips_trimmed,
+            history: History::default(),
             left,
             progress,
             by_key: None,
@@ -150,11 +161,16 @@ impl Scan {
     /// [`decoding`](Self::decoding).
     pub(crate) fn waiting(mut self, waits: bool) -> Result<Self, ApiError> {
         if let Some(key) = self.filter.key().filter(|_| waits) {
-            let decodes = self.decodes && !self.filter.is_key_exact();
+            let decodes = self.decodes_keys();
             let reader = &self.features.reader;
             self.by_key = Some(reader.wait_for_key((&self.topic, self.replica), key, decodes)?);
         }
         Ok(self)
+    }
+
+    /// Whether a record may match although its stored key differs from the filter's.
+    fn decodes_keys(&self) -> bool {
+        self.decodes && !self.filter.is_key_exact()
     }
 
     /// Moves its position past the records of other keys that came while it waited.
@@ -170,23 +186,23 @@ impl Scan {
 
     fn next_read(&mut self, turn: usize) -> NextRead {
         let Some(by_key) = &self.by_key else {
-            return NextRead::Scan;
+            return NextRead::Log;
         };
         let cursor = &mut self.cursors[turn];
         let (partition, before) = (cursor.source.partition(), cursor.at);
-        let mut next = by_key.next(partition, &mut cursor.at, &mut cursor.high_watermark);
+        let next = by_key.next(partition, &mut cursor.at, &mut cursor.high_watermark);
         if cursor.at != before {
             (cursor.floating, self.stands) = (false, false);
         }
-        if let NextRead::Nothing(open_end @ Some(_)) = &mut next {
-            self.open_end = open_end.take();
+        if let NextRead::Nothing(open_end @ Some(_)) = &next {
+            self.open_end.clone_from(open_end);
         }
         next
     }
 
     /// Reads on in the next partition that has something.
     pub(crate) async fn step(&mut self, sink: &mut (impl Sink + Send)) -> Result<Step, ApiError> {
-        if self.left.records == 0 || self.left.bytes == 0 || SINK_BYTES < sink.held() {
+        if self.is_full(sink.held()) {
             return Ok(Step::Full);
         }
         if self.progress.has_changed().is_err() {
@@ -194,30 +210,59 @@ impl Scan {
             self.features.reader.partition_count(&self.topic)?;
             return Err(FetchError::TopicNotFound(self.topic.clone()).into());
         }
+        if self.filter.key().is_some() {
+            return Box::pin(self.step_by_key(sink)).await;
+        }
         self.progress.borrow_and_update();
         self.open_end = None;
         self.take_in_new_partitions()?;
+        let held = sink.held();
         for _ in 0..self.cursors.len() {
             let turn = self.turn % self.cursors.len();
             self.turn = turn + 1;
-            let batches = self.fetch(turn).await?;
-            if !batches.is_empty() {
-                self.stands = false;
-                let decoded = match self.decodes {
-                    true => Some(self.decode(turn, &batches).await?),
-                    false => None,
-                };
-                let _share = self
-                    .features
-                    .budgets
-                    .decompression
-                    .for_batches(&batches)
-                    .await;
-                self.take(turn, batches, decoded, sink)?;
+            let Some(fetched) = self.fetch(turn, self.step_bytes(), sink).await? else {
+                continue;
+            };
+            if !fetched.batches.is_empty() {
+                self.deliver(turn, fetched.batches, sink).await?;
+                return Ok(Step::Went);
+            }
+            // Compaction may have removed the last records of the partition.
+            self.advance(turn, fetched.next);
+            // The event of a gap needs room, as a record does.
+            if held < sink.held() {
                 return Ok(Step::Went);
             }
         }
         Ok(Step::CaughtUp)
+    }
+
+    fn is_full(&self, held: usize) -> bool {
+        self.left.records == 0 || self.left.bytes == 0 || SINK_BYTES < held
+    }
+
+    fn advance(&mut self, turn: usize, to: FetchPosition) {
+        let cursor = &mut self.cursors[turn];
+        if cursor.at.offset < to.offset {
+            (cursor.at, cursor.floating, self.stands) = (to, false, false);
+        }
+    }
+
+    /// Gives the sink the matching records of `batches`, as far as there is room.
+    async fn deliver(
+        &mut self,
+        turn: usize,
+        batches: Bytes,
+        sink: &mut (impl Sink + Send),
+    ) -> Result<(), ApiError> {
+        self.stands = false;
+        let decoded = match self.decodes {
+            true => Some(self.decode(turn, &batches).await?),
+            false => None,
+        };
+        let decompression = &self.features.budgets.decompression;
+        let _share = decompression.for_batches(&batches).await;
+        self.take(turn, batches, decoded, sink)
     }
 
     /// Whether everything was read that is there.
@@ -278,7 +323,7 @@ impl Scan {
                     ),
                     at: FetchPosition::default(),
                     high_watermark: Offset::ZERO,
-                    floating: true,
+                    floating: !self.skips_trimmed,
                 });
             }
         }
@@ -292,39 +337,61 @@ impl Scan {
             .min(STEP_BYTES)
     }
 
-    async fn fetch(&mut self, turn: usize) -> Result<Bytes, ApiError> {
-        let want = match self.next_read(turn) {
-            NextRead::Nothing(_) => return Ok(Bytes::new()),
-            NextRead::Copy(batch) => return Ok(batch),
-            NextRead::Batch => 1,
-            NextRead::Scan => self.step_bytes(),
-        };
-        let cursor = &mut self.cursors[turn];
-        let fetched = match cursor.source.fetch_records(cursor.at, want).await {
-            Err(FetchError::Trimmed { start, .. }) if cursor.floating => {
-                cursor.at = start.into();
-                cursor.source.fetch_records(cursor.at, want).await
+    /// Reads at a cursor. None if the partition cannot tell whether it has more.
+    async fn fetch(
+        &mut self,
+        turn: usize,
+        bytes: usize,
+        sink: &mut (impl Sink + Send),
+    ) -> Result<Option<Fetched>, ApiError> {
+        let key = self.filter.key().filter(|_| !self.decodes_keys());
+        let key = key.map(Bytes::copy_from_slice);
+        loop {
+            let cursor = &mut self.cursors[turn];
+            let fetched = match &key {
+                Some(key) => Box::pin(cursor.source.fetch_key(cursor.at, bytes, key)).await,
+                None => cursor.source.fetch_records(cursor.at, bytes).await,
+            };
+            let may_skip = cursor.floating || self.skips_trimmed;
+            match fetched {
+                Ok(fetched) => {
+                    cursor.high_watermark = fetched.high_watermark;
+                    return Ok(Some(fetched));
+                }
+                Err(FetchError::Trimmed { start, .. }) if may_skip && cursor.at.offset < start => {
+                    let gap = Gap {
+                        partition: cursor.source.partition().0,
+                        from: cursor.at.offset.0,
+                        to: start.0,
+                    };
+                    cursor.at = start.into();
+                    if self.skips_trimmed {
+                        self.stands = false;
+                        let held = sink.held();
+                        sink.put_gap(gap, &|| self.next());
+                        self.history.work += sink.held() - held;
+                    }
+                }
+                // The others go on meanwhile.
+                Err(error) if error.leaves_end_open() => {
+                    self.open_end = Some(error);
+                    return Ok(None);
+                }
+                Err(error) => return Err(error.into()),
             }
-            fetched => fetched,
-        };
-        let fetched = match fetched {
-            // The others go on meanwhile.
-            Err(error) if error.leaves_end_open() => {
-                self.open_end = Some(error);
-                return Ok(Bytes::new());
-            }
-            fetched => fetched?,
-        };
-        let cursor = &mut self.cursors[turn];
-        cursor.high_watermark = fetched.high_watermark;
-        if let Some(by_key) = &self.by_key {
-            by_key.on_fetched(cursor.source.partition(), &fetched);
         }
-        // Compaction has removed the last records of the partition.
-        if fetched.batches.is_empty() && cursor.at.offset < fetched.next.offset {
-            (cursor.at, cursor.floating) = (fetched.next, false);
+    }
+
+    fn corrupt(&self, turn: usize) -> FetchError {
+        let cursor = &self.cursors[turn];
+        FetchError::Corrupt {
+            partition: TopicPartition {
+                topic: self.topic.clone(),
+                partition: cursor.source.partition(),
+            },
+            offset: cursor.at.offset,
+            goes_on: None,
         }
-        Ok(fetched.batches)
     }
 
     /// Decodes the first of the records that [`take`](Self::take) looks at.
@@ -363,24 +430,15 @@ impl Scan {
         let mut decoded = decoded.map(Vec::into_iter);
         while !batches.is_empty() && self.left.records != 0 && taken < STEP_BYTES {
             let partition = self.cursors[turn].source.partition();
-            let (topic, offset) = (&self.topic, self.cursors[turn].at.offset);
-            let corrupt = move |_| FetchError::Corrupt {
-                partition: TopicPartition {
-                    topic: topic.clone(),
-                    partition,
-                },
-                offset,
-                goes_on: None,
-            };
-            let batch = Batch::take(&mut batches).map_err(corrupt)?;
+            let batch = Batch::take(&mut batches).map_err(|_| self.corrupt(turn))?;
             let bytes = weight(&batch);
             taken += bytes;
             self.left.bytes = self.left.bytes.saturating_sub(bytes);
-            let unpacked = batch.unpack().map_err(corrupt)?;
+            let unpacked = batch.unpack().map_err(|_| self.corrupt(turn))?;
             let epoch = Some(batch.header.leader_epoch);
             let mut whole = true;
             for record in unpacked.records() {
-                let record = record.map_err(corrupt)?;
+                let record = record.map_err(|_| self.corrupt(turn))?;
                 if record.offset < self.cursors[turn].at.offset {
                     continue;
                 }
