@@ -108,7 +108,7 @@ pub struct Options {
     pub scrub_bytes_per_second: Option<u64>,
     /// Hosts, besides loopback, that the node answers for: `HOST` or `HOST:PORT`.
     pub allowed_hosts: Option<Vec<String>>,
-    /// Origins whose web pages may call the node: `https://HOST[:PORT]`.
+    /// Origins whose web pages may call the node: `https://HOST[:PORT]`, `https://*.DOMAIN` or `capacitor://HOST`.
     pub cors_origins: Option<Vec<String>>,
     /// Lets everybody who reaches the node read and write, without credentials.
     pub allow_anonymous: Option<bool>,
@@ -322,8 +322,8 @@ impl Config {
         }
         let allowed_hosts = options.allowed_hosts.unwrap_or_default();
         let cors_origins = options.cors_origins.unwrap_or_default();
-        AllowedHosts::new(allowed_hosts.iter().map(String::as_str))?
-            .with_origins(cors_origins.iter().map(String::as_str))?;
+        AllowedHosts::new(allowed_hosts.iter().map(String::as_str))?;
+        pilgrimage_http::Origins::parse(&cors_origins)?;
         let log_level = options.log_level.unwrap_or_else(|| "info".to_owned());
         if tracing_subscriber::EnvFilter::builder()
             .parse(&log_level)

@@ -200,7 +200,7 @@ pub(crate) struct StartArgs {
         hide_env_values = true
     )]
     allowed_hosts: Option<Vec<String>>,
-    /// Origins whose web pages may call the node: https://HOST[:PORT], comma-separated.
+    /// Origins whose web pages may call the node: https://HOST[:PORT], where HOST may be *.DOMAIN, or an app's origin; comma-separated.
     #[arg(
         long,
         alias = "cors-origin",

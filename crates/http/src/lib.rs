@@ -40,7 +40,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use axum::body::Body;
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::HeaderMap;
 use bytes::Bytes;
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio_util::sync::CancellationToken;
@@ -54,6 +54,7 @@ use pilgrimage_core::auth::Policy;
 use pilgrimage_core::auth::guard::{AllowedHosts, InvalidEntry};
 
 pub use self::assets::Console;
+pub use self::conn::origins::Origins;
 pub use self::produce::forward::serve_passed;
 pub use self::router::Router;
 pub use self::routes::document;
@@ -75,10 +76,8 @@ pub struct App {
     admission: Admission,
     policy: Policy,
     hosts: Vec<String>,
-    origins: Vec<String>,
+    origins: Origins,
     allowed: Arc<AllowedHosts>,
-    /// The allowed origins as browsers write them.
-    cors: Vec<HeaderValue>,
     sockets: tcp_acks::Sockets,
     /// For decompressing NDJSON streams. They may stay open for days, so they must not hold the budget of other requests.
     /// Not counted without a memory limit.
@@ -162,11 +161,8 @@ impl App {
             cors_origins: origins,
             policy,
         } = options;
-        let allowed = allow(&hosts, &origins, None)?;
-        let cors = allowed
-            .origins()
-            .filter_map(|origin| HeaderValue::try_from(origin).ok())
-            .collect();
+        let origins = Origins::parse(&origins)?;
+        let allowed = allow(&hosts, origins.sites(), None)?;
         let (budgets, windows) = (
             admission.budgets(),
             Part::memory("zstd_windows", Exhausted::Requests),
@@ -181,7 +177,6 @@ impl App {
             hosts,
             origins,
             allowed: Arc::new(allowed),
-            cors,
             sockets: tcp_acks::Sockets::default(),
             stop,
             console,
@@ -204,7 +199,7 @@ impl App {
             std::net::IpAddr::V4(address) => address.to_string(),
             std::net::IpAddr::V6(address) => format!("[{address}]"),
         };
-        match allow(&self.hosts, &self.origins, Some(&host)) {
+        match allow(&self.hosts, self.origins.sites(), Some(&host)) {
             Ok(allowed) => Arc::new(allowed),
             Err(_) => self.allowed.clone(),
         }

@@ -82,7 +82,10 @@ pub enum InvalidEntry {
     #[error("{0:?} is not a host with or without a port, such as log.example.org or 10.0.0.5:8080")]
     Host(String),
     /// Not an origin.
-    #[error("{0:?} is not an origin, such as https://console.example.org")]
+    #[error(
+        "{0:?} is not an origin, such as https://console.example.org; cors_origins also takes capacitor://, ionic:// and tauri://, \
+         and one * in the first of three or more labels, as in https://app-*.example.org"
+    )]
     Origin(String),
 }
 

@@ -1,11 +1,11 @@
 //! Browser tokens: issuing them, finding one in a request, and what it leaves of a read.
 
 use axum::http::request::Parts;
-use axum::http::{StatusCode, header};
+use axum::http::{Request, StatusCode, header};
 use bytes::Bytes;
 
 use super::caller::Caller;
-use super::credentials::Presented;
+use super::credentials::{Presented, prefers_session};
 use crate::codec::query;
 use crate::error::ApiError;
 use crate::extract::Json;
@@ -54,6 +54,22 @@ pub(super) fn find(parts: &Parts) -> Option<String> {
         (Some(Presented::Token(token)), None) if token.starts_with(PREFIX) => Some(token.into()),
         _ => None,
     }
+}
+
+/// Whether a token that the page has set decides who the caller is. A browser adds cookies, remembered passwords and
+/// client certificates by itself.
+pub(crate) fn is_sent_by_page<B>(request: &Request<B>) -> bool {
+    let (uri, headers) = (request.uri(), request.headers());
+    let in_header = headers
+        .get(header::AUTHORIZATION)
+        .and_then(Presented::parse);
+    if matches!(in_header, Some(Presented::Token(_))) && !prefers_session(headers) {
+        return true;
+    }
+    // Public routes and the SQS interface ignore a token in the URL.
+    request.method().is_safe()
+        && uri.path().starts_with("/v1/topics/")
+        && query::bytes(uri, PARAMETER).is_some_and(|it| it.starts_with(PREFIX.as_bytes()))
 }
 
 /// Refuses any other credential in the URL, where proxies log it and browsers keep it.

@@ -21,13 +21,14 @@ use super::response_budget::Untaken;
 use super::tcp_acks::Ends;
 use super::timeouts::Answering;
 use crate::admin::legacy::Stopping;
+use crate::auth::tokens;
 use crate::codec::body::{Pace, PacedBody};
 use crate::error::ApiError;
 use crate::extract::records_type;
 use crate::{App, Router, assets, hooks, registry, sqs};
 use pilgrimage_api::v1::{NDJSON, PROBLEM};
 use pilgrimage_broker::budget::Connection;
-use pilgrimage_core::auth::guard::{AllowedHosts, Provenance, check};
+use pilgrimage_core::auth::guard::{AllowedHosts, Provenance, Refusal, check};
 use pilgrimage_core::auth::{Policy, Principal};
 use pilgrimage_core::types::Code;
 
@@ -242,8 +243,33 @@ fn admit(app: &App, peer: &Peer, request: &Request<Incoming>) -> Result<(), ApiE
         safe_method: matches!(*request.method(), Method::GET | Method::HEAD),
         static_page: site.is_some() && assets::is_page(app.console, request.uri().path()),
     };
-    check(&provenance, &peer.allowed)
-        .map_err(|refusal| ApiError::new(refusal.code(), explain_refusal(&refusal, &provenance)))
+    match (check(&provenance, &peer.allowed), provenance.origin) {
+        (Ok(()), _) => Ok(()),
+        (Err(Refusal::OriginNotAllowed { .. }), Some(origin)) if app.origins.is_shared(origin) => {
+            admit_shared_origin(app, request)
+        }
+        (Err(refusal), _) => Err(ApiError::new(
+            refusal.code(),
+            explain_refusal(&refusal, &provenance),
+        )),
+    }
+}
+
+/// An app or a preview gets only the rights of a token that it sends, never those of its visitor's browser or network.
+fn admit_shared_origin(app: &App, request: &Request<Incoming>) -> Result<(), ApiError> {
+    // A page cannot read why a preflight failed, so the refusal waits for the request.
+    if is_preflight(request) {
+        return Ok(());
+    }
+    let need = if !app.admission.requires_auth() {
+        "a node with authentication; `pilgrimage start --auth` turns it on"
+    } else if !tokens::is_sent_by_page(request) {
+        "a Bearer token, or a browser token to read records; cookies, passwords and client certificates do not count"
+    } else {
+        return Ok(());
+    };
+    let detail = format!("a page that cors_origins allows as an app or by a wildcard needs {need}");
+    Err(ApiError::new(Code::OriginNotAllowed, detail))
 }
 
 fn with_paced_body(request: Request<Incoming>) -> Request<Body> {
@@ -315,11 +341,9 @@ pub(crate) fn protect(headers: &mut HeaderMap) {
 
 /// The request's origin, if its pages may read answers.
 fn cors_origin(app: &App, headers: &HeaderMap) -> Option<HeaderValue> {
-    if app.cors.is_empty() {
-        return None;
-    }
     let origin = headers.get(header::ORIGIN)?;
-    app.cors.iter().find(|allowed| *allowed == origin).cloned()
+    let is_allowed = app.origins.contains(origin.to_str().ok()?);
+    is_allowed.then(|| origin.clone())
 }
 
 fn is_preflight(request: &Request<Incoming>) -> bool {

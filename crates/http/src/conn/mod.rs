@@ -2,6 +2,7 @@
 
 pub(super) mod holding;
 pub(super) mod middleware;
+pub(super) mod origins;
 pub(super) mod proxy_hints;
 pub(super) mod response_budget;
 pub(super) mod tcp_acks;

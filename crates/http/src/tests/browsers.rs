@@ -126,6 +126,27 @@ async fn pages_of_allowed_origins_may_read_answers_and_no_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn apps_and_previews_are_told_that_the_node_needs_authentication() {
+    let options = Options {
+        cors_origins: vec!["tauri://localhost".into(), "http://*.localhost".into()],
+        ..Options::default()
+    };
+    let node = Node::with(options, Settings::default()).await;
+    for origin in ["tauri://localhost", "http://preview.localhost"] {
+        let headers = [("origin", origin), ("authorization", "Bearer any")];
+        let answer = node.ask("GET", "/v1/topics", &headers, b"").await;
+        assert_eq!(answer.header("access-control-allow-origin"), Some(origin));
+        assert_eq!(answer.problem(), "origin_not_allowed");
+    }
+    // The console keeps working where the wildcard covers the node's own name.
+    let own = [
+        ("host", "log.localhost"),
+        ("origin", "http://log.localhost"),
+    ];
+    assert_eq!(node.ask("GET", "/v1/topics", &own, b"").await.status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_answer_tells_browsers_to_do_nothing_with_it() {
     let node = Node::start().await;
     for (method, path) in every_route() {
