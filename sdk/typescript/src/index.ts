@@ -5,7 +5,7 @@ export { AuthError, ConflictError, InvalidError, NotFoundError, PilgrimageError,
 export type { ErrorCode } from "./errors.js";
 export type { ConsumeOptions, Group, ProcessOptions, Transaction } from "./group.js";
 export { LiveStream } from "./live.js";
-export type { LiveStreamOptions } from "./live.js";
+export type { Gap, LiveStreamOptions } from "./live.js";
 export type { ConsumerTrace, Trace, TracedRecord, TraceOptions } from "./message_traces.js";
 export type { DeadLetterOptions, DelayedMessage, Messages, WaitingKey, WaitingKeys } from "./messages.js";
 export type { Delivery, Producer, ProducerOptions } from "./producer.js";

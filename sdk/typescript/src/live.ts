@@ -1,12 +1,20 @@
 // A web page's stream of records: server-sent events, with the renewal of tokens and the failover that `EventSource` lacks.
 
-import { connectionError, PilgrimageError, responseError } from "./errors.js";
+import { connectionError, hasCode, PilgrimageError, responseError } from "./errors.js";
 import { parse } from "./json.js";
 import { onlyOptions, pathOf } from "./options.js";
 import { deserialise, type StoredRecord } from "./records.js";
 import { after, sleep, startText } from "./time.js";
 import { baseUrls, bearer, queryString } from "./transport.js";
 import type * as wire from "./wire.js";
+
+/** Offsets that were deleted before a stream read them. They may have held records of its key. */
+export interface Gap {
+  partition: number;
+  from: number;
+  /** The offset at which the stream continues. */
+  to: number;
+}
 
 export interface LiveStreamOptions {
   /** Gets a browser token from your back end: at the start, when a node refuses the last one, and again if it throws. */
@@ -17,6 +25,8 @@ export interface LiveStreamOptions {
   decode?: boolean | undefined;
   /** Ends the iteration. */
   signal?: AbortSignal | undefined;
+  /** Lets the stream continue after deleted records, instead of throwing `offset_trimmed`. It is awaited, and called again if it throws. */
+  onGap?: ((gap: Gap) => unknown) | undefined;
   /** Receives the errors after which the stream continues. Default: `console.warn`. */
   onError?: ((error: unknown) => void) | undefined;
 }
@@ -61,7 +71,7 @@ export class LiveStream<T = unknown> implements AsyncIterable<StoredRecord<T>> {
 
   /** `urls` are nodes of the cluster: a list, or a text with commas. */
   constructor(urls: string | readonly string[], topic: string, options: LiveStreamOptions) {
-    onlyOptions(options, ["token", "start", "decode", "signal", "onError"]);
+    onlyOptions(options, ["token", "start", "decode", "signal", "onGap", "onError"]);
     if (typeof options.token !== "function") throw new TypeError("token must be a function that gets a browser token");
     this.#urls = baseUrls(urls);
     this.#topic = topic;
@@ -113,6 +123,17 @@ export class LiveStream<T = unknown> implements AsyncIterable<StoredRecord<T>> {
 
   /** Returns when a stream that the node has accepted ends. */
   async *#connection(url: string, credentials: Record<string, string>): AsyncGenerator<StoredRecord<T>, void> {
+    const { onGap } = this.#options;
+    try {
+      yield* this.#request(url, credentials, onGap);
+    } catch (error) {
+      // A node of 0.5.0 refuses the parameter, and reports a gap as an error.
+      if (!(hasCode(error, "invalid_request") && error.problem?.detail.includes("trimmed"))) throw error;
+      yield* this.#request(url, credentials);
+    }
+  }
+
+  async *#request(url: string, credentials: Record<string, string>, onGap?: (gap: Gap) => unknown): AsyncGenerator<StoredRecord<T>, void> {
     const { signal, decode } = this.#options;
     signal?.throwIfAborted();
     const what = `GET ${url}${this.#path}`;
@@ -124,7 +145,8 @@ export class LiveStream<T = unknown> implements AsyncIterable<StoredRecord<T>> {
     try {
       // In a header, the token stays out of the logs of proxies.
       const init = { headers: { accept: "text/event-stream", ...credentials }, signal: controller.signal };
-      const response = await fetch(url + this.#path + queryString({ from: this.#position, decode }), init).catch(failed);
+      const query = queryString({ from: this.#position, decode, trimmed: onGap ? "skip" : undefined });
+      const response = await fetch(url + this.#path + query, init).catch(failed);
       const isStream = response.ok && response.headers.get("content-type")?.startsWith("text/event-stream");
       if (!isStream) throw responseError(what, response.status, await response.text().catch(failed));
       cancel();
@@ -132,7 +154,9 @@ export class LiveStream<T = unknown> implements AsyncIterable<StoredRecord<T>> {
         if (signal?.aborted) return;
         const data = fields.get("data");
         if (fields.get("event") === "problem") throw responseError(what, (parse(data!) as wire.Problem).status, data!);
-        const record = data === undefined ? undefined : (parse(data) as wire.Record);
+        // The position passes a gap only after the page has been told.
+        if (fields.get("event") === "gap") await onGap?.(parse(data!) as Gap);
+        const record = data === undefined || fields.has("event") ? undefined : (parse(data) as wire.Record);
         this.#position = fields.get("id") ?? (record ? advanced(this.#position, record) : this.#position);
         // Every stream opens with `retry`, also one that fails at once.
         if (!fields.has("retry")) this.#failures = 0;

@@ -1,12 +1,14 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
+import { createRequire } from "node:module";
 import { before, describe, test } from "node:test";
 import { AuthError, Client, LiveStream, NotFoundError } from "pilgrimage-client";
-import { range, sorted, start, stopNodesAfterwards } from "./support.mjs";
+import { http, range, serve, sorted, start, stopNodesAfterwards, until } from "./support.mjs";
 
 describe("browser tokens", () => {
   const password = "password of admin";
+  const admin = { authorization: `Basic ${btoa(`admin:${password}`)}` };
   let node, client;
   before(async () => {
     node = await start(["--auth"], { PILGRIMAGE_ADMIN_PASSWORD: password });
@@ -57,6 +59,87 @@ describe("browser tokens", () => {
       start = stream.position;
     }
     assert.deepEqual(sorted(values), range(8));
+  });
+
+  /** The options of a stream that has read offset 0 of a topic that now starts at offset 2. */
+  async function overtaken(topic) {
+    await client.topics.create(topic, { partitions: 1 });
+    for (const value of range(3)) await client.publish(topic, value, { key: "own" });
+    const token = tokenFor(topic, { key: "own" });
+    const stream = new LiveStream(node.url, topic, { token });
+    await first(stream);
+    await http(node, "DELETE", `/v1/topics/${topic}/partitions/0/records?before=2`, undefined, admin);
+    return { token, start: stream.position };
+  }
+
+  test("a stream passes deleted records only after onGap has returned", async () => {
+    const options = await overtaken("expired");
+    await assert.rejects(first(new LiveStream(node.url, "expired", options)), { code: "offset_trimmed" });
+    const gaps = [];
+    const onGap = async (gap) => {
+      if (gaps.push(gap) === 1) throw new Error("the page is not ready");
+    };
+    assert.equal((await first(new LiveStream(node.url, "expired", { ...options, onGap, onError() {} }))).value, 2);
+    assert.deepEqual(gaps, Array(2).fill({ partition: 0, from: 1, to: 2 }));
+  });
+
+  test("a stream with onGap reads from a node that cannot skip, and throws at a gap", async (context) => {
+    const options = { ...(await overtaken("older")), onGap() {} };
+    const forward = fetch;
+    context.mock.method(globalThis, "fetch", (url, init) => forward(String(url).replace("trimmed=", "trimmed_is_unknown="), init));
+    assert.equal((await first(new LiveStream(node.url, "older", { ...options, start: "earliest" }))).value, 2);
+    await assert.rejects(first(new LiveStream(node.url, "older", options)), { code: "offset_trimmed" });
+  });
+
+  test("an EventSource polyfill resumes with lastEventId", async (context) => {
+    // The polyfill looks for `fetch` on a browser's global object.
+    globalThis.self ??= globalThis;
+    const { EventSourcePolyfill } = createRequire(`${process.env.HOSTS}/package.json`)("event-source-polyfill");
+    for (const value of range(2)) await client.publish("polyfill", value, { key: "own" });
+    const requests = [];
+    // Ends each connection after one record, and shortens the delay before the next one.
+    const relay = await serve(context, async ({ url, headers: { accept, authorization } }, _, response) => {
+      const answer = await fetch(`${node.url}${url}&limit=1`, { headers: { accept, authorization } });
+      requests.push([url.includes("lastEventId="), answer.status]);
+      response.writeHead(answer.status, { "content-type": answer.headers.get("content-type") }).end(`${await answer.text()}retry: 1000\n\n`);
+    });
+    const headers = { authorization: `Bearer ${await tokenFor("polyfill", { key: "own" })()}` };
+    const source = new EventSourcePolyfill(`${relay}/v1/topics/polyfill/records?from=earliest`, { headers });
+    context.after(() => source.close());
+    const values = [];
+    source.onmessage = ({ data }) => values.push(JSON.parse(data).value);
+    await until("two records", () => values.length >= 2 || source.readyState === source.CLOSED);
+    assert.deepEqual({ values, requests: requests.slice(0, 2) }, { values: [0, 1], requests: [[false, 200], [true, 200]] });
+  });
+
+  test("apps and previews act only with a token that they send", async () => {
+    const flags = ["--auth", "--cors-origins", "capacitor://localhost,https://*.example.com,https://console.example.com"];
+    const shared = await start(flags, { PILGRIMAGE_ADMIN_PASSWORD: password });
+    const records = "/v1/topics/chats/records";
+    await http(shared, "POST", records, [{ value: 1 }], admin);
+    const { token } = await http(shared, "POST", "/v1/tokens", { topic: "chats" }, admin);
+    const session = (await http(shared, "POST", "/v1/login", { username: "admin", password })).token;
+    const cookie = `pilgrimage_session=${session}`;
+    const preflight = { "access-control-request-method": "GET", "access-control-request-headers": "authorization,cache-control,last-event-id,x-requested-with" };
+    for (const origin of ["capacitor://localhost", "https://pr-7.example.com"]) {
+      for (const [status, method, path, headers] of [
+        [204, "OPTIONS", records, preflight],
+        [200, "GET", `${records}?access_token=${token}`, {}],
+        [200, "GET", records, { authorization: `Bearer ${token}` }],
+        [200, "GET", "/v1/topics", { authorization: `Bearer ${session}` }],
+        [401, "GET", records, { cookie, authorization: "Bearer wrong" }],
+        [403, "GET", records, { cookie, authorization: "Bearer wrong", "pilgrimage-prefer-session": "1" }],
+        [403, "GET", records, admin],
+        [403, "POST", records, { cookie }],
+        [403, "POST", `/v1/login?access_token=${token}`, {}],
+      ]) {
+        const response = await fetch(shared.url + path, { method, headers: { origin, ...headers } });
+        const allowed = ["origin", "credentials", "headers"].map((name) => response.headers.get(`access-control-allow-${name}`));
+        const expected = [status, origin, null, headers["access-control-request-headers"] ?? null];
+        assert.deepEqual([response.status, ...allowed], expected, `${method} ${path}: ${response.status} ${await response.text()}`);
+      }
+    }
+    await http(shared, "GET", records, undefined, { origin: "https://console.example.com", cookie });
   });
 
   test("an error that no retry ends is thrown, and a signal ends the stream", async () => {

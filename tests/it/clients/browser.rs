@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::Router;
 use axum::response::Html;
-use axum::routing::get;
+use axum::routing::{get, post};
 use reqwest::Method;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -160,6 +160,32 @@ async fn a_page_misses_and_repeats_nothing_through_a_reload_a_new_token_a_lost_c
     seen.sort_by_key(|(partition, _)| *partition);
     written.sort_by_key(|(partition, _)| *partition);
     assert_eq!(seen, written);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_example_resumes_from_a_position_without_a_record_and_shows_a_gap() {
+    async fn events(uri: axum::http::Uri) -> &'static str {
+        match uri.query().unwrap().split_once("&trimmed=skip").unwrap().0 {
+            "from=earliest" => "id: 5\n\n",
+            "from=5" => "event: gap\ndata: {}\n\nid: 9\ndata: {\"value\":\"late\"}\n\n",
+            _ => "",
+        }
+    }
+    let page = include_str!("../../../examples/live_page/index.html");
+    let site: Router = Router::new()
+        .route("/", get(move || async move { Html(page) }))
+        .route("/token", post(async || r#"{"url":"/events","token":"t"}"#))
+        .route("/events", get(events));
+    let listener = TcpListener::bind(ANY_PORT).await.unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, site).into_future());
+    let browser = Browser::start().await;
+    browser.open(&url).await;
+    let text = "const text = document.querySelector('#reply').textContent; return text.endsWith('late') && text";
+    assert_eq!(
+        browser.until(text).await,
+        "[Some words may have expired while this page was away.] late"
+    );
 }
 
 /// The example's process. It stops its node when it is terminated.
