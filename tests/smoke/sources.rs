@@ -62,6 +62,9 @@ async fn the_owner_sees_why_requests_were_refused() {
     assert_eq!(api.get(SOURCE).await.ok().get("warning"), None);
     send(node, "3", &"x".repeat(3000)).await.expect(413);
     await_health(&api, "failing").await;
+    // Version 0.5.0 cannot parse the kind of a source.
+    let unfiltered = api.get("/v1/consumer-health").await.ok();
+    assert_eq!(unfiltered["consumers"], json!([]));
     let described = shell.line("source describe git");
     for reason in ["matches none", "larger than 2048 bytes", "must send again"] {
         assert!(described.text().contains(reason), "{}", described.text());

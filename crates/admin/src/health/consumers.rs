@@ -84,7 +84,13 @@ fn named(problems: Vec<ConsumerProblem>) -> Vec<Finding> {
             "GET /v1/consumer-health lists {} more problems",
             found.len() - NAMED
         );
-        found[NAMED] = finding(next.severity, text);
+        let has_source = found[NAMED..]
+            .iter()
+            .any(|it| it.text.starts_with("source "));
+        found[NAMED] = Finding {
+            hint: has_source.then(|| "add ?kind=source for those of sources".to_owned()),
+            ..finding(next.severity, text)
+        };
         found.truncate(NAMED + 1);
     }
     found

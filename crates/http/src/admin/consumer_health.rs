@@ -19,7 +19,7 @@ use pilgrimage_core::types::GroupName;
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct HealthParams {
-    /// Only those of this kind.
+    /// Only those of this kind. Sources are listed only with `source`.
     #[param(inline)]
     kind: Option<ConsumerKind>,
     /// Only those with this name.
@@ -38,7 +38,10 @@ pub(crate) async fn list_consumer_health(
 ) -> Result<Json<ConsumerHealthList>, ApiError> {
     let name = params.name.map(GroupName::try_from).transpose()?;
     let mut list = app.admin.consumer_health(params.kind, name, false).await;
-    list.consumers.retain(|it| is_visible(&caller, it));
+    // Programs that were built with version 0.5.0 cannot parse a list that has the kind `source`.
+    let is_wanted = |kind: ConsumerKind| params.kind.is_some() || kind != ConsumerKind::Source;
+    list.consumers
+        .retain(|it| is_wanted(it.kind) && is_visible(&caller, it));
     Ok(Json(list))
 }
 
