@@ -90,6 +90,22 @@ async fn the_owner_sees_why_requests_were_refused() {
 }
 
 #[tokio::test]
+async fn an_event_is_stored_once_when_its_key_changes() {
+    let shell = Shell::start(&[]).await;
+    let (node, api) = (&shell.node, Caller::anonymous(&shell.node));
+    api.create("pushes", json!({"partitions": 4})).await;
+    api.put(SOURCE, settings()).await.expect(201);
+    for from in ["/name", "header:host", "header:x-github-delivery", ""] {
+        api.put(SOURCE, json!({"key_from": from})).await.expect(200);
+        for id in ["1", "2", "3"] {
+            send(node, id, BODY).await.expect(200);
+        }
+    }
+    assert_eq!(counts(&api).await, [3, 9, 0]);
+    assert_eq!(api.read("pushes").await.values(), [BODY; 3]);
+}
+
+#[tokio::test]
 async fn a_source_writes_only_while_its_owner_may() {
     let server = Server::start().await;
     let (node, admin) = (&server.node, &server.admin);

@@ -177,14 +177,7 @@ impl Hook<'_> {
         let (sources, topic) = (self.sources, &self.source.definition.topic);
         self.admit(event.record.size())?;
         // A provider must not bring a deleted topic back.
-        sources.node.existing_topic(topic).await?;
-        let records = vec![(None, event.record)];
-        let mut checked = sources
-            .enforcement
-            .check_records(topic, records, false)
-            .await?;
-        // A provider's retry may have another body, and is still the same event.
-        checked.fingerprint = event.identity;
+        let existing = sources.node.existing_topic(topic).await?;
         let key = event
             .identity
             .map(|it| format!("source/{:032x}", u128::from_le_bytes(it)));
@@ -192,6 +185,21 @@ impl Hook<'_> {
             once: key.map_or(Once::No, Once::Key),
             ..Produce::default()
         };
+        if let Some(identity) = event.identity
+            && sources
+                .writer
+                .is_stored_in_any_partition(&existing, &event.record, &how.once, identity)
+                .await?
+        {
+            return Ok(true);
+        }
+        let records = vec![(None, event.record)];
+        let mut checked = sources
+            .enforcement
+            .check_records(topic, records, false)
+            .await?;
+        // A provider's retry may have another body, and is still the same event.
+        checked.fingerprint = event.identity;
         let produced = sources.writer.produce_checked(topic, checked, &how, None);
         Ok(produced.await?.replayed)
     }

@@ -19,6 +19,7 @@ use pilgrimage_core::producer::EXPIRE_KEYS_MS;
 use pilgrimage_core::record::{
     BatchBuilder, Codec, Extension, Key, Producer, Record, partition_for_key,
 };
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Acks, Offset, Partition, Timestamp};
 use pilgrimage_node::node::Topic;
 use pilgrimage_node::partition::{
@@ -99,6 +100,60 @@ impl Writer {
         Ok(None)
     }
 
+    /// Whether a topic of several partitions has stored this request of one record, perhaps with another record key.
+    /// The partitions are asked only if this node has seen the idempotency key, so a new request does not wait for them.
+    pub async fn is_stored_in_any_partition(
+        &self,
+        topic: &Arc<Topic>,
+        record: &Record,
+        once: &Once,
+        fingerprint: [u8; 16],
+    ) -> Result<bool, ProduceError> {
+        if topic.partitions.len() == 1 {
+            return Ok(false);
+        }
+        // The node refuses a key with another fingerprint only if it has seen that key.
+        let other = fingerprint.map(|byte| !byte);
+        let key = once
+            .marking_by(|| other, self.node.now(), Spread::FIRST)
+            .extension
+            .key;
+        if self.check_key(topic, key.as_ref()).await.is_ok() {
+            return Ok(false);
+        }
+        // That attempt may have failed, which only the partitions know.
+        self.ask_all_partitions(topic, record, once, fingerprint)
+            .await
+    }
+
+    #[boxed]
+    async fn ask_all_partitions(
+        &self,
+        topic: &Arc<Topic>,
+        record: &Record,
+        once: &Once,
+        fingerprint: [u8; 16],
+    ) -> Result<bool, ProduceError> {
+        let now = self.node.now();
+        let mut spreads = vec![Spread::of(topic)];
+        spreads.extend(Spread::earlier(topic, known_since(now)));
+        // Most retries keep their record key, so its partitions come first.
+        for step in 0..Spread::of(topic).partitions {
+            spreads.retain(|it| step < it.partitions);
+            for spread in &spreads {
+                let marking = once.marking_by(|| fingerprint, now, *spread);
+                let own = batching::place(record, marking.keyless.as_deref(), spread.partitions);
+                let partition = Partition((own.unwrap_or(0) + step) % spread.partitions);
+                let key = marking.extension.key;
+                let found = self.find_with(topic, partition, key, ASKS, Acks::All);
+                if found.await?.is_some() {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
     /// Where the partition has what was sent under the key, if it has it.
     pub(super) async fn find(
         &self,
@@ -106,6 +161,20 @@ impl Writer {
         partition: Partition,
         key: Option<Key>,
         question: Offset,
+    ) -> Result<Option<Vec<Appended>>, ProduceError> {
+        self.find_with(topic, partition, key, question, Acks::Leader)
+            .await
+    }
+
+    /// The same, once what it finds is stored as `acks` requires.
+    #[boxed]
+    async fn find_with(
+        &self,
+        topic: &Arc<Topic>,
+        partition: Partition,
+        key: Option<Key>,
+        question: Offset,
+        acks: Acks,
     ) -> Result<Option<Vec<Appended>>, ProduceError> {
         let extension = Extension {
             key,
@@ -118,7 +187,7 @@ impl Writer {
             batches: batch.into_iter().map(owned).collect(),
             expected: Some(question),
         };
-        match self.append(topic, partition, request, Acks::Leader).await {
+        match self.append(topic, partition, request, acks).await {
             Ok(appended) => Ok(Some(appended)),
             Err(AppendFailed::Append(
                 AppendError::OffsetMismatch { .. }
