@@ -62,7 +62,7 @@ pub(crate) fn secrets(label: &str) -> Result<Vec<Secret>, Failure> {
     let text = String::from_utf8(bytes).map_err(|_| Failure::usage("stdin is not UTF-8"))?;
     Ok(text
         .lines()
-        .filter(|it| !it.is_empty())
+        .filter(|it| !it.trim().is_empty())
         .map(Secret::from)
         .collect())
 }

@@ -127,7 +127,17 @@ struct Key {
 }
 
 impl Key {
-    fn new(scheme: SourceScheme, secret: &str) -> Result<Self, Invalid> {
+    fn new(scheme: SourceScheme, given: &str) -> Result<Self, Invalid> {
+        let secret = given.trim();
+        // Users choose these secrets themselves, so the provider's copy may have the space too.
+        if matches!(scheme, SourceScheme::Github | SourceScheme::Hmac)
+            && secret != given.trim_matches(['\r', '\n'])
+        {
+            return Err(Invalid(
+                "secrets",
+                "must not begin or end with a space, here or at the provider",
+            ));
+        }
         if secret.is_empty() || SECRET_BYTES < secret.len() || secret.contains(char::is_control) {
             return Err(Invalid(
                 "secrets",
@@ -168,7 +178,7 @@ impl Keys {
     /// Whether they were made from these secrets, in this order.
     pub(crate) fn are(&self, secrets: &[Secret]) -> bool {
         let mut pairs = self.0.iter().zip(secrets);
-        self.0.len() == secrets.len() && pairs.all(|(key, secret)| key.is(secret.expose()))
+        self.0.len() == secrets.len() && pairs.all(|(key, secret)| key.is(secret.expose().trim()))
     }
 
     pub(crate) fn verify(

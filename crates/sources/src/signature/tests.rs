@@ -129,13 +129,23 @@ fn a_part_of_a_signature_or_a_token_is_refused() {
 }
 
 #[test]
+fn white_space_never_becomes_part_of_a_secret() {
+    let pasted = secrets(&[" whsec_a \r\n"]);
+    let keys = Keys::new(SourceScheme::Stripe, &pasted).unwrap();
+    assert!(keys.are(&pasted) && keys.are(&secrets(&["whsec_a"])));
+    assert!(Keys::new(SourceScheme::Stripe, &secrets(&[" "])).is_err());
+    assert!(Keys::new(SourceScheme::Github, &pasted).is_err());
+    assert!(Keys::new(SourceScheme::Github, &secrets(&["a b\n"])).is_ok());
+}
+
+#[test]
 fn unusable_secrets_are_refused() {
     let cases: [&[&str]; 6] = [
         &[],
         &[""],
         &["whsec_"],
         &["whsec_?"],
-        &["AAAA\n"],
+        &["AAAA\nAAAA"],
         &[SECRET; 3],
     ];
     for texts in cases {
