@@ -59,6 +59,8 @@ async fn the_owner_sees_why_requests_were_refused() {
         send(node, "2", "forged").await.expect(401).body,
         unknown.body
     );
+    let unsigned = api.post("/v1/hooks/git", json!("x".repeat(3000))).await;
+    unsigned.expect(413);
     assert_eq!(api.get(SOURCE).await.ok().get("warning"), None);
     send(node, "3", &"x".repeat(3000)).await.expect(413);
     await_health(&api, "failing").await;
@@ -75,7 +77,7 @@ async fn the_owner_sees_why_requests_were_refused() {
     assert!(!description.body.contains(SECRET));
     api.put(SOURCE, description.json()).await.expect(200);
     await_health(&api, "healthy").await;
-    assert_eq!(counts(&api).await, [1, 0, 2]);
+    assert_eq!(counts(&api).await, [1, 0, 3]);
     assert_eq!(api.read("pushes").await.values(), [BODY]);
 
     api.delete("/v1/topics/pushes").await.success();

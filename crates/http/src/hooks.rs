@@ -56,7 +56,11 @@ async fn receive(app: &App, request: Request<Body>) -> Result<Response, ApiError
     let (body, _share) = match read_body(&hook, &mut parts.headers, body).await {
         Ok(read) => read,
         Err(error) => {
-            hook.refuse_body(error.problem().code, &error.problem().detail);
+            hook.refuse_body(
+                &parts.headers,
+                error.problem().code,
+                &error.problem().detail,
+            );
             return Err(error);
         }
     };

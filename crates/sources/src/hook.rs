@@ -89,12 +89,13 @@ impl Hook<'_> {
     }
 
     /// Counts a request whose body could not be read.
-    pub fn refuse_body(&self, code: Code, detail: &str) {
-        self.count_refusal(
-            code,
-            detail,
-            matches!(code, Code::TooLarge | Code::Overloaded),
-        );
+    pub fn refuse_body(&self, headers: &HeaderMap, code: Code, detail: &str) {
+        let (source, now) = (&self.source, self.sources.node.now());
+        let is_loss = matches!(code, Code::TooLarge | Code::Overloaded)
+            && source
+                .keys
+                .could_verify(&source.definition.settings, headers, now);
+        self.count_refusal(code, detail, is_loss);
     }
 
     /// Verifies the request, and returns once its event is stored.

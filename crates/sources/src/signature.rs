@@ -204,6 +204,19 @@ impl Keys {
         }
     }
 
+    /// Whether these headers could be the provider's, when the body is not known.
+    pub(crate) fn could_verify(
+        &self,
+        settings: &Settings,
+        headers: &HeaderMap,
+        now: Timestamp,
+    ) -> bool {
+        match settings.verify {
+            SourceScheme::Token => self.verify(settings, headers, &[], now).is_ok(),
+            _ => Claim::of(settings, headers).is_ok_and(|it| it.check_time(now).is_ok()),
+        }
+    }
+
     /// The response to a challenge of Standard Webhooks. Its key is a derived one, so it is never a valid signature.
     pub(crate) fn challenge_response(&self, challenge: &str) -> Option<String> {
         let derived = hmac::sign(&self.0.first()?.signing, b"wev-v1");
