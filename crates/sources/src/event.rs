@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use http::HeaderMap;
+use percent_encoding::percent_decode_str;
 use serde::de::IgnoredAny;
 
 use crate::settings::Settings;
@@ -50,7 +51,7 @@ impl Event {
                 .as_deref()
                 .and_then(|from| match from.strip_prefix("header:") {
                     Some(name) => in_header(&[name]),
-                    None => in_body(from),
+                    None => in_body(from).or_else(|| in_form(text?, from)),
                 });
         let identity = id
             .as_deref()
@@ -87,6 +88,14 @@ pub(crate) fn slack_challenge(body: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(body).ok()?;
     let challenge = scalar_at(text, "/challenge")?;
     (scalar_at(text, "/type")? == "url_verification").then_some(challenge)
+}
+
+/// Looks in the JSON that GitHub and Slack send as the form field `payload`.
+fn in_form(text: &str, pointer: &str) -> Option<String> {
+    let field = text.strip_prefix("payload=")?.split('&').next()?;
+    let field = field.replace('+', " ");
+    let json = percent_decode_str(&field).decode_utf8().ok()?;
+    scalar_at(&json, pointer)
 }
 
 /// The string at a pointer unless it is empty, or the number there as it is written.
@@ -159,6 +168,14 @@ mod tests {
             event("shop", "shopify", lines, body.as_bytes()).record,
             expected
         );
+    }
+
+    #[test]
+    fn a_key_is_found_in_the_payload_of_a_form() {
+        let body = "payload=%7B%22a%22%3A%7B%22b%22%3A%22Zo%C3%AB+%2B1%22%7D%7D";
+        let record = event("git", "github", "", body.as_bytes()).record;
+        assert_eq!(record.key, Some(Bytes::from("Zoë +1")));
+        assert_eq!(record.value, Some(Bytes::from(body)));
     }
 
     #[test]
