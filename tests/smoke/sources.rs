@@ -126,6 +126,11 @@ async fn a_source_writes_only_while_its_owner_may() {
         .post("/v1/dry-run", json!({"step": guess}))
         .await
         .expect(403);
+    let rotate = format!("{key}/rotate");
+    admin
+        .post(&rotate, json!({"overlap": "0s"}))
+        .await
+        .success();
     send(node, "1", BODY).await.expect(200);
 
     let deleted = admin.delete(&key).await.expect(204);
