@@ -127,6 +127,7 @@ export type QueuePatch = {
 };
 
 export type RecordPage = {
+  gaps?: Array<Gap>;
   high_watermark: number;
   next: string;
   records: Array<Record>;
@@ -518,6 +519,12 @@ export type QueuePartition = QueueCounts & {
   done: number;
   partition: number;
   topic: string;
+};
+
+export type Gap = {
+  from: number;
+  partition: number;
+  to: number;
 };
 
 export type Schedule = {
