@@ -11,7 +11,7 @@ export const SCHEMES = {
   hmac: "HMAC-SHA256 of the body", token: "Token in a header",
 };
 /** @type {Record<string, string[]>} The settings that only some schemes take. */
-const EXTRAS = { hmac: ["header", "prefix", "encoding"], token: ["header"] };
+const EXTRAS = { hmac: ["header", "prefix", "encoding"], token: ["header", "prefix"] };
 
 /**
  * @param {(name: string) => void} onSaved
