@@ -502,7 +502,7 @@ class SourceRefusal(TypedDict):
 
 
 class Source(TypedDict):
-    """The settings of a source, and its requests since each node started. A list has no `recent_refusals`."""
+    """The settings of a source, and its requests since each node started. In a list, `recent_refusals` is empty."""
 
     name: str
     topic: str
@@ -522,7 +522,7 @@ class Source(TypedDict):
     refused: int
     last_accepted_at: NotRequired[int | None]
     warning: NotRequired[str | None]
-    recent_refusals: NotRequired[list[SourceRefusal]]
+    recent_refusals: list[SourceRefusal]
     missing: NotRequired[list[str]]
 
 
