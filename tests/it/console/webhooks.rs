@@ -30,6 +30,7 @@ async fn an_event_is_followed_from_its_source_to_its_customer() {
     fill(&browser, "name", "billing").await;
     fill(&browser, "topic", "payments").await;
     fill(&browser, "header", "x-token").await;
+    fill(&browser, "prefix", "Bearer ").await;
     fill(&browser, "secret", TOKEN).await;
     submit().await;
     let url = format!("{}/v1/hooks/billing", node.url());
@@ -40,7 +41,7 @@ async fn an_event_is_followed_from_its_source_to_its_customer() {
     submit().await;
     for (token, status) in [(TOKEN, 200), ("wrong", 401)] {
         let event = json!({"type": "paid", "customer": PAYLOADS[1]});
-        let provider = caller.with_header("x-token", token);
+        let provider = caller.with_header("x-token", &format!("Bearer {token}"));
         provider
             .post("/v1/hooks/billing", event)
             .await
