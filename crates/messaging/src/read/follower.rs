@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::keys::SoughtKey;
 use super::{Fetched, From, Reader};
 use crate::FetchError;
 use pilgrimage_core::types::{FetchPosition, Offset, Partition, ReadReplica, TopicName};
@@ -88,17 +89,23 @@ impl Source {
         self._open = broker;
     }
 
-    /// As [`fetch`](Self::fetch), but it may leave out the records of other keys.
+    /// As [`fetch`](Self::fetch), but it may leave out the records of other keys. If the reader `decodes` keys, it
+    /// keeps those in the schema registry's wire format.
     #[doc(hidden)]
     pub async fn fetch_key(
         &self,
         from: FetchPosition,
         max_bytes: usize,
         key: &Bytes,
+        decodes: bool,
     ) -> Result<Fetched, FetchError> {
+        let key = SoughtKey {
+            bytes: key.clone(),
+            decodes,
+        };
         let (reader, local) = (&self.reader, self.replica == ReadReplica::Local);
         reader
-            .fetch_key(&self.topic, self.partition, from, max_bytes, key, local)
+            .fetch_key(&self.topic, self.partition, from, max_bytes, &key, local)
             .await
     }
 

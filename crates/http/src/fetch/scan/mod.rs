@@ -344,12 +344,14 @@ impl Scan {
         bytes: usize,
         sink: &mut (impl Sink + Send),
     ) -> Result<Option<Fetched>, ApiError> {
-        let key = self.filter.key().filter(|_| !self.decodes_keys());
-        let key = key.map(Bytes::copy_from_slice);
+        let key = self.filter.key().map(Bytes::copy_from_slice);
+        let decodes = self.decodes_keys();
         loop {
             let cursor = &mut self.cursors[turn];
             let fetched = match &key {
-                Some(key) => Box::pin(cursor.source.fetch_key(cursor.at, bytes, key)).await,
+                Some(key) => {
+                    Box::pin(cursor.source.fetch_key(cursor.at, bytes, key, decodes)).await
+                }
                 None => cursor.source.fetch_records(cursor.at, bytes).await,
             };
             let may_skip = cursor.floating || self.skips_trimmed;

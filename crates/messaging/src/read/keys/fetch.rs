@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::index::History;
+use super::index::{History, SoughtKey};
 use crate::FetchError;
 use crate::read::peer::FetchedAt;
 use crate::read::{Fetched, Reader};
@@ -22,6 +22,8 @@ pub(crate) struct FetchKey {
     /// The leader epoch of the record before `from`.
     epoch: Option<LeaderEpoch>,
     max_bytes: usize,
+    /// See [`SoughtKey::decodes`].
+    decodes: bool,
 }
 
 ask!(
@@ -33,15 +35,15 @@ ask!(
 
 impl Reader {
     /// As [`fetch`](Self::fetch), or with `local` as a read of the local replica, but it may leave out records that
-    /// lack exactly this key. One call does bounded work, so there may be no batches although `next` has advanced
+    /// lack this key. One call does bounded work, so there may be no batches although `next` has advanced
     /// and is still below the high watermark.
-    pub async fn fetch_key(
+    pub(crate) async fn fetch_key(
         &self,
         topic: &TopicName,
         partition: Partition,
         from: FetchPosition,
         max_bytes: usize,
-        key: &Bytes,
+        key: &SoughtKey,
         local: bool,
     ) -> Result<Fetched, FetchError> {
         if local
@@ -78,8 +80,9 @@ impl Reader {
                     from: from.offset,
                     epoch: from.epoch,
                     max_bytes,
+                    decodes: key.decodes,
                 };
-                let body = std::slice::from_ref(key);
+                let body = std::slice::from_ref(&key.bytes);
                 let served =
                     Box::pin(self.node.at_leader(&found, partition, request, body, here)).await?;
                 self.budget.observe_read(&served.1);
@@ -104,7 +107,7 @@ impl Reader {
         handle: &PartitionHandle,
         from: FetchPosition,
         max_bytes: usize,
-        key: &Bytes,
+        key: &SoughtKey,
     ) -> Result<(Result<FetchedAt, FetchError>, Bytes), NotLeader> {
         let read = match self.end_of_read(handle, from).await? {
             Ok(Some(end)) => self.read_key(handle, from, end, max_bytes, key).await,
@@ -128,7 +131,7 @@ impl Reader {
         from: FetchPosition,
         end: Offset,
         max_bytes: usize,
-        key: &Bytes,
+        key: &SoughtKey,
     ) -> Result<Fetched, ReadError> {
         self.learn_missed_trims(handle).await;
         let (log, start) = (handle.reader(), handle.start());
@@ -160,6 +163,10 @@ impl Reader {
         let from = FetchPosition {
             offset: request.from,
             epoch: request.epoch,
+        };
+        let key = SoughtKey {
+            bytes: key,
+            decodes: request.decodes,
         };
         let max_bytes = request.max_bytes.min(FETCH_BYTES);
         let served = match self.node.led_partition(request.partition) {

@@ -38,6 +38,11 @@ impl Secret {
         hasher.write(key);
         hasher.finish() as u32
     }
+
+    /// The second fingerprint of every key in the schema registry's wire format.
+    pub(super) fn encoded(&self) -> u32 {
+        self.fingerprint(b"\0encoded")
+    }
 }
 
 /// Describes a run. It is stored as the name of the run's file.
@@ -78,7 +83,7 @@ impl Label {
             tag: field()?,
         };
         let offsets = u32::try_from(label.end.checked_sub(label.start)?).ok()?;
-        (label.entries.max(1) <= u64::from(offsets) && label.name() == name).then_some(label)
+        (label.entries.max(1) <= 2 * u64::from(offsets) && label.name() == name).then_some(label)
     }
 
     /// The size of the run.

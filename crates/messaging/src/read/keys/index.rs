@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::format::{Label, Take, WriteRun};
 use super::runs::{Run, Runs};
+use crate::KeyWait;
 use crate::budget::Share;
 use pilgrimage_core::record::{Batch, BatchError, Header, RecordRef, Span, StoredRecord, Unpacked};
 use pilgrimage_core::types::{FetchPosition, Offset};
@@ -45,9 +46,17 @@ pub(super) struct Index<'a> {
     pub(super) before_wait: &'a dyn Fn(),
 }
 
+/// The key of a history.
+#[derive(Clone)]
+pub(crate) struct SoughtKey {
+    pub(crate) bytes: Bytes,
+    /// Whether the reader decodes keys, and thus also needs all that are in the schema registry's wire format.
+    pub(crate) decodes: bool,
+}
+
 /// A read of the records of one key, oldest first.
 pub(super) struct History {
-    pub(super) key: Bytes,
+    pub(super) key: SoughtKey,
     pub(super) end: Offset,
     pub(super) max_bytes: usize,
     /// The key's records before `next`.
@@ -66,7 +75,7 @@ impl History {
         let from = self.next.offset.max(header.base_offset);
         let (mut span, mut is_empty) = (Span::new(header, from), true);
         each_keyed(&unpacked, from.0..u64::MAX, |key, record| {
-            if *key == *self.key {
+            if *key == *self.key.bytes || (self.key.decodes && KeyWait::is_encoded(record)) {
                 span.add(header, std::slice::from_ref(record));
                 is_empty = false;
             }
@@ -96,10 +105,7 @@ impl Index<'_> {
         history: &mut History,
         is_late: &dyn Fn() -> bool,
     ) -> Result<(), ReadError> {
-        let (wanted, began) = (
-            self.runs.secret.fingerprint(&history.key),
-            history.next.offset,
-        );
+        let began = history.next.offset;
         let stops =
             |history: &History| history.is_done() || (began < history.next.offset && is_late());
         while !stops(history) {
@@ -108,7 +114,7 @@ impl Index<'_> {
                 break;
             };
             let to = run.label.end.min(end);
-            let Some(mut hits) = self.probe(&run, wanted, from..to, Take::First(HITS)) else {
+            let Some(mut hits) = self.first_hits(&run, &history.key, from..to) else {
                 continue;
             };
             let is_complete = (hits.len() as u64) < HITS;
@@ -138,6 +144,19 @@ impl Index<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The first [`HITS`] of `offsets` that may have the key.
+    fn first_hits(&self, run: &Run, key: &SoughtKey, offsets: Range<u64>) -> Option<Vec<u64>> {
+        let probe = |wanted| self.probe(run, wanted, offsets.clone(), Take::First(HITS));
+        let mut hits = probe(self.runs.secret.fingerprint(&key.bytes))?;
+        if key.decodes {
+            hits.extend(probe(self.runs.secret.encoded())?);
+            hits.sort_unstable();
+            hits.dedup();
+            hits.truncate(HITS as usize);
+        }
+        Some(hits)
     }
 
     /// The last record with this key among `offsets`. It may be a tombstone.
@@ -313,12 +332,17 @@ impl Index<'_> {
             ..Label::default()
         };
         let (mut entries, mut batches, began) = (Vec::new(), Bytes::new(), Instant::now());
+        let encoded = secret.encoded();
         loop {
             let at = label.end;
             let indexed = batch_at(read, &mut batches, at, READ_BYTES).and_then(|batch| {
                 let unpacked = batch.unpack().map_err(corrupt(at))?;
                 let added = each_keyed(&unpacked, at..end, |key, record| {
-                    entries.push(label.entry(secret.fingerprint(key), record.offset.0));
+                    let own = secret.fingerprint(key);
+                    entries.push(label.entry(own, record.offset.0));
+                    if own != encoded && KeyWait::is_encoded(record) {
+                        entries.push(label.entry(encoded, record.offset.0));
+                    }
                 });
                 added.map_err(corrupt(at))?;
                 Ok(batch.header.clone())

@@ -11,6 +11,7 @@ mod runs;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use index::SoughtKey;
 pub(crate) use indexes::KeyIndexes;
 
 use std::sync::Arc;

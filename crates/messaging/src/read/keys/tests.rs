@@ -7,7 +7,7 @@ use std::path::Path;
 use bytes::{Bytes, BytesMut};
 
 use super::format::{Label, Secret};
-use super::index::{History, Index};
+use super::index::{History, Index, SoughtKey};
 use super::plan::{Extent, next_merge};
 use super::runs::{Runs, list};
 use crate::budget::{Budget, Exhausted};
@@ -18,6 +18,13 @@ use pilgrimage_core::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId}
 use pilgrimage_storage::ReadError;
 
 const BATCH_RECORDS: u64 = 100;
+/// Keys from this number on are in the schema registry's wire format.
+const ENCODED: u64 = 1_000_000;
+
+fn key_text(key: u64) -> String {
+    let prefix = if key < ENCODED { "" } else { "\0" };
+    format!("{prefix}{key}")
+}
 
 /// Batches in memory. The leader epoch of each is its number.
 #[derive(Default)]
@@ -25,6 +32,8 @@ struct Log {
     keys: Vec<u64>,
     batches: Vec<Bytes>,
     corrupt_batch: Option<u64>,
+    /// Whether the readers of histories decode keys.
+    decodes: bool,
     reads: Cell<usize>,
 }
 
@@ -37,7 +46,7 @@ impl Log {
         for _ in 0..batches {
             let (base, mut builder) = (self.end(), BatchBuilder::default());
             for key in (base.0..base.0 + BATCH_RECORDS).map(&mut key_at) {
-                builder.push(&Record::text("v").with_key(key.to_string()), Timestamp(0));
+                builder.push(&Record::text("v").with_key(key_text(key)), Timestamp(0));
                 self.keys.push(key);
             }
             let batch = builder.build(Codec::None, Producer::default()).unwrap();
@@ -71,7 +80,7 @@ impl Log {
     }
 
     fn last(&self, index: &Index<'_>, key: u64, end: Offset) -> Result<Option<u64>, ReadError> {
-        let key = key.to_string();
+        let key = key_text(key);
         let found = index.find(
             &|at, _| self.read(at),
             key.as_bytes(),
@@ -93,7 +102,10 @@ impl Log {
         let mut offsets = Vec::new();
         while from < end {
             let mut page = History {
-                key: key.to_string().into(),
+                key: SoughtKey {
+                    bytes: key_text(key).into(),
+                    decodes: self.decodes,
+                },
                 end,
                 max_bytes,
                 batches: Vec::new(),
@@ -199,6 +211,28 @@ fn after_a_restart_without_memory_a_search_reads_only_the_batches_of_its_key() {
     assert_eq!((history, log.reads.get()), (vec![7, 30_007], 2));
     assert!(open(dir.path(), 1, 1).labels().is_empty());
     assert!(list(dir.path()).is_empty());
+}
+
+#[test]
+fn a_reader_that_decodes_reads_only_its_key_and_the_encoded_ones() {
+    let (dir, mut log) = (tempfile::tempdir().unwrap(), Log::default());
+    log.append(10, |offset| {
+        if offset % 100 == 99 {
+            7
+        } else {
+            ENCODED + offset
+        }
+    });
+    log.append(10, |offset| offset);
+    let read = |log: &Log, key| {
+        let runs = open(dir.path(), 0, 1);
+        log.reads.set(0);
+        log.history(&index(&runs, true), key, Offset::ZERO, log.end(), 1 << 20)
+    };
+    assert_eq!(read(&log, ENCODED + 5), [5]);
+    log.decodes = true;
+    assert_eq!(read(&log, 7), Vec::from_iter(0..1000_u64));
+    assert_eq!(log.reads.get(), 10);
 }
 
 #[test]
