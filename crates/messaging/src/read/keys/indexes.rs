@@ -24,7 +24,7 @@ use pilgrimage_core::record::seal::derive;
 use pilgrimage_core::types::{Capability, LeaderEpoch, Offset, Partition, TopicId};
 use pilgrimage_node::node::Node;
 use pilgrimage_node::node::rpc::PartitionKey;
-use pilgrimage_node::partition::PartitionHandle;
+use pilgrimage_node::partition::{ColdError, PartitionHandle};
 use pilgrimage_storage::ReadError;
 
 /// In the storage directory. It has a directory for each partition.
@@ -47,7 +47,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 /// The open index of a partition.
 struct Opened {
     runs: Runs,
-    loaded: OnceLock<()>,
+    /// False if the object store failed to confirm some files. The index then writes none, and is soon opened again.
+    loaded: OnceLock<bool>,
     lookups: Arc<Semaphore>,
     /// Whether it was searched since the last sweep.
     is_used: AtomicBool,
@@ -111,11 +112,20 @@ impl KeyIndexes {
         self.node.options().storage.join(DIR)
     }
 
-    fn of(&self, handle: &PartitionHandle) -> Arc<Opened> {
+    /// A search that `needs_store` anyway checks again the files that the object store has failed to confirm.
+    fn of(&self, handle: &PartitionHandle, needs_store: bool) -> Arc<Opened> {
         let key = PartitionKey::of(handle);
         // An index without its secret never gets files.
         let secret = secret_of(&self.node, handle).unwrap_or_else(|| Secret::new(&[0; 32]));
         let identity = (key, handle.role().epoch, secret.tag);
+        if needs_store
+            && self
+                .indexes
+                .get(&identity)
+                .is_some_and(|it| it.loaded.get() == Some(&false))
+        {
+            self.indexes.remove(&identity);
+        }
         let Ok(opened) = self.indexes.get_or_insert_with(&identity, || {
             let dir = self.root().join(format!("{}.{}", key.topic, key.partition));
             Ok::<_, Infallible>(Arc::new(Opened {
@@ -138,7 +148,7 @@ impl KeyIndexes {
         + Send
         + 'static,
     ) -> Result<T, ReadError> {
-        let opened = self.of(handle);
+        let opened = self.of(handle, false);
         let permit = opened.lookups.clone().acquire_owned().await;
         let found = self.run(
             handle,
@@ -159,7 +169,8 @@ impl KeyIndexes {
         handle: &PartitionHandle,
         mut history: History,
     ) -> Result<History, ReadError> {
-        let (opened, from, began) = (self.of(handle), history.next.offset, Instant::now());
+        let (from, began) = (history.next.offset, Instant::now());
+        let opened = self.of(handle, from < handle.reader().log_start());
         let mut guard: Option<OwnedMutexGuard<()>> = None;
         loop {
             let permits = if guard.is_some() {
@@ -212,7 +223,7 @@ impl KeyIndexes {
         let decompression = self.decompression.clone();
         let found = tokio::task::spawn_blocking(move || {
             let (_permit, runs) = (permit, &opened.runs);
-            opened.loaded.get_or_init(|| load(runs, &handle));
+            let is_loaded = *opened.loaded.get_or_init(|| load(runs, &handle));
             runs.remove(&obsolete(&node, &handle, &runs.labels()));
             let turn = Turn {
                 decompression,
@@ -220,7 +231,8 @@ impl KeyIndexes {
             };
             // Encryption may have started, or the data key may have changed, since the search began.
             let may_write = || {
-                node.allows(Capability::KeyIndexes)
+                is_loaded
+                    && node.allows(Capability::KeyIndexes)
                     && !node.space().is_short()
                     && secret_of(&node, &handle).is_some_and(|now| now.tag == runs.secret.tag)
             };
@@ -252,7 +264,9 @@ impl KeyIndexes {
         self.indexes.retain(|(key, epoch, _), opened| {
             let is_used = opened.is_used.swap(false, Ordering::Relaxed);
             let handle = self.node.hosted(*key);
-            (is_used || has_room) && handle.is_some_and(|it| it.role().epoch == *epoch)
+            (is_used || has_room)
+                && opened.loaded.get() != Some(&false)
+                && handle.is_some_and(|it| it.role().epoch == *epoch)
         });
         for dir in fs::read_dir(self.root()).into_iter().flatten().flatten() {
             self.sweep_dir(&dir.path());
@@ -298,24 +312,32 @@ fn secret_of(node: &Node, handle: &PartitionHandle) -> Option<Secret> {
 }
 
 /// Adopts the files that match the log. Two logs with the same epoch at an offset are equal up to it (PROTOCOL R6).
-fn load(runs: &Runs, handle: &PartitionHandle) {
+/// Returns false if the object store was needed and failed.
+fn load(runs: &Runs, handle: &PartitionHandle) -> bool {
     let (log, mut matches_store) = (handle.reader(), None::<bool>);
     runs.load(|label| {
         let last = Offset(label.end - 1);
-        let matches_log = || {
-            // After a start, the replica may not know yet that these records are committed.
-            let batch = match last < log.last_stable_offset() {
-                true => read_any_tier(handle, last, 1),
-                false => log.read_replica(last, 1).map(|read| read.batches),
-            };
-            Header::parse(&batch.unwrap_or_default()).is_ok_and(|it| it.leader_epoch == label.epoch)
-        };
-        match log.log_start() <= last {
-            true => matches_log(),
-            // The newest run in the object store decides for the older ones, which saves a request for each.
-            false => *matches_store.get_or_insert_with(matches_log),
+        let is_cold = last < log.log_start();
+        // The newest run in the object store decides for the older ones, which saves a request for each.
+        if is_cold && matches_store.is_some() {
+            return matches_store;
         }
-    });
+        // After a start, the replica may not know yet that these records are committed.
+        let batch = match last < log.last_stable_offset() {
+            true => read_any_tier(handle, last, 1),
+            false => log.read_replica(last, 1).map(|read| read.batches),
+        };
+        if batch
+            .as_ref()
+            .is_err_and(|error| ColdError::of(error).is_some())
+        {
+            return None;
+        }
+        let matches = Header::parse(&batch.unwrap_or_default())
+            .is_ok_and(|it| it.leader_epoch == label.epoch);
+        matches_store = is_cold.then_some(matches);
+        Some(matches)
+    })
 }
 
 /// The runs whose records were deleted, compacted or lost.

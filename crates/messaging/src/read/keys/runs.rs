@@ -118,17 +118,23 @@ impl Runs {
         }
     }
 
-    /// Adopts the files that `matches_log` accepts, newest first, and deletes the others.
-    pub(super) fn load(&self, matches_log: impl FnMut(&Label) -> bool) {
+    /// Adopts the files that `matches_log` accepts, newest first, and deletes the others. If it cannot tell for one,
+    /// that file and the older ones are left alone, and the result is false.
+    pub(super) fn load(&self, mut matches_log: impl FnMut(&Label) -> Option<bool>) -> bool {
         let all = list(&self.dir);
         let is_whole = |label: &Label| {
             let file = fs::metadata(self.dir.join(label.name()));
             label.tag == self.secret.tag && file.is_ok_and(|file| file.len() == label.bytes())
         };
-        let mut kept = plan::disjoint(all.iter().copied().filter(is_whole).collect());
-        kept.reverse();
-        kept.retain(matches_log);
-        for label in all.iter().filter(|label| !kept.contains(label)) {
+        let mut unchecked = plan::disjoint(all.iter().copied().filter(is_whole).collect());
+        let mut kept = Vec::<Label>::new();
+        while let Some(matches) = unchecked.last().and_then(&mut matches_log) {
+            kept.extend(unchecked.pop().filter(|_| matches));
+        }
+        for label in all
+            .iter()
+            .filter(|label| !kept.contains(label) && !unchecked.contains(label))
+        {
             self.in_file(*label).delete();
         }
         let runs = kept
@@ -136,6 +142,7 @@ impl Runs {
             .rev()
             .map(|label| Arc::new(self.in_file(*label)));
         self.runs.store(Arc::new(runs.collect()));
+        unchecked.is_empty()
     }
 
     fn in_file(&self, label: Label) -> Run {

@@ -132,7 +132,7 @@ impl Log {
 fn open(dir: &Path, secret: u8, memory: usize) -> Runs {
     let budget = Budget::new(memory, Exhausted::Responses);
     let runs = Runs::new(dir.to_owned(), Secret::new(&[secret; 32]), budget);
-    runs.load(|_| true);
+    assert!(runs.load(|_| Some(true)));
     runs
 }
 
@@ -233,6 +233,21 @@ fn a_reader_that_decodes_reads_only_its_key_and_the_encoded_ones() {
     log.decodes = true;
     assert_eq!(read(&log, 7), Vec::from_iter(0..1000_u64));
     assert_eq!(log.reads.get(), 10);
+}
+
+#[test]
+fn files_that_cannot_be_checked_are_kept_but_not_used() {
+    let (dir, mut log) = (tempfile::tempdir().unwrap(), Log::default());
+    log.append(3, |offset| offset);
+    let runs = open(dir.path(), 0, 1);
+    log.last(&index(&runs, true), 0, log.end()).unwrap();
+    let labels = runs.labels();
+    assert!(!runs.load(|_| None));
+    assert!(runs.labels().is_empty());
+    assert!(runs.load(|_| Some(true)));
+    assert_eq!(runs.labels(), labels);
+    assert!(runs.load(|_| Some(false)));
+    assert!(list(dir.path()).is_empty());
 }
 
 #[test]
