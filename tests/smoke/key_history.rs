@@ -37,7 +37,10 @@ async fn a_history_keeps_its_order_through_growth_and_chosen_partitions() {
             .success();
     }
     for (partition, word) in [3, 0, 3].into_iter().zip(&words[3..]) {
-        let records = keys.map(|key| json!({"key": key, "value": word, "partition": partition}));
+        // An import keeps timestamps that are older than the growth.
+        let records = keys.map(
+            |key| json!({"key": key, "value": word, "partition": partition, "timestamp": 1000}),
+        );
         write(api, json!(records)).await;
     }
     for key in keys {

@@ -99,6 +99,7 @@ impl Scan {
                 homes: homes
                     .map(|(home, since)| (home.0 as usize, since.0))
                     .collect(),
+                merges_batches: reader.merges_batches(&self.topic)?,
                 skew: if reader.has_one_leader(&self.topic)? {
                     0
                 } else {

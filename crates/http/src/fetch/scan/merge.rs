@@ -12,6 +12,8 @@ pub(super) struct Moves {
     pub(super) homes: Vec<(usize, i64)>,
     /// By how much the clocks of the partitions may differ.
     pub(super) skew: u64,
+    /// Whether the topic is compacted. Otherwise a rewritten batch is a copy for the reader, with the true append time.
+    pub(super) merges_batches: bool,
 }
 
 impl Moves {
@@ -29,7 +31,8 @@ impl Moves {
         let Some((nearest, moves)) = stays.min_by_key(|it| it.0.abs_diff(time)) else {
             return (time, 0);
         };
-        let predates_move = nearest < time && timestamp.is_some_and(|it| it < nearest);
+        let predates_move =
+            self.merges_batches && nearest < time && timestamp.is_some_and(|it| it < nearest);
         match predates_move || nearest.abs_diff(time) <= self.skew {
             true => (nearest, moves),
             false => (time, moves),
@@ -139,7 +142,11 @@ mod tests {
     #[test]
     fn growth_settles_ties_skewed_clocks_and_merged_batches() {
         let homes = vec![(1, i64::MIN), (0, 1000), (1, 2000)];
-        let moves = Moves { homes, skew: 25 };
+        let moves = Moves {
+            homes,
+            skew: 25,
+            merges_batches: true,
+        };
         let written = [
             (1, 0, Some(500)),
             (2, 600, None),

@@ -79,6 +79,11 @@ impl Reader {
         Ok(homes)
     }
 
+    /// Whether the topic is compacted, so that a batch may have the append time of a later one.
+    pub fn merges_batches(&self, name: &TopicName) -> Result<bool, FetchError> {
+        Ok(self.heard_topic(name)?.cleanup.compacts())
+    }
+
     /// Whether one node leads all partitions of the topic, so that their append times come from one clock.
     pub fn has_one_leader(&self, name: &TopicName) -> Result<bool, FetchError> {
         let topic = self.heard_topic(name)?;
