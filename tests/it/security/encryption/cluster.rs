@@ -221,3 +221,37 @@ async fn a_local_cluster_gives_the_key_to_all_its_nodes() {
     let with_key = nodes.filter(|node| node["master_keys"][0] == status["master_key"]);
     assert_eq!(with_key.count(), 3, "{status}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_node_reads_by_key_through_index_files_that_hide_the_keys() {
+    let site = Site::new();
+    let mut nodes = site.cluster(3, Some(KEY)).await;
+    let settings = json!({"partitions": 1, "replication_factor": 3});
+    send(&nodes[0], "PUT", "/v1/topics/t", settings).await;
+    // A smaller index would stay in memory.
+    let record =
+        |n: u32| json!({"key": format!("classified-{}", n % 4000), "value": format!("v{n}")});
+    let records = Value::from_iter((0..9000).map(record));
+    send(&nodes[0], "POST", "/v1/topics/t/records", records).await;
+    let check = async |node: &Node| {
+        for how in ["", "&replica=local", "&decode=true"] {
+            let query = format!("&key=classified-7{how}");
+            assert_eq!(values(node, "t", &query, 3).await, ["v7", "v4007", "v8007"]);
+        }
+    };
+    for node in &nodes {
+        check(node).await;
+    }
+
+    let leader = partition(&nodes[0], "t").await["leader"].take();
+    let leader = NAMES.iter().position(|name| leader == *name).unwrap();
+    let index = Stolen::from(&nodes[leader].storage().join("key-index"));
+    assert!(!index.0.is_empty());
+    assert_eq!(index.holding("classified-"), Vec::<&Path>::new());
+
+    site.run_at(&nodes[0], &["keys", "rotate"]).ok();
+    nodes.remove(leader).kill();
+    for node in &nodes {
+        check(node).await;
+    }
+}
