@@ -21,7 +21,7 @@ use crate::FetchError;
 use crate::budget::{Budget, Holder};
 use pilgrimage_core::record::{Batch, RecordRef, partition_for_key};
 use pilgrimage_core::types::{
-    FetchPosition, Offset, Partition, ReadReplica, Timestamp, TopicId, TopicName,
+    Compression, FetchPosition, Offset, Partition, ReadReplica, Timestamp, TopicId, TopicName,
 };
 
 const READ_BYTES: usize = 256 * 1024;
@@ -79,9 +79,10 @@ impl Reader {
         Ok(homes)
     }
 
-    /// Whether the topic is compacted, so that a batch may have the append time of a later one.
+    /// Whether the topic is compacted or recompressed, so that a batch may have the append time of a later one.
     pub fn merges_batches(&self, name: &TopicName) -> Result<bool, FetchError> {
-        Ok(self.heard_topic(name)?.cleanup.compacts())
+        let topic = self.heard_topic(name)?;
+        Ok(topic.cleanup.compacts() || topic.entry.settings.compression == Compression::Zstd)
     }
 
     /// Whether one node leads all partitions of the topic, so that their append times come from one clock.
