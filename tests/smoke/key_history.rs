@@ -66,6 +66,21 @@ async fn a_history_keeps_its_order_through_growth_and_chosen_partitions() {
 }
 
 #[tokio::test]
+async fn the_records_of_merged_batches_take_turns_by_their_timestamps() {
+    let server = Server::start().await;
+    let api = &server.admin;
+    api.create("t", json!({"partitions": 2, "compression": "zstd"}))
+        .await;
+    // Each partition gets one batch with records of several times, as after a merge.
+    let words = ["one", "two", "three", "four", "five"];
+    let records = [1, 0, 0, 1, 0].into_iter().zip(words).zip(1000..).map(|((partition, word), time)| {
+        json!({"key": "k", "value": word, "partition": partition, "timestamp": time})
+    });
+    write(api, records.collect()).await;
+    assert_eq!(api.get(&format!("{RECORDS}?key=k")).await.values(), words);
+}
+
+#[tokio::test]
 async fn a_page_resumes_as_polyfills_do_and_past_deleted_records() {
     let server = Server::start().await;
     let api = &server.admin;

@@ -127,9 +127,43 @@ impl Scan {
         if let Some(mut rest) = self.history.ahead.get(&lane).map(|it| it.batches.clone()) {
             let batch = Batch::take(&mut rest).map_err(|_| self.corrupt(lane))?;
             self.history.work += weight(&batch);
-            self.deliver(lane, batch.bytes().clone(), sink).await?;
+            let until = self
+                .end_of_turn(lane, &batch)
+                .await
+                .map_err(|_| self.corrupt(lane))?;
+            self.deliver(lane, batch.bytes().clone(), until, sink)
+                .await?;
         }
         Ok(())
+    }
+
+    /// The first record of a merged batch that was written after the next one of another lane.
+    async fn end_of_turn(&self, lane: usize, batch: &Batch) -> Result<Option<Offset>, BatchError> {
+        let History { merge, moves, .. } = &self.history;
+        let may_be_merged = moves.merges_batches && batch.header.is_rewritten();
+        let Some(other) = merge.heads().min().filter(|_| may_be_merged) else {
+            return Ok(None);
+        };
+        let _turn = self
+            .features
+            .budgets
+            .decompression
+            .for_batches(batch.bytes())
+            .await;
+        let unpacked = batch.unpack()?;
+        // The first record is the head, whose turn it is.
+        for record in unpacked
+            .records()
+            .skip_to(self.cursors[lane].at.offset)
+            .skip(1)
+        {
+            let record = record?;
+            let stamp = moves.stamp(lane, batch.header.append_time.0, Some(record.timestamp.0));
+            if other < (stamp, lane) {
+                return Ok(Some(record.offset));
+            }
+        }
+        Ok(None)
     }
 
     /// Moves a lane towards its next record of the key, with at most one read, and tells the merge what it finds.

@@ -20,7 +20,18 @@ impl Moves {
     /// Near a move, the order of growth counts for more than the clocks. A rewritten batch may have the append time of a
     /// later one that it was merged with, or none, so it comes with its record's `timestamp`.
     pub(super) fn stamp(&self, partition: usize, appended: i64, timestamp: Option<i64>) -> Stamp {
-        let time = timestamp.filter(|_| appended == 0).unwrap_or(appended);
+        let time = match timestamp {
+            Some(own) if appended == 0 => own,
+            Some(own) if self.merges_batches => {
+                // A backdated record still comes after the move that brought its key here.
+                let first_stay = self.homes.iter().find(|home| home.0 == partition);
+                let since = first_stay
+                    .map(|home| home.1)
+                    .filter(|since| since.saturating_sub_unsigned(self.skew) <= appended);
+                own.max(since.unwrap_or(own)).min(appended)
+            }
+            _ => appended,
+        };
         let homes = self.homes.iter().enumerate();
         let stays = homes
             .filter(|(_, home)| home.0 == partition)
@@ -31,9 +42,7 @@ impl Moves {
         let Some((nearest, moves)) = stays.min_by_key(|it| it.0.abs_diff(time)) else {
             return (time, 0);
         };
-        let predates_move =
-            self.merges_batches && nearest < time && timestamp.is_some_and(|it| it < nearest);
-        match predates_move || nearest.abs_diff(time) <= self.skew {
+        match nearest.abs_diff(time) <= self.skew {
             true => (nearest, moves),
             false => (time, moves),
         }
@@ -151,6 +160,7 @@ mod tests {
             (1, 0, Some(500)),
             (2, 600, None),
             (1, 1400, Some(900)),
+            (1, 2500, Some(950)),
             (1, 1010, None),
             (0, 990, None),
             (0, 1100, Some(5)),
@@ -158,6 +168,8 @@ mod tests {
             (0, 2020, None),
             (1, 1990, None),
             (0, 2100, None),
+            (1, 2500, Some(2200)),
+            (2, 2400, Some(2300)),
         ];
         let stamps = written.map(|(lane, time, own)| (moves.stamp(lane, time, own), lane));
         assert!(stamps.is_sorted(), "{stamps:?}");

@@ -224,7 +224,7 @@ impl Scan {
                 continue;
             };
             if !fetched.batches.is_empty() {
-                self.deliver(turn, fetched.batches, sink).await?;
+                self.deliver(turn, fetched.batches, None, sink).await?;
                 return Ok(Step::Went);
             }
             // Compaction may have removed the last records of the partition.
@@ -248,11 +248,12 @@ impl Scan {
         }
     }
 
-    /// Gives the sink the matching records of `batches`, as far as there is room.
+    /// Gives the sink the matching records of `batches` below `until`, as far as there is room.
     async fn deliver(
         &mut self,
         turn: usize,
         batches: Bytes,
+        until: Option<Offset>,
         sink: &mut (impl Sink + Send),
     ) -> Result<(), ApiError> {
         self.stands = false;
@@ -262,7 +263,7 @@ impl Scan {
         };
         let decompression = &self.features.budgets.decompression;
         let _share = decompression.for_batches(&batches).await;
-        self.take(turn, batches, decoded, sink)
+        self.take(turn, batches, until, decoded, sink)
     }
 
     /// Whether everything was read that is there.
@@ -423,6 +424,7 @@ impl Scan {
         &mut self,
         turn: usize,
         mut batches: Bytes,
+        until: Option<Offset>,
         decoded: Option<Vec<Decoded>>,
         sink: &mut impl Sink,
     ) -> Result<(), ApiError> {
@@ -448,7 +450,8 @@ impl Scan {
                 let next = decoded
                     .as_mut()
                     .map_or(Some(Decoded::default()), Iterator::next);
-                let Some(decoded) = next.filter(|_| has_room) else {
+                let Some(decoded) = next.filter(|_| has_room && until != Some(record.offset))
+                else {
                     whole = false;
                     break;
                 };
