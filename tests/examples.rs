@@ -79,7 +79,10 @@ fn every_example_is_run_here() {
     for entry in std::fs::read_dir(dir.join("examples")).unwrap() {
         let path = entry.unwrap().path();
         // These are Python programs, which `tests/it/cli/guides.rs` and `tests/it/clients/browser.rs` run.
-        if path.ends_with("shop") || path.ends_with("live_page") {
+        if ["billing", "live_page", "shop"]
+            .iter()
+            .any(|it| path.ends_with(it))
+        {
             continue;
         }
         let name = path.file_stem().unwrap().to_str().unwrap();

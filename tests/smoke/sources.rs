@@ -21,9 +21,13 @@ fn settings() -> Value {
 
 /// Sends an event as it comes out of a tunnel.
 async fn send(node: &Node, id: &str, body: &str) -> Reply {
+    send_to("tunnel.example", node, id, body).await
+}
+
+async fn send_to(host: &str, node: &Node, id: &str, body: &str) -> Reply {
     let request = Caller::anonymous(node)
         .request(Method::POST, "/v1/hooks/git?attempt=1")
-        .header("host", "tunnel.example")
+        .header("host", host)
         .header("x-hub-signature-256", SIGNATURE)
         .header("x-github-delivery", id);
     Reply::to(request.body(body.to_owned())).await
@@ -208,8 +212,10 @@ async fn every_node_receives_and_their_counts_are_summed() {
     let api = Caller::anonymous(&cluster.nodes[0]);
     api.put(SOURCE, settings()).await.expect(201);
     for node in &cluster.nodes {
-        send(node, "1", BODY).await.expect(200);
-        send(node, "2", "forged").await.expect(401);
+        // These nodes have `allowed_hosts`.
+        send(node, "1", BODY).await.expect(403);
+        send_to("localhost", node, "1", BODY).await.expect(200);
+        send_to("localhost", node, "2", "forged").await.expect(401);
     }
     assert_eq!(counts(&api).await, [1, 2, 3]);
     assert_eq!(

@@ -14,7 +14,9 @@ type Objects = BTreeMap<Id, Map<String, Value>>;
 
 /// Each is in a file of that name.
 const SECRETS: [&str; 2] = ["first-secret", "second-secret"];
-const REQUIRED: [&str; 6] = ["record", "start", "topic", "topics", "url", "versions"];
+const REQUIRED: [&str; 8] = [
+    "record", "secrets", "start", "topic", "topics", "url", "verify", "versions",
+];
 
 struct Generator {
     rng: StdRng,
@@ -41,17 +43,21 @@ impl Generator {
             ("event_types", _) => json!([[], ["paid"], ["paid", "sent"]]),
             ("every", _) => json!(["300d", "366d"]),
             ("filter", _) => json!([{}, {"key": "k"}, {"any_json": ["/a:1", "/a:2"]}]),
+            ("header", _) => json!(["x-signature", "x-token"]),
             ("headers", _) => json!([{}, {"a": SECRETS[0]}, {"a": SECRETS[1]}]),
             ("key_concurrency", _) => json!([0, 1, 3]),
+            ("key_from", _) => json!(["/customer", "header:x-shop"]),
             ("key_rate", _) => json!(["none", "100/1m", "3/90s"]),
             ("limits", _) => json!([{}, {"requests_per_second": 500}]),
             ("password", _) => json!(secrets),
+            ("prefix", _) => json!(["sha256=", "v1="]),
             ("record", _) => {
                 json!([{"value": 1}, {"key": "k", "value": 2}, {"partition": 1, "value": [3]}])
             }
             ("roles", _) => json!([[], ["viewer"], ["consumer", "producer"]]),
             ("schema", _) => json!([{"value": {"subject": self.name("schemas", 0)}}]),
             ("secret", _) => json!([format!("whsec_{}", "a".repeat(32)), "b".repeat(32)]),
+            ("secrets", _) => json!([["a".repeat(32)], ["b".repeat(32), "a".repeat(32)]]),
             ("start", _) => json!(["earliest", "latest"]),
             ("timezone", _) => json!(["UTC", "Europe/Berlin"]),
             ("topic", _) => json!([a, b]),
@@ -193,8 +199,9 @@ async fn assert_holds(
                 .await
                 .success(),
         ),
-        "url" | "headers" | "secret" => {
-            let step = json!({"action": "compare", "kind": "subscription", "name": name, "settings": {field: stated}});
+        "url" | "headers" | "secret" | "secrets" => {
+            let kind = section.trim_end_matches('s');
+            let step = json!({"action": "compare", "kind": kind, "name": name, "settings": {field: stated}});
             let result = admin
                 .post("/v1/dry-run", json!({"step": step}))
                 .await
