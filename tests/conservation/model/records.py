@@ -49,6 +49,8 @@ class Record:
     # When each consumer first redrove it, and whether a copy may have replaced it in a compacted topic.
     redriven: dict[str, float] = field(default_factory=dict)
     may_have_moved: bool = False
+    # The stored header that has its id.
+    id_header: str = "id"
 
     @property
     def value(self) -> str | None:

@@ -37,7 +37,7 @@ class Subscription(Queue):
 
     def matches(self, record: Record) -> bool:
         wanted, types, type_from = self.conditions()
-        if types and record.headers.get(type_from.removeprefix("header:")) not in types:
+        if types and (type_from != f"header:{record.id_header}" or str(record.id) not in types):
             return False
         return wanted.get("key") in (None, record.key) and wanted.get("text", "") in (record.value or "")
 

@@ -31,6 +31,8 @@ def receive_webhooks(world: World, topic: str, **shape: Any) -> object:
     if world.level() < 7:
         raise Skip
     records = new_records(world, topic, **shape)
+    for record in records:
+        record.id_header = "event-id"
 
     def send(suffix: str) -> None:
         set_source(world, topic)
