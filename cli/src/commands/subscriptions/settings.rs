@@ -24,8 +24,8 @@ pub(super) struct Settings {
     /// Deliver every event type, which is the default. Keeps the filter.
     #[arg(long, conflicts_with = "event_types")]
     all_event_types: bool,
-    /// Where a record has its event type. Default: header:event-type.
-    #[arg(long, value_name = "header:NAME|/POINTER")]
+    /// Where a record has its event type: header:NAME or a JSON pointer. Default: header:event-type.
+    #[arg(long, value_name = "PLACE")]
     event_type_from: Option<String>,
     /// Read a new subscription's signing secret from the first line of stdin, instead of generating one.
     #[arg(long)]
