@@ -254,6 +254,11 @@ pub(super) fn migrations() -> Migrator {
         (7, "level 5", include_str!("../migrations/0007_level_5.sql")),
         (8, "level 6", include_str!("../migrations/0008_level_6.sql")),
         (9, "level 7", include_str!("../migrations/0009_level_7.sql")),
+        (
+            10,
+            "level 8",
+            include_str!("../migrations/0010_level_8.sql"),
+        ),
     ];
     Migrator::with_migrations(
         files

@@ -13,7 +13,7 @@ use crate::support::cluster::{Cluster, NAMES, NODES, loopback, replicated};
 use crate::support::{BINARY, command, eventually, require, wait_until};
 
 /// The level of this version.
-const LEVEL: u32 = 7;
+const LEVEL: u32 = 8;
 
 /// Releases below this level fail the requests that a coordinator is serving when it moves.
 const FIRST_LEVEL_WITH_COORDINATOR_HANDOVER: u32 = 4;
@@ -156,7 +156,13 @@ async fn committed(cluster: &Cluster, node: usize) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak: needs a build of the previous release"]
 async fn a_cluster_rolls_forward_and_back_and_is_finalized() {
-    roll("PILGRIMAGE_PREVIOUS_BINARY", 6).await;
+    roll("PILGRIMAGE_PREVIOUS_BINARY", 7).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: needs a build of version 0.5.0"]
+async fn a_cluster_rolls_from_level_6_too() {
+    roll("PILGRIMAGE_LEVEL_6_BINARY", 6).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
