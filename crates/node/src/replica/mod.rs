@@ -48,7 +48,7 @@ use self::replication_stream::{Following, Live};
 use self::retention::Known;
 use crate::node::{Node, OpenError, blocking, topics_dir};
 use crate::partition::{self, Executor, Forbidden, GroupCommit, Proposal};
-use pilgrimage_account::{Account, Exhausted, Gauge, Part};
+use pilgrimage_account::{Account, Budget, Exhausted, Part};
 use pilgrimage_core::types::{Partition, Timestamp, TopicId};
 use pilgrimage_metadata::View;
 use pilgrimage_storage::{Journal, KnownKeys, Replayed, StdDisk};
@@ -64,7 +64,7 @@ pub struct Replicas {
     keys: Arc<KnownKeys>,
     forbidden: Option<Arc<Forbidden>>,
     /// The large producer snapshots that are being sent to followers.
-    snapshots: Gauge,
+    snapshots: Budget,
     group_commit: GroupCommit,
     /// Reports of unreadable records, for the repair task.
     discoveries: mpsc::Sender<Discovery>,
@@ -117,7 +117,10 @@ impl Replicas {
             node: node.clone(),
             keys: Arc::new(KnownKeys::with_key_source(node.keyring().clone())),
             forbidden: Forbidden::within(node.memory()),
-            snapshots: Gauge::new(node.memory().replication()),
+            snapshots: Budget::new(
+                pilgrimage_core::tuning::chosen("producer_snapshots", node.memory().replication()),
+                Exhausted::Responses,
+            ),
             group_commit: GroupCommit::start(journal, node.stats().clone(), node.files().clone()),
             discoveries: discoveries.clone(),
             damaged: damaged.subscribe(),

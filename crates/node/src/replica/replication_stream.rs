@@ -21,7 +21,7 @@ use super::pipelines::{Pipelines, records_of};
 use crate::node::rpc::{Messages, PartitionKey, body, frame};
 use crate::node::{Node, Space};
 use crate::partition::{Heard, PartitionHandle, Ready, Request, Upstream};
-use pilgrimage_account::{Charge, Gauge};
+use pilgrimage_account::Budget;
 use pilgrimage_cluster::{Body, Lane, WireError};
 use pilgrimage_core::replication::pipeline::{Link, Response};
 use pilgrimage_core::replication::{Fetch, FetchAnswer};
@@ -352,7 +352,7 @@ async fn tell(
                 next = turns.next_in_sync(&mut ready, |ready| ready.in_sync);
             }
         }
-        if ANSWER_BYTES < snapshot_bytes {
+        if ANSWER_BYTES.min(replicas.snapshots.size()) < snapshot_bytes {
             let sent = send_snapshot(&outgoing, out.freeze(), &replicas.snapshots);
             stop.run_until_cancelled(sent).await;
         } else if !out.is_empty() && outgoing.send(out.freeze()).await.is_err() {
@@ -365,7 +365,7 @@ async fn tell(
 }
 
 /// Sends a frame with a large producer snapshot, and waits until it is freed, so that a stream holds only one.
-async fn send_snapshot(outgoing: &mpsc::Sender<Bytes>, bytes: Bytes, gauge: &Gauge) {
+async fn send_snapshot(outgoing: &mpsc::Sender<Bytes>, bytes: Bytes, budget: &Budget) {
     struct Watched {
         bytes: Bytes,
         _held: oneshot::Sender<()>,
@@ -375,7 +375,10 @@ async fn send_snapshot(outgoing: &mpsc::Sender<Bytes>, bytes: Bytes, gauge: &Gau
             &self.bytes
         }
     }
-    let _charge = Charge::new(gauge, bytes.len());
+    // The bytes exist already, so a shortage is only counted.
+    let _share = budget
+        .try_take(bytes.len())
+        .unwrap_or_else(|_| budget.charge(bytes.len()));
     let (held, freed) = oneshot::channel();
     let watched = Bytes::from_owner(Watched { bytes, _held: held });
     if outgoing.send(watched).await.is_ok() {
@@ -662,12 +665,15 @@ mod tests {
     #[tokio::test]
     async fn a_snapshot_is_charged_and_holds_back_the_next_until_it_is_sent() {
         use futures_util::FutureExt;
-        use pilgrimage_account::Meter;
-        let ((outgoing, mut frames), gauge) = (mpsc::channel(WAITING), Gauge::new(10));
-        let mut sending = Box::pin(send_snapshot(&outgoing, "state".into(), &gauge));
-        assert_eq!((sending.as_mut().now_or_never(), gauge.used()), (None, 5));
+        use pilgrimage_account::Exhausted;
+        let ((outgoing, mut frames), budget) = (
+            mpsc::channel(WAITING),
+            Budget::new(10, Exhausted::Responses),
+        );
+        let mut sending = Box::pin(send_snapshot(&outgoing, "state".into(), &budget));
+        assert_eq!((sending.as_mut().now_or_never(), budget.used()), (None, 5));
         assert_eq!(frames.recv().await.unwrap(), "state");
         sending.await;
-        assert_eq!(gauge.used(), 0);
+        assert_eq!(budget.used(), 0);
     }
 }
