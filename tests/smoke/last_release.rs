@@ -3,6 +3,6 @@
 use crate::support::released::single_node_opens;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_single_node_opens_what_a651178_stored() {
-    single_node_opens("store-a651178").await;
+async fn a_single_node_opens_what_173f570_stored() {
+    single_node_opens("store-173f570").await;
 }

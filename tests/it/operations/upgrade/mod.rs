@@ -1,7 +1,8 @@
-//! Data that releases e63c93d, 6db1ad5, a253101, 0a894cf, 780262f and a651178 stored opens whole and takes new writes.
+//! Data that releases e63c93d, 6db1ad5, a253101, 0a894cf, 780262f, a651178 and 173f570 stored opens whole and takes new writes.
 //!
 //! `tests/fixtures/README.md` describes what the archives hold.
 
+mod customers;
 mod kafka;
 mod level;
 mod protocols;
@@ -76,8 +77,20 @@ async fn a_cluster_opens_what_780262f_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
+async fn a_single_node_opens_what_a651178_stored() {
+    single_node_opens("store-a651178").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_cluster_opens_what_a651178_stored() {
     cluster_opens("store-a651178").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_opens_what_173f570_stored() {
+    cluster_opens("store-173f570").await;
 }
 
 async fn cluster_opens(archive: &str) {

@@ -28,8 +28,14 @@ async fn kafka_transactions_and_sqs_queues_of_780262f_continue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn kafka_transactions_and_sqs_queues_of_a651178_continue() {
     continues("protocols-a651178").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafka_transactions_and_sqs_queues_of_173f570_continue() {
+    continues("protocols-173f570").await;
 }
 
 async fn continues(archive: &str) {

@@ -14,8 +14,14 @@ async fn the_parked_reminders_of_780262f_can_be_replaced_and_cancelled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn the_parked_reminders_of_a651178_can_be_replaced_and_cancelled() {
     replaces_and_cancels("reminders-a651178").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_parked_reminders_of_173f570_can_be_replaced_and_cancelled() {
+    replaces_and_cancels("reminders-173f570").await;
 }
 
 async fn replaces_and_cancels(archive: &str) {

@@ -39,8 +39,14 @@ async fn a_secured_node_opens_what_780262f_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_secured_node_opens_what_a651178_stored() {
     secured_node_opens("secured-a651178").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_secured_node_opens_what_173f570_stored() {
+    secured_node_opens("secured-173f570").await;
 }
 
 async fn secured_node_opens(archive: &str) {

@@ -16,7 +16,16 @@ const SUBSCRIPTION: &str = "/v1/subscriptions/billing";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_attempts_retries_and_earlier_filters_of_a651178_continue() {
-    let (dir, expected) = extract("webhooks-a651178", "webhooks");
+    continues("webhooks-a651178").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_attempts_retries_and_earlier_filters_of_173f570_continue() {
+    continues("webhooks-173f570").await;
+}
+
+async fn continues(archive: &str) {
+    let (dir, expected) = extract(archive, "webhooks");
 
     // With this flag the node cannot reach the subscription's stored URL, even if it has lost the pause.
     let (mut node, _) = start(dir.path(), &["--push=false"], &expected).await;
