@@ -9,6 +9,8 @@
 mod commands;
 mod connection;
 mod failure;
+#[cfg(feature = "heap-probe")]
+mod heap_probe;
 mod input;
 mod output;
 
@@ -31,6 +33,7 @@ const BLOCKING_THREADS: usize = 96;
 /// An idle thread ends after this, which frees its memory. With tokio's 10 s, periodic maintenance keeps all alive.
 const THREAD_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
+#[cfg(not(feature = "heap-probe"))]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -174,6 +177,8 @@ fn main() -> ExitCode {
             });
         }
     };
+    #[cfg(feature = "heap-probe")]
+    heap_probe::start();
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         // One disk does not become faster with more threads, and each keeps memory of its own.
