@@ -20,6 +20,7 @@ mod crash;
 mod definitions;
 mod failover;
 mod fairness;
+mod forgotten_producers;
 mod http_input;
 mod kafka;
 mod key_history;

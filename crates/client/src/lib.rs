@@ -116,6 +116,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How long a request is repeated at most, however many tries are left: where each takes long, all of them
 /// would take minutes.
 const REPEATED: Duration = Duration::from_secs(60);
+/// How long a request whose responses break off is retried. Each such retry has [`REPEATED`] again, and the last must
+/// arrive within the ten minutes for which a node recognises a duplicate.
+const RESEND_TIMEOUT: Duration = Duration::from_secs(300);
 /// How late an answer may be before somebody is told.
 const LATE: Duration = Duration::from_secs(5);
 /// First pause between two tries; doubles from try to try.
@@ -317,6 +320,7 @@ impl Client {
             what: format!("{method} {path}"),
             safe: method == Method::GET,
             uncertain: false,
+            resend_until: tokio::time::Instant::now() + RESEND_TIMEOUT,
             timeout: Some(self.options.timeout),
             attempts: self.options.attempts.max(1),
             request: self.http.request(method, format!("{first}{path}")),
@@ -346,6 +350,7 @@ struct Call<'a> {
     safe: bool,
     /// A try before this may have had its effect, which the refusal of another does not undo.
     uncertain: bool,
+    resend_until: tokio::time::Instant,
     timeout: Option<Duration>,
     attempts: u32,
     request: RequestBuilder,
@@ -419,8 +424,8 @@ impl Call<'_> {
                 Ok(body) => return Ok((status, body)),
                 // An answer that breaks off tells as little as one that never came.
                 Err(error) => match again.filter(|_| error.worth_repeating(true)) {
-                    Some(again) => self = again,
-                    None => return Err(error),
+                    Some(again) if tokio::time::Instant::now() < again.resend_until => self = again,
+                    _ => return Err(error),
                 },
             }
         }
@@ -436,6 +441,7 @@ impl Call<'_> {
             what: self.what.clone(),
             safe: true,
             uncertain: true,
+            resend_until: self.resend_until,
             timeout: self.timeout,
             attempts: self.attempts - 1,
             request: self.request.try_clone()?,

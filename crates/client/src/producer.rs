@@ -6,9 +6,15 @@ use std::collections::BTreeMap;
 use reqwest::Method;
 
 use super::{Client, ClientError, ProduceOptions};
-use pilgrimage_api::v1::{BatchPosition, NewProducer};
-use pilgrimage_core::record::{self, BatchBuilder, Codec, Record};
-use pilgrimage_core::types::{Clock, Outcome, Partition, SystemClock, Timestamp, TopicName};
+use pilgrimage_api::v1::{BatchPosition, NewProducer, ProducedBatches};
+use pilgrimage_core::record::{self, Batch, BatchBuilder, Codec, Record};
+use pilgrimage_core::types::{
+    Acks, Clock, Code, Outcome, Partition, SystemClock, Timestamp, TopicName,
+};
+
+/// The detail of an `unknown_producer` that a new epoch cannot safely end.
+const FORGOTTEN: &str = "the partition has forgotten this producer, and an earlier attempt may have stored these records; \
+    check whether they are there before you send them with a new producer";
 
 impl Client {
     /// An identity for a producer, which nobody else has.
@@ -36,6 +42,57 @@ impl Client {
             lanes: BTreeMap::new(),
         })
     }
+
+    /// Sends a batch that was built with `next`, and advances `next` once it is stored. If the partition has forgotten
+    /// the producer and no attempt can have stored the batch, it becomes the first of a new epoch.
+    ///
+    /// It must be the producer's only unfinished batch in its partition. `uncertain` says that an earlier call may
+    /// have stored it.
+    #[doc(hidden)]
+    pub async fn produce_in_sequence(
+        &self,
+        topic: &TopicName,
+        mut batch: Batch,
+        next: &mut record::Producer,
+        uncertain: bool,
+        options: &ProduceOptions,
+    ) -> Result<ProducedBatches, ClientError> {
+        loop {
+            let batches = std::slice::from_ref(&batch);
+            match self.produce_batches(topic, batches, options).await {
+                Ok(produced) => {
+                    next.base_sequence = next.base_sequence.wrapping_add(batch.header.record_count);
+                    return Ok(produced);
+                }
+                Err(ClientError::Problem { what, mut problem })
+                    if problem.code == Code::UnknownProducer && next.base_sequence != 0 =>
+                {
+                    if uncertain || problem.outcome != Outcome::Refused {
+                        problem.outcome = Outcome::Unknown;
+                        problem.detail = FORGOTTEN.to_owned();
+                        return Err(ClientError::Problem { what, problem });
+                    }
+                }
+                Err(error) => return Err(error),
+            }
+            // It changes before the request, so that a retry after a failure or a cancellation has the same numbers.
+            *next = self.restarted(*next).await?;
+            batch = batch.with_producer(*next);
+        }
+    }
+
+    /// The start of a new sequence. Unlike a new id, a higher epoch fences the delayed requests of the old one.
+    async fn restarted(&self, old: record::Producer) -> Result<record::Producer, ClientError> {
+        let NewProducer { id, epoch } = match old.epoch.checked_add(1) {
+            Some(epoch) => NewProducer { id: old.id, epoch },
+            None => self.new_producer().await?,
+        };
+        Ok(record::Producer {
+            id,
+            epoch,
+            base_sequence: 0,
+        })
+    }
 }
 
 /// Sends records to a topic's partitions, each exactly once and in order. Made by
@@ -44,6 +101,11 @@ impl Client {
 /// A send whose outcome is unknown is repeated, as often as [`ClientOptions::attempts`] says. When
 /// it fails in the end, send the *same* records to the same partition again: they take the same
 /// place, and are not appended if they had been. Other records under that place would be refused.
+/// Do so within ten minutes: after that, the partition may have forgotten the producer, and would
+/// store the first batch of a sequence twice.
+///
+/// A producer that a partition has forgotten starts a new sequence there by itself, unless that
+/// could duplicate records.
 ///
 /// [`ClientOptions::attempts`]: super::ClientOptions::attempts
 #[derive(Debug)]
@@ -56,9 +118,9 @@ pub struct Producer {
 }
 
 /// How far the producer is in a partition.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Lane {
-    next: u32,
+    next: record::Producer,
     /// When the last batch was first sent, as long as it is not known to be in the log.
     sent: Option<Timestamp>,
 }
@@ -79,7 +141,9 @@ impl Producer {
     ///
     /// # Errors
     /// Any [`ClientError`]. `sequence_reuse` and `duplicate_unknown_offset`: what was sent before
-    /// under this place is in the log.
+    /// under this place is in the log. `unknown_producer`: the partition has forgotten the producer
+    /// while the outcome of a send was unknown. Check whether those records are stored, and continue
+    /// with a new producer.
     pub async fn send(
         &mut self,
         partition: Partition,
@@ -89,30 +153,35 @@ impl Producer {
         if records.is_empty() {
             return Ok(None);
         }
-        let lane = self.lanes.entry(partition).or_default();
+        let lane = self.lanes.entry(partition).or_insert(Lane {
+            next: record::Producer {
+                id: self.id,
+                epoch: self.epoch,
+                base_sequence: 0,
+            },
+            sent: None,
+        });
         let is_first = lane.sent.is_none();
+        // No response would report that the producer is forgotten, but the start of a sequence is always accepted.
+        if is_first && options.acks == Acks::None && lane.next.base_sequence != 0 {
+            lane.next = self.client.restarted(lane.next).await?;
+        }
         // What is sent again has the same bytes, times included.
         let time = *lane.sent.get_or_insert_with(|| SystemClock.now());
         let mut builder = BatchBuilder::default();
         for record in records {
             builder.push(record, time);
         }
-        let stamp = record::Producer {
-            id: self.id,
-            epoch: self.epoch,
-            base_sequence: lane.next,
-        };
-        let Some(batch) = builder.build(Codec::None, stamp) else {
+        let Some(batch) = builder.build(Codec::None, lane.next) else {
             return Ok(None);
         };
         let options = ProduceOptions {
             partition: Some(partition),
             ..options.clone()
         };
-        let sent = [batch];
         let produced = self
             .client
-            .produce_batches(&self.topic, &sent, &options)
+            .produce_in_sequence(&self.topic, batch, &mut lane.next, !is_first, &options)
             .await;
         if let Err(error) = &produced
             && is_first
@@ -122,10 +191,7 @@ impl Producer {
             lane.sent = None;
         }
         let produced = produced?;
-        *lane = Lane {
-            next: lane.next.wrapping_add(records.len() as u32),
-            sent: None,
-        };
+        lane.sent = None;
         Ok(produced.batches.into_iter().next())
     }
 }

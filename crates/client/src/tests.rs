@@ -193,6 +193,15 @@ async fn a_write_that_may_have_happened_is_repeated_only_under_a_key() {
 }
 
 #[tokio::test]
+async fn responses_that_break_off_do_not_prolong_the_retries_beyond_their_deadline() {
+    let broken = answer("200 OK", "content-length: 9\r\n", b"{");
+    let (client, _) = peer(vec![broken, json("200 OK", "{}")]).await;
+    let mut call = client.request(Method::POST, "/").repeatable(true);
+    call.resend_until = tokio::time::Instant::now();
+    assert_eq!(call.answer().await.unwrap_err().outcome(), Outcome::Unknown);
+}
+
+#[tokio::test]
 async fn a_node_that_is_not_there_is_an_error_that_names_it() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

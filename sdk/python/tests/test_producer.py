@@ -164,3 +164,12 @@ def test_every_concurrent_flush_raises_a_failure(node, name):
             return await flushes
 
     assert [error.code for error in asyncio.run(main())] == ["partition_not_found"] * 2
+
+
+def test_a_producer_continues_in_a_partition_that_has_forgotten_its_writes(client: Client, name: str) -> None:
+    with client.producer(name) as producer:
+        for value in range(2):
+            client.topics.create(name, partitions=1)
+            producer.send(value).result()
+            assert [record.value for record in client.read(name)] == [value]
+            client.topics.delete(name)

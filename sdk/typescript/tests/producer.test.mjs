@@ -25,6 +25,16 @@ describe("the batching producer", () => {
     await assert.rejects(producer.send(1), /closed/);
   });
 
+  test("it continues in a partition that has forgotten its writes", async () => {
+    const producer = new Client(node.url, { fetch: losingResponses(/records/) }).producer("forgotten");
+    for (const value of range(2)) {
+      await client.topics.create("forgotten", { partitions: 1 });
+      await (await producer.send(value)).result();
+      assert.deepEqual(await values(client, "forgotten"), [value]);
+      await client.topics.delete("forgotten");
+    }
+  });
+
   test("a batch is sent when it is full, flushed or has lingered", async () => {
     const sizes = [];
     const counting = new Client(node.url, { fetch: intercepting(({ body }, forward) => sizes.push(body.records.length) && forward()) });

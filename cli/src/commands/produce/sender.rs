@@ -116,8 +116,8 @@ pub(super) struct Sender {
     lanes: BTreeMap<u32, BatchBuilder>,
     /// Who sends, so that what has to be sent twice is appended once; none with acks=none.
     producer: Option<NewProducer>,
-    /// The sequence number that comes next in each partition.
-    next: BTreeMap<u32, u32>,
+    /// The epoch and sequence number that come next in each partition.
+    next: BTreeMap<u32, Producer>,
     /// Bytes that wait for more of their partition.
     buffered: usize,
     in_flight: JoinSet<Sent>,
@@ -132,6 +132,7 @@ struct Sent {
     partition: u32,
     records: u64,
     bytes: u64,
+    next: Producer,
     result: Result<ProducedBatches, ClientError>,
 }
 
@@ -203,8 +204,8 @@ impl Sender {
         };
         let (records, bytes) = (lane.len() as u64, lane.batch_len() - HEADER_LEN);
         self.buffered = self.buffered.saturating_sub(bytes);
-        let stamp = self.stamp(partition, records as u32).await?;
-        let Some(batch) = lane.build(self.codec, stamp) else {
+        let mut next = self.stamp(partition).await?;
+        let Some(batch) = lane.build(self.codec, next) else {
             return Ok(());
         };
         let (client, topic) = (self.client.clone(), self.topic.clone());
@@ -218,20 +219,26 @@ impl Sender {
         self.in_flight.spawn(async move {
             let result = match is_json {
                 true => encoded::produce(client, &topic, &batch, options).await,
-                false => client.produce_batches(&topic, &[batch], &options).await,
+                false if next.id == 0 => client.produce_batches(&topic, &[batch], &options).await,
+                false => {
+                    client
+                        .produce_in_sequence(&topic, batch, &mut next, false, &options)
+                        .await
+                }
             };
             Sent {
                 partition,
                 records,
                 bytes: bytes as u64,
+                next,
                 result,
             }
         });
         Ok(())
     }
 
-    /// The place of the next `records` records among all that go to `partition`.
-    async fn stamp(&mut self, partition: u32, records: u32) -> Result<Producer, Failure> {
+    /// The producer id, epoch and sequence number of the next batch for `partition`.
+    async fn stamp(&mut self, partition: u32) -> Result<Producer, Failure> {
         if self.acks == Acks::None || self.is_json {
             return Ok(Producer::default());
         }
@@ -239,14 +246,12 @@ impl Sender {
             Some(producer) => producer,
             None => *self.producer.insert(self.client.new_producer().await?),
         };
-        let next = self.next.entry(partition).or_insert(0);
-        let stamp = Producer {
+        let first = Producer {
             id: producer.id,
             epoch: producer.epoch,
-            base_sequence: *next,
+            base_sequence: 0,
         };
-        *next = next.wrapping_add(records);
-        Ok(stamp)
+        Ok(self.next.get(&partition).copied().unwrap_or(first))
     }
 
     async fn wait_for_one(&mut self) -> Result<(), Failure> {
@@ -262,6 +267,7 @@ impl Sender {
         };
         let sent = done.map_err(|error| Failure::failed(format!("send a batch: {error}")))?;
         self.busy.retain(|&partition| partition != sent.partition);
+        self.next.insert(sent.partition, sent.next);
         self.note(&sent.result);
         self.summary.note(&sent.result?, sent.records, sent.bytes);
         self.bar

@@ -324,8 +324,21 @@ impl Batch {
         if producer_id == self.header.producer_id || self.verify().is_err() {
             return self;
         }
+        let producer = super::Producer {
+            id: producer_id,
+            epoch: self.header.producer_epoch,
+            base_sequence: self.header.base_sequence,
+        };
+        self.with_producer(producer)
+    }
+
+    /// The same batch with another id, epoch and sequence number. It gets a new checksum, so it must be valid.
+    #[doc(hidden)]
+    pub fn with_producer(self, producer: super::Producer) -> Self {
         let mut header = Header {
-            producer_id,
+            producer_id: producer.id,
+            producer_epoch: producer.epoch,
+            base_sequence: producer.base_sequence,
             ..self.header
         };
         let mut bytes = BytesMut::from(self.bytes);
