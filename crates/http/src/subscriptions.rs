@@ -379,11 +379,11 @@ pub(super) async fn subscription_dead_letters(
 ) -> Result<Response, ApiError> {
     let limit = params.limit.unwrap_or(limits::READ_RECORDS_DEFAULT);
     let limit = within("limit", limit, limits::READ_RECORDS_MAX)?;
-    let room = desk.take(ROOM).await?;
+    let mut room = desk.take(ROOM).await?;
     let (subscriptions, user) = (&app.subscriptions, caller.user());
     let key = params.key.and_then(|_| query::bytes(&uri, "key"));
     let letters = subscriptions.subscription_dead_letters(user, &name, key.as_deref(), limit);
-    let (topic, letters) = letters.await?;
+    let (topic, letters) = room.run(letters).await?;
     let warning = match subscriptions.subscription_queue(user, &name).await {
         Ok(queue) => Warning::of_letters(&app, &queue, key.is_some()).await,
         Err(_) => Warning::default(),

@@ -16,7 +16,6 @@ use crate::move_tasks::MoveTasks;
 use crate::queues::retention_floor::{self, RetentionFloor};
 use crate::queues::{Deliveries, Queues, background_scans};
 use crate::read::Reader;
-use crate::read::positions::{self, Desks};
 use crate::read::remote_watch::{self, Watches};
 use crate::schemas::Schemas;
 use crate::topics::Topics;
@@ -68,11 +67,10 @@ impl Messaging {
             .chain(Access::costs())
             .for_each(|cost| coordinators.objects.register(cost));
         let (watches, wanted) = Watches::new();
-        let (positions, position_requests) = Desks::new();
         let schemas = Schemas::new(node);
         let topics = Topics::new(node, tiering, coordinators);
         replicas.spare_letters(topics.first_uncopied());
-        let reader = Reader::new(node, replicas, coordinators, watches, positions, &budgets);
+        let reader = Reader::new(node, replicas, coordinators, watches, &budgets);
         let enforcement = Enforcement::new(node, &schemas, &reader);
         let writer = Writer::new(node, replicas, &topics, &enforcement, &budgets.reads);
         let local = LocalTopics::new(node, replicas, &topics, &reader, &enforcement, &writer);
@@ -142,11 +140,7 @@ impl Messaging {
         });
         let started = messaging.clone();
         let background = move || {
-            let (node, reader) = (&started.node, Arc::downgrade(&started.reader));
-            for requests in position_requests {
-                node.tasks()
-                    .spawn("positions", positions::run(reader.clone(), requests));
-            }
+            let node = &started.node;
             node.tasks()
                 .spawn("watches", remote_watch::run(node.clone(), wanted));
             started.start_maintenance();

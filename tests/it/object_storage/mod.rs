@@ -2,6 +2,7 @@
 
 mod api;
 mod backup;
+mod bystanders;
 mod cluster;
 mod commits;
 mod contents;

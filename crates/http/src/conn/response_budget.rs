@@ -19,7 +19,7 @@ use crate::conn::middleware::Peer;
 use crate::error::ApiError;
 use crate::router::known_peer;
 use pilgrimage_broker::budget::{
-    BRIEF_TIMEOUT, Budget, Budgets, RESPONSE_TIMEOUT, ReadBudget, SMALL_BYTES, Share,
+    BRIEF_TIMEOUT, Budget, Budgets, RESPONSE_TIMEOUT, ReadBudget, ReadMemory, SMALL_BYTES, Share,
 };
 use pilgrimage_core::types::limits;
 
@@ -92,18 +92,7 @@ impl FromRequestParts<Arc<App>> for Desk {
 }
 
 /// The memory of a read: for its response, and for the batches from which that is made.
-#[derive(Debug)]
-pub(crate) struct Room {
-    response: Share,
-    read: Share,
-}
-
-impl Room {
-    /// For a response that takes its memory piece by piece.
-    pub(crate) fn into_read(self) -> Share {
-        self.read
-    }
-}
+pub(crate) type Room = ReadMemory;
 
 impl Desk {
     pub(crate) fn new(app: &App, peer: &Peer) -> Self {
@@ -133,8 +122,9 @@ impl Desk {
             Err(_) if is_limited => Share::default(),
             taken => taken?,
         };
-        let read = self.reads.take(wanted).await;
-        Ok(Room { response, read })
+        let mut room = self.reads.reserve(wanted).await;
+        room.response = response;
+        Ok(room)
     }
 
     /// Whether other readers are likely to wait for room.
@@ -153,9 +143,9 @@ impl Desk {
         if self.reads.is_counted() && rendered <= SMALL_BYTES {
             return None;
         }
-        if self.reads.is_short() && rendered <= room.response.bytes() {
+        if self.reads.is_counted() && self.reads.is_short() && rendered <= room.response.bytes() {
             room.read = Share::default();
-            room.read = self.reads.take(bytes).await;
+            room.renew(self.reads.take(bytes).await);
         }
         Some(room)
     }
@@ -168,15 +158,14 @@ impl Desk {
         Ok(())
     }
 
-    /// Makes the room large enough for what was read. Under a memory limit, the share of the read may serve instead.
+    /// Makes the room large enough for what was read. The share of the read may serve instead.
     ///
     /// # Errors
     /// There is no more.
     pub(crate) fn cover(&self, room: &mut Room, bytes: usize) -> Result<(), ApiError> {
         match self.memory.cover(&mut room.response, bytes) {
-            Err(_) if self.reads.is_counted() && bytes <= SMALL_BYTES.max(room.read.bytes()) => {
-                Ok(())
-            }
+            Err(_) if bytes <= room.read.bytes() => Ok(()),
+            Err(_) if self.reads.is_counted() && bytes <= SMALL_BYTES => Ok(()),
             covered => Ok(covered?),
         }
     }

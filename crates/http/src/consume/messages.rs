@@ -199,13 +199,19 @@ pub(crate) async fn list_delayed(
     let token = params.page_token.as_deref();
     let from = token.map(|token| page_start(token).ok_or_else(invalid));
     let (from, limit) = (from.transpose()?, page_limit(params.limit)?);
-    let room = desk.take(ROOM).await?;
+    let mut room = desk.take(ROOM).await?;
     let page = match params.key.and_then(|_| query::bytes(&uri, "key")) {
-        Some(key) => messages.delayed_with_key(&key, from, limit).await?,
-        None => messages.delayed(from, limit).await?,
+        Some(key) => {
+            room.run(messages.delayed_with_key(&key, from, limit))
+                .await?
+        }
+        None => room.run(messages.delayed(from, limit)).await?,
     };
     let last_errors = match &subscription {
-        Some(name) => app.subscriptions.last_errors(name, &page.messages).await,
+        Some(name) => {
+            room.run(app.subscriptions.last_errors(name, &page.messages))
+                .await
+        }
         None => Vec::new(),
     };
     let (layout, plain) = (Layout::of_page(&headers), Decoded::default());

@@ -580,10 +580,10 @@ pub(crate) async fn dead_letters(
     caller
         .require_reads(Vec::from_iter(settings.dead_letter.clone()))
         .await?;
-    let room = desk.take(ROOM).await?;
+    let mut room = desk.take(ROOM).await?;
     let key = params.key.and_then(|_| query::bytes(&uri, "key"));
     let letters = app.dead_letters.list(&queue, key.as_deref(), limit);
-    let letters = letters.await?;
+    let letters = room.run(letters).await?;
     let warning = Warning::of_letters(&app, &queue, key.is_some()).await;
     let mut out = b"{\"topic\":".to_vec();
     let topic = settings.dead_letter.filter(|_| letters.is_some());
@@ -593,7 +593,7 @@ pub(crate) async fn dead_letters(
     if let Some(topic) = topic.filter(|_| params.decode) {
         let letters = letters.into_iter().map(|letter| (topic.clone(), letter));
         let list = decoded_list(
-            (app.features.clone(), desk, room.into_read()),
+            (app.features.clone(), desk, room.read),
             out,
             letters.collect::<Vec<_>>(),
             |(topic, (_, letter))| (topic, &letter.record),

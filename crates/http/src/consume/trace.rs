@@ -90,8 +90,10 @@ pub(crate) async fn trace_key(
     let folds = params.fold == Some(true);
     let target = params.target(&uri)?;
     let request = TraceRequest { topic, target };
-    let room = desk.take(ROOM).await?;
-    let traced = Box::pin(app.subscriptions.trace(caller.user(), &request)).await?;
+    let mut room = desk.take(ROOM).await?;
+    let traced = room
+        .run(app.subscriptions.trace(caller.user(), &request))
+        .await?;
     let (layout, plain) = (Layout::of_page(&headers), Decoded::default());
     let mut out = b"{\"records\":[".to_vec();
     for (index, record) in traced.records.iter().enumerate() {

@@ -108,8 +108,10 @@ async fn look_up(
     desk: Desk,
 ) -> Result<Response, ApiError> {
     let partition = params.partition.map(Partition);
-    let room = desk.take(0).await?;
-    let latest = app.enforcement.latest_value(topic, key, partition).await;
+    let mut room = desk.take(0).await?;
+    let latest = room
+        .run(app.enforcement.latest_value(topic, key, partition))
+        .await;
     let latest = latest.map_err(|error| match error {
         LookupError::Fetch(error) => error.into(),
         error => ApiError::new(error.code(), error.to_string()),

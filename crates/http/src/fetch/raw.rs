@@ -126,9 +126,9 @@ pub(crate) async fn get_record(
     )
     .await?
     .decoding(params.decode);
-    let room = desk.take(scan.step_bytes()).await?;
+    let mut room = desk.take(scan.step_bytes()).await?;
     let mut first = First::default();
-    scan.step(&mut first).await?;
+    room.run(scan.step(&mut first)).await?;
     match first.0 {
         Some(found) if found.stored.offset == offset => scanned(found, &scan, &desk, room),
         _ => {
@@ -172,8 +172,8 @@ pub(crate) async fn one_record(
     .waiting(!wanted.wait.is_zero())?;
     let mut first = First::default();
     loop {
-        let room = desk.take(scan.step_bytes()).await?;
-        let step = scan.step(&mut first).await?;
+        let mut room = desk.take(scan.step_bytes()).await?;
+        let step = room.run(scan.step(&mut first)).await?;
         if let Some(found) = first.0 {
             return scanned(found, &scan, &desk, room);
         }
@@ -323,8 +323,8 @@ impl Batches {
         }
         self.progress.borrow_and_update();
         let want = self.bytes_left.min(CHUNK);
-        let room = self.desk.take(want).await?;
-        let fetched = match self.fetch(want).await {
+        let mut room = self.desk.take(want).await?;
+        let fetched = match room.run(self.fetch(want)).await {
             Err(error) if self.follow && error.leaves_end_open() => return Ok(Bytes::new()),
             fetched => fetched?,
         };

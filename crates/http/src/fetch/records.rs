@@ -494,8 +494,8 @@ impl Flow {
                 Some(room) => room,
                 none => none.insert(self.desk.take(self.scan.step_bytes()).await?),
             };
-            // Boxed, so that a waiting reader does not carry the state of a read.
-            let step = match Box::pin(self.scan.step(&mut self.renderer)).await {
+            room.filled = self.renderer.out.len();
+            let step = match room.run(self.scan.step(&mut self.renderer)).await {
                 // What was read already is given; the next read meets the error first. Lines whose
                 // head is sent can no longer say where that begins.
                 Err(_)

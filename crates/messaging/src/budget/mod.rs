@@ -1,7 +1,7 @@
 //! The parts of a node's account that all protocols draw on.
 //!
-//! Waits cannot deadlock, because they have one order: requests, decoded, responses, reads, decompression. Any other
-//! has a timeout.
+//! Waits cannot deadlock, because they have one order: requests, decoded, responses, reads, waiting reads,
+//! decompression. Any other has a timeout.
 
 mod connections;
 mod converted;
@@ -22,6 +22,7 @@ pub use decompression::Decompression;
 pub use pilgrimage_account::{
     Account, Budget, Exhausted, Holder, Part, PartUsage, SMALL_BYTES, Share, Unit,
 };
+pub use pilgrimage_node::node::read_memory::ReadMemory;
 pub(crate) use reads::READ_COPIES;
 pub use reads::ReadBudget;
 pub use token_readers::{TokenReaders, TooManyReaders, Transport};

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::{Account, Budget, Decompression, Exhausted, Part, Share};
 use pilgrimage_core::record::Header;
 use pilgrimage_core::types::memory::MemoryPlan;
+use pilgrimage_node::node::read_memory::{self, ReadMemory};
 
 /// The size of batches until reads have shown it.
 const FIRST_GUESS_BYTES: usize = 2 * 1024 * 1024;
@@ -19,23 +20,28 @@ pub(crate) const READ_COPIES: usize = 3;
 #[derive(Debug, Clone, Default)]
 pub struct ReadBudget {
     budget: Option<Budget>,
+    /// For the reads that wait for the object store or a slow node.
+    waiting: Option<Budget>,
     largest_batch: Arc<AtomicUsize>,
     pub(crate) decompression: Decompression,
 }
 
 impl ReadBudget {
-    /// Opens its part of the account.
+    /// Opens its parts of the account.
     pub fn new(account: &Account, plan: MemoryPlan, decompression: Decompression) -> Self {
         let part = Part::memory("reads", Exhausted::Responses);
+        let waiting = Part::memory("waiting_reads", Exhausted::Responses);
         Self {
             budget: plan.reads().map(|bytes| account.open(part, bytes)),
+            waiting: Some(account.open(waiting, plan.reads().unwrap_or(plan.responses()))),
             largest_batch: Arc::new(FIRST_GUESS_BYTES.into()),
             decompression,
         }
     }
 
-    /// Learns from the first of these batches, which were just read.
+    /// Counts batches that were just read, and learns from the first.
     pub(crate) fn observe_read(&self, batches: &[u8]) {
+        read_memory::fill(batches);
         self.observe(batches, |known| known - known / 32);
     }
 
@@ -58,7 +64,10 @@ impl ReadBudget {
 
     /// Whether so little is left that slow clients should give up their shares.
     pub fn is_short(&self) -> bool {
-        self.budget.as_ref().is_some_and(Budget::is_short)
+        self.budget
+            .iter()
+            .chain(&self.waiting)
+            .any(Budget::is_short)
     }
 
     /// Whether the node has a memory limit.
@@ -87,7 +96,16 @@ impl ReadBudget {
             .map_or(most, |fitting| fitting.clamp(1, most))
     }
 
-    /// Waits until the caller may read `bytes`. The share is to be kept until the response has its own.
+    /// Waits until the caller may read `bytes` in [`ReadMemory::run`]. The memory is to be kept until the response has its own.
+    pub async fn reserve(&self, bytes: usize) -> ReadMemory {
+        // A read within another uses that one's memory, because waiting for a second share could deadlock.
+        if read_memory::is_reserved() {
+            return ReadMemory::default();
+        }
+        ReadMemory::new(self.take(bytes).await, self.waiting.clone())
+    }
+
+    /// The same for a read that never waits for the object store or another node.
     pub async fn take(&self, bytes: usize) -> Share {
         let Some(budget) = self.budget.as_ref().map(Budget::of_caller) else {
             return Share::default();

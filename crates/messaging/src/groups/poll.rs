@@ -273,9 +273,10 @@ impl Groups {
                 let ahead = std::mem::take(&mut ahead);
                 let own = allowance.take();
                 let mut own = own.unwrap_or_else(|| self.reading.allow(max_bytes));
-                own.share = budget.take(own.bytes).await;
+                let mut memory = budget.reserve(own.bytes).await;
                 let reading = self.read_on(&cursors, ahead, poll, own.bytes, &mut polled);
-                let read = reading.await;
+                let read = memory.run(reading).await;
+                own.share = memory.read;
                 if !polled.portions.is_empty()
                     || !polled.skipped.is_empty()
                     || changed

@@ -1,10 +1,13 @@
 //! Scans the queues that this node coordinates, so that their counts are right without a consumer.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::time::timeout;
 
 use super::Queues;
 use crate::coordinators::question;
@@ -12,6 +15,11 @@ use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId};
 use pilgrimage_engine::queue::Position;
 
 const INTERVAL: Duration = Duration::from_secs(5);
+/// A turn scans for a second. One that takes this long is waiting for the object store or another node.
+const SLOW_TURN: Duration = Duration::from_millis(1500);
+
+/// The slow turns, which go on beside the others. Each reports whether its queue needs another.
+type SlowTurns = BTreeMap<GroupName, oneshot::Receiver<bool>>;
 
 /// Lists the queues that scan, with where their next scans begin and whether they are rebuilding an index.
 /// Only this node's coordinators are asked.
@@ -40,13 +48,13 @@ pub(crate) async fn run(weak: Weak<Queues>) {
         return;
     };
     let scanning = async {
-        let mut has_more = false;
+        let (mut has_more, mut slow) = (false, SlowTurns::new());
         loop {
             if !has_more {
-                tokio::time::sleep(INTERVAL).await;
+                tokio::time::sleep(if slow.is_empty() { INTERVAL } else { SLOW_TURN }).await;
             }
             let Some(queues) = weak.upgrade() else { return };
-            has_more = scan_each(&queues).await;
+            has_more = scan_each(&queues, &mut slow).await;
             queues.reminder_topics.report_misplaced().await;
         }
     };
@@ -54,7 +62,9 @@ pub(crate) async fn run(weak: Weak<Queues>) {
 }
 
 /// Gives a turn to each queue that is behind its topics, and returns whether one needs another.
-async fn scan_each(queues: &Queues) -> bool {
+async fn scan_each(queues: &Arc<Queues>, slow: &mut SlowTurns) -> bool {
+    let were_slow = BTreeSet::from_iter(slow.keys().cloned());
+    slow.retain(|_, turn| turn.try_recv() == Err(TryRecvError::Empty));
     let listed = queues.coordinators.consult_each(FindScanPositions, true);
     let (mut ends, mut topics, mut has_more) = (BTreeMap::new(), BTreeSet::new(), false);
     for (queue, (positions, mut is_behind)) in listed.await.all {
@@ -68,12 +78,17 @@ async fn scan_each(queues: &Queues) -> bool {
             ends.insert(key, end);
             is_behind |= at.offset < end;
         }
-        if is_behind {
-            let state = queues
-                .message_reader
-                .apply_replacements(&queue, false)
-                .await;
-            has_more |= state.is_ok_and(|state| state.is_scanning || state.is_rebuilding);
+        if is_behind && !slow.contains_key(&queue) {
+            let mut turn = start_turn(queues, queue.clone());
+            let wait = if were_slow.contains(&queue) {
+                SLOW_TURN / 100
+            } else {
+                SLOW_TURN
+            };
+            match timeout(wait, &mut turn).await {
+                Ok(needs_another) => has_more |= needs_another == Ok(true),
+                Err(_) => drop(slow.insert(queue, turn)),
+            }
         }
     }
     // A topic may be older than the marks, or was recreated.
@@ -81,6 +96,18 @@ async fn scan_each(queues: &Queues) -> bool {
         queues.reminder_topics.mark(topic).await;
     }
     has_more
+}
+
+fn start_turn(queues: &Arc<Queues>, queue: GroupName) -> oneshot::Receiver<bool> {
+    let (tasks, queues) = (queues.node.tasks(), queues.clone());
+    let ((reply, needs_another), stop) = (oneshot::channel(), tasks.stopping());
+    tasks.spawn("queue-scan", async move {
+        let scanning = queues.message_reader.apply_replacements(&queue, false);
+        if let Some(Ok(state)) = stop.run_until_cancelled(scanning).await {
+            let _ = reply.send(state.is_scanning || state.is_rebuilding);
+        }
+    });
+    needs_another
 }
 
 async fn end_of(queues: &Queues, (topic, partition): (TopicId, Partition)) -> Option<Offset> {

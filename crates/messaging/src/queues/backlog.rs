@@ -264,8 +264,8 @@ impl Backlogs {
             },
             &[],
             |handle| async move {
-                let _share = self.reader.budget.take(READ_BYTES).await;
-                let count = self.scheduled(&handle, request.clone()).await;
+                let mut memory = self.reader.budget.reserve(READ_BYTES).await;
+                let count = memory.run(self.scheduled(&handle, request.clone())).await;
                 Ok((count, Bytes::new()))
             },
         );
@@ -347,8 +347,8 @@ impl Backlogs {
         ask: CountScheduled,
     ) -> <CountScheduled as Ask>::Answer {
         let (_, handle) = self.node.led_partition(ask.key)?;
-        let _share = self.reader.budget.take(READ_BYTES).await;
-        Ok(self.scheduled(&handle, ask).await)
+        let mut memory = self.reader.budget.reserve(READ_BYTES).await;
+        Ok(memory.run(self.scheduled(&handle, ask)).await)
     }
 }
 

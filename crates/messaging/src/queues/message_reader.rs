@@ -41,7 +41,7 @@ pub struct MessageReader {
 impl MessageReader {
     /// Reads where the queue says, and takes what it hands out of that. With `early`, it does not wait until
     /// the locks are committed. There are no messages if the reservation has ended, so the caller reserves again.
-    /// The `turn` ends once the records are read.
+    /// The `turn` ends once the records are read, or the read has to wait.
     pub(super) async fn take(
         &self,
         mut take: Take,
@@ -55,12 +55,19 @@ impl MessageReader {
             .iter()
             .map(|read| read.max_messages() as usize)
             .sum();
-        let mut share = self.reader.budget.take(self.expected_bytes(wanted)).await;
-        let mut records = self.look(&mut take).await;
-        drop(turn);
-        share.shrink(READ_COPIES * records.values().map(memory_of).sum::<usize>());
+        let mut memory = self
+            .reader
+            .budget
+            .reserve(self.expected_bytes(wanted))
+            .await;
+        memory.permit = turn;
+        let mut records = memory.run(self.look(&mut take)).await;
+        let bytes = records.values().map(memory_of).sum::<usize>();
+        (memory.permit, memory.filled) = (None, bytes);
+        memory.read.shrink(READ_COPIES * bytes);
         if !take.reservation.needs_histories.is_empty() {
-            take.histories = self.key_histories(&take, &records).await;
+            let histories = memory.run(self.key_histories(&take, &records)).await;
+            take.histories = histories;
         }
         let leases = match self.coordinators.consult_ahead(&queue, take, early).await {
             // Reservations are not stored, so a new coordinator does not know this one.
@@ -79,7 +86,7 @@ impl MessageReader {
                 lock: Duration::from_millis(lease.until),
             })
         });
-        Ok((messages.collect(), share))
+        Ok((messages.collect(), memory.read))
     }
 
     /// The most that so many messages are likely to take under a memory limit.

@@ -16,6 +16,7 @@ use pilgrimage_core::record::{Batch, HEADER_LEN, Header, Span};
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{LeaderEpoch, Offset, TopicName};
 use pilgrimage_engine::queue::{Read, ReadKind};
+use pilgrimage_node::node::read_memory;
 use pilgrimage_node::node::rpc::PartitionKey;
 
 const MAX_ENTRIES: usize = 32;
@@ -132,6 +133,7 @@ impl MessageReader {
             && handle.start() <= offset
             && let Some(batches) = cache.get(source, offset, Instant::now())
         {
+            read_memory::fill(&batches);
             return Ok((batches, handle.reader().last_stable_offset()));
         }
         let fetching = self.reader.fetch(topic, read.partition, offset, max_bytes);

@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use self::by_key::KeyTables;
 use self::keys::KeyIndexes;
 use self::peer::{Bounds, Fetch, FetchedAt, Resolve};
-use self::positions::Desks;
+use self::positions::Positions;
 use self::remote_watch::Watches;
 use self::trimmed::CatchUps;
 use super::FetchError;
@@ -79,7 +79,7 @@ pub struct Reader {
     replicas: Arc<Replicas>,
     pub(crate) coordinators: Arc<Coordinators>,
     watches: Watches,
-    positions: Desks,
+    positions: Positions,
     pub(crate) key_indexes: Arc<KeyIndexes>,
     key_tables: KeyTables,
     catch_ups: CatchUps,
@@ -92,7 +92,6 @@ impl Reader {
         replicas: &Arc<Replicas>,
         coordinators: &Arc<Coordinators>,
         watches: Watches,
-        positions: Desks,
         budgets: &Budgets,
     ) -> Arc<Self> {
         let budget = &budgets.reads;
@@ -101,7 +100,7 @@ impl Reader {
             replicas: replicas.clone(),
             coordinators: coordinators.clone(),
             watches,
-            positions,
+            positions: Positions::default(),
             key_indexes: KeyIndexes::new(node, budgets),
             key_tables: KeyTables::new(&budgets.key_readers),
             catch_ups: CatchUps::default(),

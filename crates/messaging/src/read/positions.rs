@@ -1,53 +1,68 @@
 //! Durable positions for `/consume`, whose callers keep no state of their own.
 //!
-//! One task hands out a group's messages in order, so no two callers get the same one. Groups are
-//! sharded over a few tasks, so one that waits for a partition does not block all others. The new
-//! position is durable before the message is returned: after a crash the group continues behind it (at
-//! most once).
+//! The requests of a group take turns, and wait for no other group. The new position is durable before the message is
+//! returned: after a crash the group continues behind it (at most once).
 
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Weak};
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::Reader;
 use crate::FetchError;
-use crate::budget::Holder;
+use crate::budget::{Share, record_memory};
 use pilgrimage_core::record::{Batch, StoredRecord};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{BrokerId, Code, Offset, Partition, TopicName};
-use pilgrimage_metadata::{Applied, Command};
+use pilgrimage_metadata::{Applied, ApplyError, Command};
 use pilgrimage_node::node::Topic;
 use pilgrimage_node::partition;
 
-pub(crate) struct Request {
+/// Positions that are read or written in the metadata at once.
+const CONCURRENT_POSITIONS: usize = 16;
+
+struct Request {
     reader: BrokerId,
     topic: TopicName,
     group: String,
-    holder: Holder,
-    reply: oneshot::Sender<Result<Option<Consumed>, ConsumeError>>,
 }
 
-/// Where requests go: to one of a few tasks, always the same one for a group and topic.
-pub(crate) struct Desks(Vec<mpsc::Sender<Request>>);
-
-/// How many tasks hand out messages.
-const DESKS: usize = 16;
-/// Requests that wait for each.
-const WAITING: usize = 128;
-
-impl Desks {
-    /// The ends to give to [`run`], one each.
-    pub(crate) fn new() -> (Self, Vec<mpsc::Receiver<Request>>) {
-        let (desks, requests) = (0..DESKS).map(|_| mpsc::channel(WAITING)).unzip();
-        (Self(desks), requests)
+impl Request {
+    fn failed(&self, code: Code, error: &dyn std::error::Error) -> ConsumeError {
+        ConsumeError::Position {
+            group: self.group.clone(),
+            topic: self.topic.clone(),
+            reason: partition::chain(error),
+            code,
+        }
     }
+}
 
-    fn of(&self, topic: &TopicName, group: &str) -> Option<&mpsc::Sender<Request>> {
-        let mut hasher = DefaultHasher::new();
-        (topic, group).hash(&mut hasher);
-        self.0.get(hasher.finish() as usize % self.0.len().max(1))
+/// The permits of the requests to `/consume`.
+pub(super) struct Positions {
+    /// One for each topic and group that has a request.
+    turns: Mutex<HashMap<(TopicName, String), Arc<Semaphore>>>,
+    metadata: Arc<Semaphore>,
+}
+
+impl Default for Positions {
+    fn default() -> Self {
+        Self {
+            turns: Mutex::default(),
+            metadata: Arc::new(Semaphore::new(CONCURRENT_POSITIONS)),
+        }
+    }
+}
+
+impl Positions {
+    fn turn_of(&self, request: &Request) -> Arc<Semaphore> {
+        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+        if turns.len() == turns.capacity() {
+            turns.retain(|_, turn| 1 < Arc::strong_count(turn));
+        }
+        let turn = turns.entry((request.topic.clone(), request.group.clone()));
+        turn.or_insert_with(|| Semaphore::new(1).into()).clone()
     }
 }
 
@@ -81,28 +96,22 @@ impl Reader {
     /// The same for a group that reads on `broker`: it may be another node of the cluster.
     #[boxed]
     pub async fn consume_as(
-        &self,
+        self: &Arc<Self>,
         reader: &BrokerId,
         topic: &TopicName,
         group: &str,
         wait: Duration,
     ) -> Result<Option<(Partition, StoredRecord)>, ConsumeError> {
         let deadline = tokio::time::Instant::now() + wait;
+        let request = Request {
+            reader: reader.clone(),
+            topic: topic.clone(),
+            group: group.to_owned(),
+        };
         loop {
             // Subscribed before the look, so that a message that comes in between is not missed.
             let progress = self.progress(topic).await;
-            let (reply, answer) = oneshot::channel();
-            let request = Request {
-                reader: reader.clone(),
-                topic: topic.clone(),
-                group: group.to_owned(),
-                holder: Holder::current(),
-                reply,
-            };
-            let desk = self.positions.of(topic, group);
-            let sent = desk.ok_or(ConsumeError::Closing)?.send(request).await;
-            sent.map_err(|_| ConsumeError::Closing)?;
-            if let Some(consumed) = answer.await.unwrap_or(Err(ConsumeError::Closing))? {
+            if let Some(consumed) = take_next(self, &request).await? {
                 return Ok(Some(consumed));
             }
             let waited = match progress {
@@ -119,77 +128,68 @@ impl Reader {
     }
 }
 
-pub(crate) async fn run(reader: Weak<Reader>, mut requests: mpsc::Receiver<Request>) {
-    let Some(stop) = reader.upgrade().map(|it| it.node.tasks().stopping()) else {
-        return;
-    };
-    loop {
-        let request = tokio::select! {
-            () = stop.cancelled() => return,
-            request = requests.recv() => request,
-        };
-        let (Some(request), Some(reader)) = (request, reader.upgrade()) else {
-            return;
-        };
-        // Whoever asked may have given up while others had their turn.
-        if request.reply.is_closed() {
-            continue;
-        }
-        let next = loop {
-            match request.holder.clone().scope(next(&reader, &request)).await {
-                // Another node was asked at the same time, and has handed it out.
-                Err(Next::Taken) => {}
-                Err(Next::Failed(error)) => break Err(error),
-                Ok(next) => break Ok(next),
-            }
-        };
-        let (next, back) = match next {
-            Ok(Some((consumed, back))) => (Ok(Some(consumed)), Some(back)),
-            Ok(None) => (Ok(None), None),
-            Err(error) => (Err(error), None),
-        };
-        if request.reply.send(next).is_err()
-            && let Some(back) = back
-        {
-            // Nobody has it. If this fails it counts as handed out, as after a crash.
-            let _ = reader.node.store().apply(back).await;
-        }
-    }
+/// The next message of a group, and the commands that move the group past it and back.
+struct Next {
+    consumed: Consumed,
+    commands: [Command; 2],
+    _share: Share,
 }
 
-/// Why there is no next message.
-enum Next {
-    Taken,
-    Failed(ConsumeError),
-}
-
-impl<E: Into<ConsumeError>> From<E> for Next {
-    fn from(error: E) -> Self {
-        Self::Failed(error.into())
-    }
-}
-
-/// The next message, and what puts the group back before it.
-async fn next(
+async fn take_next(
     reader: &Arc<Reader>,
     request: &Request,
-) -> Result<Option<(Consumed, Command)>, Next> {
+) -> Result<Option<Consumed>, ConsumeError> {
+    let positions = &reader.positions;
+    loop {
+        let turn = positions.turn_of(request).acquire_owned().await.ok();
+        if reader.node.tasks().stopping().is_cancelled() {
+            return Err(ConsumeError::Closing);
+        }
+        let Some(next) = find_next(reader, request).await? else {
+            return Ok(None);
+        };
+        let permit = positions.metadata.clone().acquire_owned().await.ok();
+        match advance(reader, next.commands, [turn, permit]).await {
+            // Another node got a request at the same time, and has handed the message out.
+            Ok(Ok(Applied::PositionMoved)) => {}
+            Ok(Ok(_)) => return Ok(Some(next.consumed)),
+            Ok(Err(error)) => return Err(request.failed(error.code(), &error)),
+            Err(_) => return Err(ConsumeError::Closing),
+        }
+    }
+}
+
+/// Stores the new position in a task of its own, which puts the group back if the caller has left meanwhile.
+fn advance(
+    reader: &Reader,
+    [forward, back]: [Command; 2],
+    permits: [Option<OwnedSemaphorePermit>; 2],
+) -> oneshot::Receiver<Result<Applied, ApplyError>> {
+    let ((reply, outcome), node) = (oneshot::channel(), reader.node.clone());
+    reader.node.tasks().spawn("positions", async move {
+        let _permits = permits;
+        let unheard = reply.send(node.store().apply(forward).await);
+        if matches!(unheard, Err(Ok(applied)) if !matches!(applied, Applied::PositionMoved)) {
+            // If this fails, the message counts as handed out, as after a crash.
+            let _ = node.store().apply(back).await;
+        }
+    });
+    outcome
+}
+
+async fn find_next(reader: &Arc<Reader>, request: &Request) -> Result<Option<Next>, ConsumeError> {
     let (name, group, id) = (&request.topic, &request.group, &request.reader);
     let Some(topic) = reader.node.find_topic(name) else {
         return Ok(None);
     };
-    let lost = |code: Code, error: &dyn std::error::Error| ConsumeError::Position {
-        group: group.clone(),
-        topic: name.clone(),
-        reason: partition::chain(error),
-        code,
-    };
+    let permit = reader.positions.metadata.acquire().await;
     let positions = reader
         .node
         .store()
         .position(id, group, topic.entry.id)
         .await;
-    let positions = positions.map_err(|error| lost(Code::NotReady, &error))?;
+    drop(permit);
+    let positions = positions.map_err(|error| request.failed(Code::NotReady, &error))?;
     let at = |partition| {
         let mut positions = positions.iter();
         let known = positions.find(|(known, _)| *known == partition);
@@ -197,6 +197,7 @@ async fn next(
     };
     let mut oldest: Option<Consumed> = None;
     let mut unled = None;
+    let mut memory = reader.budget.reserve(0).await;
     for (index, place) in topic.partitions.iter().enumerate() {
         let partition = Partition(index as u32);
         // What the others have need not wait for it.
@@ -204,7 +205,11 @@ async fn next(
             unled = Some(topic.name_of(partition));
             continue;
         }
-        let Some(record) = record_at(reader, &topic, partition, at(partition)).await? else {
+        memory.filled = oldest
+            .as_ref()
+            .map_or(0, |(_, it)| record_memory(&it.record));
+        let reading = record_at(reader, &topic, partition, at(partition));
+        let Some(record) = memory.run(reading).await? else {
             continue;
         };
         if oldest
@@ -230,13 +235,12 @@ async fn next(
         before: Some(before),
         at: reader.node.now(),
     };
-    match reader.node.store().apply(set(after, before)).await {
-        Ok(Applied::PositionMoved) => Err(Next::Taken),
-        kept => {
-            kept.map_err(|error| lost(error.code(), &error))?;
-            Ok(Some(((partition, record), set(before, after))))
-        }
-    }
+    memory.read.shrink(record_memory(&record.record));
+    Ok(Some(Next {
+        consumed: (partition, record),
+        commands: [set(after, before), set(before, after)],
+        _share: memory.read,
+    }))
 }
 
 /// The first record at `at` or later; what was deleted, or is damaged on every copy, is passed over.

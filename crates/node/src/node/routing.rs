@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::Node;
 use super::error::UnknownPartition;
+use super::read_memory;
 use super::rpc::{Ask, AskError, NotLeader, PartitionKey};
 use super::topics::Topic;
 use crate::partition::PartitionHandle;
@@ -127,6 +128,22 @@ impl Node {
 
     #[boxed]
     async fn await_site(
+        &self,
+        topic: &Arc<Topic>,
+        partition: Partition,
+        deadline: Instant,
+    ) -> Result<Site, RouteError> {
+        loop {
+            tokio::select! {
+                biased;
+                site = self.watch_site(topic, partition, deadline) => return site,
+                () = read_memory::displaced(|| source_of(topic, partition)) => {}
+            }
+            read_memory::step_aside(&source_of(topic, partition)).await;
+        }
+    }
+
+    async fn watch_site(
         &self,
         topic: &Arc<Topic>,
         partition: Partition,
@@ -260,6 +277,12 @@ impl Node {
     }
 }
 
+/// Names what a slow read waits for. A node may be slow for one topic only, whose records are in the object store.
+fn source_of(topic: &Topic, partition: Partition) -> String {
+    let leader = topic.place(partition).ok().and_then(|it| it.record.leader);
+    format!("{} at {leader:?}", topic.entry.name)
+}
+
 /// The attempts of one request to reach a partition's leader. It is not generic, so that it is compiled once.
 pub struct Route<'a> {
     node: &'a Node,
@@ -316,12 +339,15 @@ impl<'a> Route<'a> {
         }
     }
 
-    /// Returns once another node leads, and the response of `leader` is no longer worth waiting for.
+    /// Returns once the response of `leader` is no longer worth waiting for: another node leads, or a read has no memory for it.
     #[boxed]
     async fn replaced(&self, leader: NodeId) -> AskError {
         let (node, key) = (self.node, self.key());
-        node.wait_while(key, |_, it| it.leader == Some(leader))
-            .await;
+        let displaced = read_memory::displaced(|| source_of(self.topic, self.partition));
+        tokio::select! {
+            _ = node.wait_while(key, |_, it| it.leader == Some(leader)) => {}
+            () = displaced, if self.is_idempotent => return AskError::Lost("the node is slow".into()),
+        }
         if !self.is_idempotent {
             node.await_former_leader(key, leader).await;
         }
@@ -357,6 +383,9 @@ impl<'a> Route<'a> {
             let partition = self.topic.name_of(self.partition);
             return Err(RouteError::NoLeader { partition });
         }
+        let began = Instant::now();
+        read_memory::step_aside(&source_of(self.topic, self.partition)).await;
+        self.deadline += began.elapsed();
         let mut settled = self.node.settled();
         settled.mark_unchanged();
         match tokio::time::timeout(self.backoff, settled.changed()).await {

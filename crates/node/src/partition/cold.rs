@@ -12,6 +12,7 @@ use quick_cache::sync::Cache;
 use tokio::sync::watch;
 
 use super::PartitionHandle;
+use crate::node::read_memory::{OBJECT_STORE, step_aside};
 use pilgrimage_core::record::{largest_compressed, split_batches};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry::OBJECT_STORE_CORRUPT;
@@ -205,6 +206,13 @@ impl PartitionHandle {
         in_time(from, store.look(dir, from, has_gap)).await
     }
 
+    /// Frees the memory that reads of the disk need, unless the records at `from` are deleted.
+    pub(super) async fn before_cold_read(&self, from: Offset) {
+        if self.start() <= from {
+            step_aside(OBJECT_STORE).await;
+        }
+    }
+
     /// Stored batches from the object store.
     pub(super) async fn read_cold_stored(
         &self,
@@ -238,6 +246,7 @@ impl PartitionHandle {
                 None => Ok(stored),
             }
         };
+        self.before_cold_read(from).await;
         let batches = in_time(from, read).await?;
         if batches.is_empty() {
             return Err(failure(
@@ -320,6 +329,9 @@ impl PartitionHandle {
             }
             Ok(None)
         };
+        if self.start() < until {
+            step_aside(OBJECT_STORE).await;
+        }
         in_time(self.start(), search).await
     }
 

@@ -12,6 +12,7 @@ use super::follow::Heard;
 use super::recent::Recent;
 use super::tail::Tails;
 use super::{AppendError, ColdStore, MaintainError, released};
+use crate::node::read_memory::read_disk;
 use pilgrimage_core::producer::Original;
 use pilgrimage_core::record::{Header, PartOf, Producer};
 use pilgrimage_core::replication::pipeline::Link;
@@ -405,7 +406,7 @@ impl PartitionHandle {
         if self.prefers_store(from) {
             return self.read_cold(from, max_bytes).await;
         }
-        match self.read_local(from, max_bytes).await {
+        match read_disk(self.read_local(from, max_bytes)).await {
             Err(ReadError::Trimmed { .. }) => self.read_cold(from, max_bytes).await,
             read => read,
         }

@@ -26,6 +26,7 @@ impl PartitionHandle {
                 read => return read,
             }
         }
+        self.before_cold_read(from).await;
         let stored = in_time(from, self.read_cold_stored(from, max_bytes)).await?;
         self.reader().decrypt(without_markers(&stored))
     }

@@ -61,10 +61,10 @@ impl Subscriptions {
     async fn read_keys(&self, wanted: Wanted, attempts: &mut [DeliveryAttempt]) {
         for ((topic, partition), mut offsets) in wanted {
             while let Some((&first, _)) = offsets.first_key_value() {
-                let _share = self.history.reads.take(READ_BYTES).await;
+                let mut memory = self.history.reads.reserve(READ_BYTES).await;
                 // This reads one batch, which may also hold the records of the next attempts.
                 let read = self.reader.records_from(&topic, partition, first.into(), 1);
-                for stored in read.await.map(|it| it.0).unwrap_or_default() {
+                for stored in memory.run(read).await.map(|it| it.0).unwrap_or_default() {
                     for index in offsets.remove(&stored.offset).unwrap_or_default() {
                         set_key(&mut attempts[index], stored.record.key.as_deref());
                     }

@@ -36,7 +36,7 @@ pub(crate) struct History {
     writer: Arc<Writer>,
     reads: ReadBudget,
     buffer: Budget,
-    searches: Semaphore,
+    searches: Arc<Semaphore>,
     /// Set while this node runs subscriptions.
     pub(crate) recorder: ArcSwapOption<Recorder>,
 }
@@ -51,7 +51,7 @@ impl History {
             writer: messaging.writer.clone(),
             reads: budgets.reads.clone(),
             buffer: budgets.account.open(part, budgets.plan.cache(BUFFER_BYTES)),
-            searches: Semaphore::new(SEARCHES),
+            searches: Arc::new(Semaphore::new(SEARCHES)),
             recorder: ArcSwapOption::empty(),
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 use super::format::{QueueId, Row, Source, rows_of, source_of};
@@ -20,6 +21,8 @@ const LONGEST_STEP: u64 = 4_096;
 pub(super) const READ_BYTES: usize = 256 * 1024;
 /// The most attempts that a search holds.
 const FOUND_MAX: usize = 20_000;
+/// A search that holds fewer gives up its permit while it waits for the object store or a slow node.
+const FEW_ATTEMPTS: usize = 256;
 /// How far the clock of a runner may differ from the times in the log, in milliseconds.
 pub(super) const CLOCK_SLACK_MS: i64 = 1_000;
 /// How much longer than its duration a search waits for its turn or for a leader.
@@ -123,11 +126,18 @@ impl History {
         };
         let began = Instant::now();
         let searching = async {
-            let _turn = self.searches.acquire().await;
+            let mut permit = None;
             // The failures leave half of the time to the others.
             for (partition, time) in [(FAILED, duration / 2), (ACCEPTED, duration)] {
                 if search.failed.is_none_or(|it| it == (partition == FAILED)) {
-                    let scan = self.scan(&known, partition, search, &mut found, began + time);
+                    let scan = self.scan(
+                        &known,
+                        partition,
+                        search,
+                        &mut found,
+                        began + time,
+                        &mut permit,
+                    );
                     scan.await.map_err(GroupError::from)?;
                 }
             }
@@ -148,6 +158,7 @@ impl History {
         search: &Search,
         found: &mut Found,
         deadline: Instant,
+        permit: &mut Option<OwnedSemaphorePermit>,
     ) -> Result<(), FetchError> {
         let (topic, settings) = (&topic.entry.name, &topic.entry.settings);
         let (start, mut end) = self.reader.confirmed_bounds(topic, partition).await?;
@@ -157,9 +168,16 @@ impl History {
             let from = Offset(end.0.saturating_sub(step)).max(start);
             let mut at = from;
             while at < end {
-                let _share = self.reads.take(READ_BYTES).await;
+                if permit.is_none() {
+                    *permit = self.searches.clone().acquire_owned().await.ok();
+                }
+                let mut memory = self.reads.reserve(READ_BYTES).await;
+                // The permits bound the memory of what searches have found, so one with much keeps its own.
+                memory.permit = permit.take_if(|_| found.count < FEW_ATTEMPTS);
                 let read = (self.reader).records_from(topic, partition, at.into(), READ_BYTES);
-                let (records, next) = match read.await {
+                let read = memory.run(read).await;
+                *permit = permit.take().or(memory.permit.take());
+                let (records, next) = match read {
                     Ok((records, next)) => (records, next.offset),
                     Err(error) => (Vec::new(), error.goes_on().ok_or(error)?),
                 };

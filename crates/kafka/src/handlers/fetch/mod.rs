@@ -35,7 +35,7 @@ use crate::settings::{FollowerReads, JavaCodec};
 use crate::telemetry::count_converted;
 use pilgrimage_broker::budget::{
     BRIEF_TIMEOUT, Budget, ConvertedBatches, Decompression, RESPONSE_TIMEOUT, ReadBudget,
-    SMALL_BYTES, Share,
+    ReadMemory, SMALL_BYTES, Share,
 };
 use pilgrimage_broker::{LedPartition, LocalTopic};
 use pilgrimage_core::auth::{Operation, Resource};
@@ -421,7 +421,7 @@ impl Cursor {
             return epochs::check(&self.partition, self.known_epoch);
         }
         let total_left = total.max_bytes.saturating_sub(total.bytes);
-        let mut _reading = Share::default();
+        let mut memory = ReadMemory::default();
         let mut limit = total_left.min(self.max_bytes.saturating_sub(self.batches.len()));
         let (from, needs_one) = (self.next, total.bytes == 0);
         self.had_turn |= needs_one;
@@ -433,9 +433,16 @@ impl Cursor {
             let Some(allowed) = total.prepare(limit).await else {
                 return Ok(());
             };
-            (limit, _reading) = (allowed, total.reads.take(allowed).await);
+            (limit, memory) = (allowed, total.reads.reserve(allowed).await);
         }
-        let fetched = self.partition.read(from, limit.max(1)).await;
+        let had_share = total.share.bytes() != 0;
+        (memory.response, memory.filled) = (std::mem::take(&mut total.share), total.bytes);
+        let fetched = memory.run(self.partition.read(from, limit.max(1))).await;
+        total.share = std::mem::take(&mut memory.response);
+        if had_share && total.share.bytes() == 0 && fetched.is_ok() {
+            // The read gave the share back while it waited for the object store.
+            total.prepare(limit).await;
+        }
         // An election during the wait may have replaced the records that the client has had.
         epochs::check(&self.partition, self.known_epoch)?;
         let (fetched, last) = fetched?;

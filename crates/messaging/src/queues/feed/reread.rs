@@ -15,13 +15,14 @@ impl MessageReader {
     /// must have charged the records to a budget.
     #[boxed]
     pub async fn reread(&self, positions: &[Position]) -> Option<Vec<Option<StoredRecord>>> {
-        let _share = self.reader.budget.take(READ_BYTES).await;
+        let mut memory = self.reader.budget.reserve(READ_BYTES).await;
         let mut found = Vec::with_capacity(positions.len());
         let follows = |one: &Position, next: &Position| {
             (one.topic, one.partition) == (next.topic, next.partition) && one.offset < next.offset
         };
         while let Some(run) = positions[found.len()..].chunk_by(follows).next() {
-            let records = self.reread_start(run).await?;
+            memory.filled = 0;
+            let records = memory.run(self.reread_start(run)).await?;
             if records.is_empty() {
                 found.push(None);
             }

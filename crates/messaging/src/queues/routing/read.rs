@@ -19,9 +19,12 @@ pub(super) async fn read(
     max_bytes: usize,
 ) -> Option<(Chunk, Share)> {
     let (reader, topic) = (&queues.reader, queues.node.topic_by_id(key.topic)?);
-    let (name, share) = (&topic.entry.name, reader.budget.take(max_bytes).await);
+    let (name, mut memory) = (&topic.entry.name, reader.budget.reserve(max_bytes).await);
     let fetching = reader.fetch(name, key.partition, Offset(from), max_bytes);
-    let chunk = match reader.while_led(name, key.partition, fetching).await {
+    let chunk = match memory
+        .run(reader.while_led(name, key.partition, fetching))
+        .await
+    {
         Ok(fetched) => {
             let _turn = reader.decompression().for_batches(&fetched.batches).await;
             decode(fetched, from, max_bytes)?
@@ -32,7 +35,7 @@ pub(super) async fn read(
             is_last: false,
         },
     };
-    (chunk.is_last || !chunk.offsets.is_empty()).then_some((chunk, share))
+    (chunk.is_last || !chunk.offsets.is_empty()).then_some((chunk, memory.read))
 }
 
 /// None if a batch is corrupt.

@@ -173,6 +173,8 @@ enum Event {
     Read(Read, Option<(Chunk, Share)>),
     /// The records for a slice have been read.
     TurnRead(Turn, Option<(Chunk, Share)>),
+    /// That read is slow, and goes on in this future.
+    TurnStalled(TopicId, BoxFuture<'static, Event>),
     Sliced(Turn, Option<(Vec<Compared>, Chunk, Share)>),
     /// The backoff after a turn that has failed is over.
     TurnDue(Turn),
@@ -219,6 +221,10 @@ impl Task {
                     Event::Changed(topic, progress) => self.on_change(topic, progress),
                     Event::Read(read, found) => self.on_read(read, found),
                     Event::TurnRead(turn, found) => self.on_turn_read(turn, found),
+                    Event::TurnStalled(topic, reading) => {
+                        self.turns.stall(topic);
+                        self.work.push(reading);
+                    }
                     Event::Sliced(turn, found) => self.on_sliced(turn, found),
                     Event::TurnDue(turn) => self.await_turn(turn.key, turn.id),
                 },

@@ -19,6 +19,8 @@ pub(super) struct Turns {
     waiting: BTreeSet<Waiter>,
     /// The topics whose turn has not ended. Each has one at a time, so that no topic takes all threads.
     running: BTreeSet<TopicId>,
+    /// Those of them whose read is slow. They take no thread meanwhile, so they do not count.
+    stalled: BTreeSet<TopicId>,
 }
 
 /// What waits under `key`, which is added at the end if it is new.
@@ -48,7 +50,7 @@ impl Turns {
 
     /// Starts the next turn, unless `most` are running.
     pub(super) fn start(&mut self, most: usize) -> Option<Waiter> {
-        if most <= self.running.len() {
+        if most + self.stalled.len() <= self.running.len() {
             return None;
         }
         let (user, topic) = self
@@ -68,7 +70,13 @@ impl Turns {
         Some(waiter)
     }
 
+    /// Lets another topic start while the running turn of this one waits for its records.
+    pub(super) fn stall(&mut self, topic: TopicId) {
+        self.stalled.insert(topic);
+    }
+
     pub(super) fn end(&mut self, topic: TopicId) {
+        self.stalled.remove(&topic);
         self.running.remove(&topic);
     }
 }
@@ -101,6 +109,22 @@ mod tests {
             Some(id)
         });
         assert_eq!(Vec::from_iter(order), [1, 5, 4, 6, 2, 3]);
+    }
+
+    #[test]
+    fn a_stalled_turn_holds_up_only_its_topic() {
+        let mut turns = turns(&[("ada", 7, 1), ("ada", 7, 2), ("ada", 8, 3)]);
+        let (_, slow) = turns.start(1).unwrap();
+        turns.stall(slow.topic);
+        assert_eq!(
+            [1, 9].map(|most| turns.start(most).map(|it| it.0)),
+            [Some(3), None]
+        );
+        turns.end(slow.topic);
+        assert_eq!(
+            [1, 2].map(|most| turns.start(most).map(|it| it.0)),
+            [None, Some(2)]
+        );
     }
 
     #[test]

@@ -218,8 +218,8 @@ impl TailTask {
     /// Distributes the records at `head`, and returns how long to wait for more. None if the partition cannot be read.
     async fn read(&self, source: &Source, head: FetchPosition) -> Option<Duration> {
         let (shared, reader, partition) = (&self.0, &self.0.reader, self.1);
-        let _share = reader.budget.take(READ_BYTES).await;
-        let mut fetched = match source.fetch(head, READ_BYTES).await {
+        let mut memory = reader.budget.reserve(READ_BYTES).await;
+        let mut fetched = match memory.run(source.fetch(head, READ_BYTES)).await {
             Err(error) if error.leaves_end_open() => {
                 shared.table().set_open_end(partition, Some(error));
                 return Some(RETRY_BACKOFF);

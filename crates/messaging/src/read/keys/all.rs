@@ -10,7 +10,7 @@ use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 
 use super::index::Index;
-use super::{CONCURRENT_LOOKUPS, Turn, partitions_of, read_any_tier};
+use super::{CONCURRENT_LOOKUPS, Turn, partitions_of};
 use crate::FetchError;
 use crate::read::Reader;
 use pilgrimage_core::record::{Header, RecordRef, RedrivenCopy, StoredRecord};
@@ -89,7 +89,7 @@ fn search(
 ) -> Searched {
     let (start, hits) = (handle.start(), RefCell::new(BTreeMap::new()));
     let read = |at, bytes| match Instant::now() < deadline {
-        true => turn.read(|| read_any_tier(handle, at, bytes)),
+        true => turn.read_any_tier(handle, at, bytes),
         false => Err(ReadError::Closed),
     };
     // One more than is wanted shows that the search is not complete.
@@ -112,7 +112,7 @@ fn search(
         hits.borrow().len() <= most
     });
     let error = walked.err().filter(|_| Instant::now() < deadline);
-    let first = (from < end).then(|| turn.read(|| read_any_tier(handle, from, 1)));
+    let first = (from < end).then(|| turn.read_any_tier(handle, from, 1));
     let first = first.and_then(|batch| Header::parse(&batch.ok()?).ok());
     let mut searched = Searched {
         hits: hits.into_inner().split_off(&from).into_values().collect(),

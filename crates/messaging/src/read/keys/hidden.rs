@@ -103,7 +103,7 @@ impl Reader {
                     let last = index.find(&read, &key, &|_, _| true, since..end)?;
                     Ok(last.is_some())
                 };
-                split_keys(keys).map(occurs).collect()
+                split_keys(keys.clone()).map(occurs).collect()
             });
         match found.await {
             Ok(found) => Ok(Ok((end, found))),

@@ -40,6 +40,8 @@ pub(super) struct Index<'a> {
     pub(super) runs: &'a Runs,
     /// Whether the caller holds [`Runs::building`].
     pub(super) is_builder: bool,
+    /// Whether the search may wait for the object store.
+    pub(super) uses_store: bool,
     /// Whether what has been read so far may be indexed in files.
     pub(super) may_write: &'a dyn Fn() -> bool,
     /// Releases what the builder may need, before this search waits for it.
@@ -295,13 +297,14 @@ impl Index<'_> {
         waits: bool,
     ) -> Result<Option<Arc<Run>>, ReadError> {
         let Range { start, end } = offsets;
+        let building = self.runs.building(self.uses_store);
         let guard = match self.runs.at(start) {
             Ok(run) => return Ok(Some(run)),
             Err(_) if self.is_builder => None,
-            Err(gap) if gap.end.min(end) - start <= SMALL_GAP => self.runs.building.try_lock().ok(),
+            Err(gap) if gap.end.min(end) - start <= SMALL_GAP => building.try_lock().ok(),
             Err(_) if waits => {
                 (self.before_wait)();
-                Some(self.runs.building.blocking_lock())
+                Some(building.blocking_lock())
             }
             Err(_) => return Ok(None),
         };

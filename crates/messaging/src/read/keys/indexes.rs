@@ -1,4 +1,6 @@
 //! The key indexes of a node: opens them, gives searches their turns, and deletes what no longer matches a log.
+//!
+//! A search first runs without the object store. If it needs the store, it goes on with other permits and another lock.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -13,16 +15,18 @@ use quick_cache::sync::Cache;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedMutexGuard, Semaphore};
 
+use super::CONCURRENT_LOOKUPS;
 use super::format::{Label, Secret};
 use super::index::{History, Index};
 use super::plan::{self, Extent};
 use super::runs::{self, Runs};
-use super::{CONCURRENT_LOOKUPS, read_any_tier};
 use crate::budget::{Budget, Budgets, Decompression, Exhausted, Holder, Part, Share};
 use pilgrimage_core::record::Header;
 use pilgrimage_core::record::seal::derive;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, LeaderEpoch, Offset, Partition, TopicId};
 use pilgrimage_node::node::Node;
+use pilgrimage_node::node::read_memory::{OBJECT_STORE, in_place, step_aside};
 use pilgrimage_node::node::rpc::PartitionKey;
 use pilgrimage_node::partition::{ColdError, PartitionHandle};
 use pilgrimage_storage::ReadError;
@@ -42,6 +46,8 @@ const CONCURRENT_PROBES: usize = 8;
 const CONCURRENT_BUILDS: usize = 2;
 /// The time after which the read of a history returns what it has.
 const HISTORY_TIME: Duration = Duration::from_millis(200);
+/// How long a search that has not needed the object store waits for it to confirm the files of an index.
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(250);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The open index of a partition.
@@ -63,19 +69,68 @@ pub(crate) struct KeyIndexes {
     node: Arc<Node>,
     indexes: Cache<Identity, Arc<Opened>>,
     budget: Budget,
+    disk: Permits,
+    store: Permits,
+    decompression: Decompression,
+}
+
+/// The permits of the searches that read only the disk, or of those that may wait for the object store.
+struct Permits {
     lookups: Arc<Semaphore>,
     probes: Arc<Semaphore>,
     builds: Arc<Semaphore>,
-    decompression: Decompression,
+}
+
+impl Permits {
+    fn new(lookups: usize) -> Self {
+        Self {
+            lookups: Arc::new(Semaphore::new(lookups)),
+            probes: Arc::new(Semaphore::new(CONCURRENT_PROBES)),
+            builds: Arc::new(Semaphore::new(CONCURRENT_BUILDS)),
+        }
+    }
+}
+
+/// The end of the newest run whose records are in the object store, and whether it matches them.
+type Confirmed = (u64, bool);
+
+/// An index as one search has opened it.
+#[derive(Clone)]
+struct Access {
+    opened: Arc<Opened>,
+    confirmed: Option<Confirmed>,
+    uses_store: bool,
 }
 
 /// The turn of a blocking search to decompress what it has read last.
 pub(super) struct Turn {
     decompression: Decompression,
     share: Cell<Share>,
+    uses_store: bool,
+    /// Whether a read has failed because the search may not use the object store.
+    lacks_store: Cell<bool>,
 }
 
 impl Turn {
+    /// As [`read`](Self::read), from the local log or else from the object store.
+    pub(super) fn read_any_tier(
+        &self,
+        handle: &PartitionHandle,
+        at: Offset,
+        bytes: usize,
+    ) -> Result<Bytes, ReadError> {
+        self.read(|| match handle.reader().read(at, bytes) {
+            Err(ReadError::Trimmed { .. }) if self.uses_store || at < handle.start() => {
+                Handle::current().block_on(handle.read(at, bytes))
+            }
+            Err(ReadError::Trimmed { .. }) => {
+                self.lacks_store.set(true);
+                Err(ReadError::Closed)
+            }
+            read => read,
+        })
+    }
+
     /// Reads, and waits for the turn for those batches.
     pub(super) fn read(
         &self,
@@ -96,9 +151,8 @@ impl KeyIndexes {
             node: node.clone(),
             indexes: Cache::new(INDEXES),
             budget: budgets.account.open(part, budgets.plan.cache(INDEX_BYTES)),
-            lookups: Arc::new(Semaphore::new(CONCURRENT_LOOKUPS)),
-            probes: Arc::new(Semaphore::new(CONCURRENT_PROBES)),
-            builds: Arc::new(Semaphore::new(CONCURRENT_BUILDS)),
+            disk: Permits::new(CONCURRENT_LOOKUPS),
+            store: Permits::new(CONCURRENT_LOOKUPS / 2),
             decompression: budgets.decompression.clone(),
         })
     }
@@ -112,13 +166,13 @@ impl KeyIndexes {
         self.node.options().storage.join(DIR)
     }
 
-    /// A search that `needs_store` anyway checks again the files that the object store has failed to confirm.
-    fn of(&self, handle: &PartitionHandle, needs_store: bool) -> Arc<Opened> {
+    /// With `reopens`, it replaces an index whose files the object store has failed to confirm.
+    fn of(&self, handle: &PartitionHandle, reopens: bool) -> Arc<Opened> {
         let key = PartitionKey::of(handle);
         // An index without its secret never gets files.
         let secret = secret_of(&self.node, handle).unwrap_or_else(|| Secret::new(&[0; 32]));
         let identity = (key, handle.role().epoch, secret.tag);
-        if needs_store
+        if reopens
             && self
                 .indexes
                 .get(&identity)
@@ -140,27 +194,59 @@ impl KeyIndexes {
         opened
     }
 
-    /// Runs a blocking search. If the caller gives up, the search goes on, so a retry finds more indexed.
+    /// Opens the index. It holds no permit while the object store confirms the files.
+    async fn open(&self, handle: &PartitionHandle, uses_store: bool) -> Access {
+        if uses_store {
+            step_aside(OBJECT_STORE).await;
+        }
+        let opened = self.of(handle, false);
+        let confirmed = match opened.loaded.get() {
+            Some(true) => None,
+            _ if uses_store => confirm(handle, opened.clone()).await,
+            Some(false) => None,
+            None => {
+                let confirming = in_place(confirm(handle, opened.clone()));
+                let confirmed = tokio::time::timeout(CONFIRM_TIMEOUT, confirming).await;
+                confirmed.ok().flatten()
+            }
+        };
+        let opened = confirmed.map_or(opened, |_| self.of(handle, true));
+        Access {
+            opened,
+            confirmed,
+            uses_store,
+        }
+    }
+
+    /// Runs a blocking search, and again if it needs the object store. If the caller gives up, the search goes on, so a
+    /// retry finds more indexed.
     pub(super) async fn with_index<T: Send + 'static>(
         &self,
         handle: &PartitionHandle,
-        search: impl FnOnce(&Index<'_>, &PartitionHandle, &Turn) -> Result<T, ReadError>
+        search: impl Fn(&Index<'_>, &PartitionHandle, &Turn) -> Result<T, ReadError>
+        + Clone
         + Send
         + 'static,
     ) -> Result<T, ReadError> {
-        let opened = self.of(handle, false);
-        let permit = opened.lookups.clone().acquire_owned().await;
-        let found = self.run(
+        let access = self.open(handle, false).await;
+        let first = search.clone();
+        let permit = access.opened.lookups.clone().acquire_owned().await;
+        let on_disk = self.run(
             handle,
-            opened,
-            &self.lookups,
+            access,
+            &self.disk.lookups,
             None,
             move |index, handle, turn| {
                 let _permit = permit;
-                search(index, handle, turn)
+                Ok((first(index, handle, turn), turn.lacks_store.get()))
             },
         );
-        found.await
+        if let (found, false) = on_disk.await? {
+            return found;
+        }
+        let access = self.open(handle, true).await;
+        self.run(handle, access, &self.store.lookups, None, search)
+            .await
     }
 
     /// Continues a history that is not done by at least one offset. It holds no thread while it waits for a build.
@@ -170,48 +256,54 @@ impl KeyIndexes {
         mut history: History,
     ) -> Result<History, ReadError> {
         let (from, began) = (history.next.offset, Instant::now());
-        let opened = self.of(handle, from < handle.reader().log_start());
+        let mut access = self.open(handle, false).await;
         let mut guard: Option<OwnedMutexGuard<()>> = None;
         loop {
-            let permits = if guard.is_some() {
-                &self.builds
+            let permits = if access.uses_store {
+                &self.store
             } else {
-                &self.probes
+                &self.disk
+            };
+            let permits = if guard.is_some() {
+                &permits.builds
+            } else {
+                &permits.probes
             };
             let step = self.run(
                 handle,
-                opened.clone(),
+                access.clone(),
                 permits,
                 guard,
                 move |index, handle, turn| {
                     let (mut history, began) = (history, Instant::now());
-                    let read = |at, bytes| turn.read(|| read_any_tier(handle, at, bytes));
+                    let read = |at, bytes| turn.read_any_tier(handle, at, bytes);
                     let result =
                         index.advance(&read, &mut history, &|| HISTORY_TIME < began.elapsed());
-                    Ok((history, result))
+                    Ok((history, result, turn.lacks_store.get()))
                 },
             );
-            let (advanced, result) = step.await?;
+            let (advanced, result, lacks_store) = step.await?;
             history = advanced;
+            if lacks_store && history.batches.is_empty() && !history.is_done() {
+                (access, guard) = (self.open(handle, true).await, None);
+                continue;
+            }
             let ends = result.is_err() || history.is_done() || HISTORY_TIME < began.elapsed();
             // The records before an error are returned, and the next call meets it again.
             if ends && from < history.next.offset {
                 return Ok(history);
             }
             result?;
-            let building = opened.runs.building.clone().lock_owned().await;
-            guard = opened
-                .runs
-                .at(history.next.offset.0)
-                .is_err()
-                .then_some(building);
+            let runs = &access.opened.runs;
+            let building = runs.building(access.uses_store).clone().lock_owned().await;
+            guard = runs.at(history.next.offset.0).is_err().then_some(building);
         }
     }
 
     async fn run<T: Send + 'static>(
         &self,
         handle: &PartitionHandle,
-        opened: Arc<Opened>,
+        access: Access,
         permits: &Arc<Semaphore>,
         guard: Option<OwnedMutexGuard<()>>,
         search: impl FnOnce(&Index<'_>, &PartitionHandle, &Turn) -> Result<T, ReadError>
@@ -222,12 +314,19 @@ impl KeyIndexes {
         let (node, handle, holder) = (self.node.clone(), handle.clone(), Holder::current());
         let decompression = self.decompression.clone();
         let found = tokio::task::spawn_blocking(move || {
+            let Access {
+                opened,
+                confirmed,
+                uses_store,
+            } = access;
             let (_permit, runs) = (permit, &opened.runs);
-            let is_loaded = *opened.loaded.get_or_init(|| load(runs, &handle));
+            let is_loaded = *opened.loaded.get_or_init(|| load(runs, &handle, confirmed));
             runs.remove(&obsolete(&node, &handle, &runs.labels()));
             let turn = Turn {
                 decompression,
                 share: Cell::default(),
+                uses_store,
+                lacks_store: Cell::new(false),
             };
             // Encryption may have started, or the data key may have changed, since the search began.
             let may_write = || {
@@ -239,6 +338,7 @@ impl KeyIndexes {
             let index = Index {
                 runs,
                 is_builder: guard.is_some(),
+                uses_store,
                 may_write: &may_write,
                 before_wait: &|| drop(turn.share.take()),
             };
@@ -311,32 +411,46 @@ fn secret_of(node: &Node, handle: &PartitionHandle) -> Option<Secret> {
     Some(Secret::new(&derived))
 }
 
-/// Adopts the files that match the log. Two logs with the same epoch at an offset are equal up to it (PROTOCOL R6).
-/// Returns false if the object store was needed and failed.
-fn load(runs: &Runs, handle: &PartitionHandle) -> bool {
-    let (log, mut matches_store) = (handle.reader(), None::<bool>);
+/// Two logs with the same epoch at an offset are equal up to it (PROTOCOL R6).
+fn matches(label: &Label, last_batch: Result<Bytes, ReadError>) -> bool {
+    Header::parse(&last_batch.unwrap_or_default()).is_ok_and(|it| it.leader_epoch == label.epoch)
+}
+
+/// Checks the newest run in the object store. It decides for the older ones, which saves a request for each.
+#[boxed]
+async fn confirm(handle: &PartitionHandle, opened: Arc<Opened>) -> Option<Confirmed> {
+    let cold = handle.start().0..handle.reader().log_start().0;
+    if cold.is_empty() {
+        return None;
+    }
+    let newest = tokio::task::spawn_blocking(move || {
+        let files = opened
+            .runs
+            .files()
+            .filter(|it| cold.contains(&(it.end - 1)));
+        files.max_by_key(|it| it.end)
+    });
+    let label = newest.await.ok()??;
+    match handle.read(Offset(label.end - 1), 1).await {
+        Err(error) if ColdError::of(&error).is_some() => None,
+        batch => Some((label.end, matches(&label, batch))),
+    }
+}
+
+/// Adopts the files that match the log. Returns false if the object store has not confirmed some.
+fn load(runs: &Runs, handle: &PartitionHandle, confirmed: Option<Confirmed>) -> bool {
+    let log = handle.reader();
     runs.load(|label| {
         let last = Offset(label.end - 1);
-        let is_cold = last < log.log_start();
-        // The newest run in the object store decides for the older ones, which saves a request for each.
-        if is_cold && matches_store.is_some() {
-            return matches_store;
-        }
         // After a start, the replica may not know yet that these records are committed.
         let batch = match last < log.last_stable_offset() {
-            true => read_any_tier(handle, last, 1),
+            true => log.read(last, 1),
             false => log.read_replica(last, 1).map(|read| read.batches),
         };
-        if batch
-            .as_ref()
-            .is_err_and(|error| ColdError::of(error).is_some())
-        {
-            return None;
+        if (handle.start()..log.log_start()).contains(&last) {
+            return confirmed.and_then(|(end, matches)| (label.end <= end).then_some(matches));
         }
-        let matches = Header::parse(&batch.unwrap_or_default())
-            .is_ok_and(|it| it.leader_epoch == label.epoch);
-        matches_store = is_cold.then_some(matches);
-        Some(matches)
+        Some(matches(label, batch))
     })
 }
 

@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tokio::runtime::Handle;
 
 use self::index::Index;
 use self::indexes::Turn;
@@ -94,14 +93,6 @@ ask!(
     Result<Result<Option<Offset>, FetchError>, NotLeader>
 );
 
-/// Reads from the local log, or else from the object store. Blocking.
-fn read_any_tier(handle: &PartitionHandle, at: Offset, bytes: usize) -> Result<Bytes, ReadError> {
-    match handle.reader().read(at, bytes) {
-        Err(ReadError::Trimmed { .. }) => Handle::current().block_on(handle.read(at, bytes)),
-        read => read,
-    }
-}
-
 fn search(
     index: &Index<'_>,
     handle: &PartitionHandle,
@@ -111,11 +102,9 @@ fn search(
 ) -> Result<Option<StoredRecord>, ReadError> {
     let reader = handle.reader();
     let (mut from, mut found) = (origin.map_or(reader.log_start(), |_| handle.start()), None);
-    let read = |at, bytes| {
-        turn.read(|| match origin {
-            Some(_) => read_any_tier(handle, at, bytes),
-            None => reader.read(at, bytes),
-        })
+    let read = |at, bytes| match origin {
+        Some(_) => turn.read_any_tier(handle, at, bytes),
+        None => turn.read(|| reader.read(at, bytes)),
     };
     let counts = |batch: &Header, record: &RecordRef<'_>| {
         origin == Some((handle.name().partition, record.offset))

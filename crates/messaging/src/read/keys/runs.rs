@@ -96,11 +96,15 @@ pub(super) fn list(dir: &Path) -> Vec<Label> {
         .collect()
 }
 
+type BuildLock = Arc<tokio::sync::Mutex<()>>;
+
 /// The runs of one partition. Reading them takes no lock.
 pub(super) struct Runs {
     pub(super) secret: Secret,
-    /// Held while runs are built and added, so that searches share one pass over the log.
-    pub(super) building: Arc<tokio::sync::Mutex<()>>,
+    /// Held while runs are built and added, so that searches share one pass over the log. The searches that may wait
+    /// for the object store have the second.
+    building: [BuildLock; 2],
+    adding: std::sync::Mutex<()>,
     /// Sorted and disjoint.
     runs: ArcSwap<Vec<Arc<Run>>>,
     dir: PathBuf,
@@ -111,11 +115,23 @@ impl Runs {
     pub(super) fn new(dir: PathBuf, secret: Secret, budget: Budget) -> Self {
         Self {
             secret,
-            building: Arc::default(),
+            building: Default::default(),
+            adding: Default::default(),
             runs: ArcSwap::default(),
             dir,
             budget,
         }
+    }
+
+    pub(super) fn building(&self, uses_store: bool) -> &BuildLock {
+        &self.building[usize::from(uses_store)]
+    }
+
+    /// The files with this index's secret, whether or not they match the log.
+    pub(super) fn files(&self) -> impl Iterator<Item = Label> {
+        list(&self.dir)
+            .into_iter()
+            .filter(|it| it.tag == self.secret.tag)
     }
 
     /// Adopts the files that `matches_log` accepts, newest first, and deletes the others. If it cannot tell for one,
@@ -191,6 +207,11 @@ impl Runs {
 
     /// Adds a run in a gap if there is room for it, and merges what is due. The caller holds `building`.
     pub(super) fn add(&self, label: Label, fill: Fill<'_>, may_write: bool) {
+        let _adding = self.adding.lock();
+        // The other builder may have filled a part of the gap.
+        if !self.at(label.start).is_err_and(|gap| label.end <= gap.end) {
+            return;
+        }
         self.replace(&[], self.create(label, fill, may_write));
         while self.merge(may_write).is_some() {}
         let labels = self.labels();

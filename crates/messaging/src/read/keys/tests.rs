@@ -141,6 +141,7 @@ fn index(runs: &Runs, may_write: bool) -> Index<'_> {
     Index {
         runs,
         is_builder: true,
+        uses_store: false,
         may_write: choices[usize::from(may_write)],
         before_wait: &|| (),
     }

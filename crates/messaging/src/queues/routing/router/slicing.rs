@@ -13,6 +13,8 @@ use pilgrimage_node::node::rpc::PartitionKey;
 
 /// Turns at once. With two, one long comparison holds up no other topic.
 const TURNS: usize = 2;
+/// A turn whose read takes longer lets another topic start.
+const SLOW_READ: Duration = Duration::from_millis(250);
 /// A slice ends with the first comparison that ends after this time.
 const SLICE_MICROS: u64 = 10_000;
 /// A record is in memory in its chunk, and in lower case for a text filter.
@@ -45,11 +47,15 @@ impl Task {
                 continue;
             };
             let (queues, turn) = (self.queues.clone(), Turn { id, key, serial });
-            self.work.push(Box::pin(async move {
+            let mut reading = Box::pin(async move {
                 let bytes = threshold("router_read_bytes", 512, READ_BYTES);
                 let found = read(&queues, key, from, bytes).await;
                 // A new leader may not show the record yet.
                 Event::TurnRead(turn, found.filter(|(it, _)| !it.offsets.is_empty()))
+            });
+            self.work.push(Box::pin(async move {
+                let read = tokio::time::timeout(SLOW_READ, &mut reading).await;
+                read.unwrap_or(Event::TurnStalled(key.topic, reading))
             }));
         }
     }
