@@ -81,7 +81,8 @@ def parse(text: str) -> list[Step]:
 def generate(seed: int) -> list[Step]:
     """The first step is the set-up. Leaving out operations and values lets the others reach deeper states."""
     draw, (nodes, length) = Random(seed).choice, (1, 200) if seed % 4 else (3, 100)
-    setup = {"nodes": nodes, "store": draw([False, True]), "encrypted": draw([False, True]), "tuning": f"seed={seed},interval_ms={INTERVAL_MS}"}
+    tuning = f"seed={seed},interval_ms={INTERVAL_MS},deduplication_bytes=16000"
+    setup = {"nodes": nodes, "store": draw([False, True]), "encrypted": draw([False, True]), "tuning": tuning}
     possible = [name for name, it in sorted(OPERATIONS.items()) if it.weight and it.needs.items() <= setup.items()]
     weighted = [name for name in possible for _ in range(OPERATIONS[name].weight * draw([1] if name in ESSENTIAL else [0, 0, 1, 1, 2]))]
     choices = {

@@ -121,10 +121,7 @@ impl Admin {
             let full = Duration::from_millis(kind.full_window_ms().unsigned_abs());
             (kind.name(), (Duration::from_millis(ms), full))
         });
-        let overtaken = self.replicas.shortened_overtaken_window();
-        stored
-            .chain(overtaken.map(|it| ("overtaken_keys", it)))
-            .collect()
+        stored.collect()
     }
 
     pub(super) fn window_problems(&self) -> impl Iterator<Item = String> {
@@ -135,7 +132,7 @@ impl Admin {
                 seconds => format!("{} h", seconds / 3600),
             });
             format!(
-                "it remembers {} for only {real} instead of {full}, so it does not recognise a later retry; raise memory_limit",
+                "it remembers {} for only {real} instead of {full} where it has the most, so it does not recognise a later retry; raise memory_limit",
                 kind.replace('_', " "),
             )
         })

@@ -179,6 +179,8 @@ impl ProduceError {
             Self::Append(error) => match error {
                 AppendError::Overloaded { .. }
                 | AppendError::MemoryPressure { .. }
+                | AppendError::MayBeDuplicate { .. }
+                | AppendError::TooManyProducers { .. }
                 | AppendError::ForwardingBudget { .. } => Code::Overloaded,
                 AppendError::OffsetMismatch { .. } => Code::OffsetMismatch,
                 AppendError::Sequence { reason, .. } => match reason {

@@ -1,18 +1,18 @@
-//! Counts what the logs of a node with a memory limit remember for deduplication (PROTOCOL P8).
+//! Counts what the logs of a node remember for deduplication, and keeps their pages on disk (PROTOCOL P8).
 
 use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::disk::Disk;
-use super::key_pages::{KeyPages, Slot};
+use super::key_pages::KeyPages;
+use super::transactions::FirstOpen;
 use pilgrimage_account::{Gauge, Meter};
-use pilgrimage_core::producer::memory::{Eviction, Extent, Host, Kind, PAGE_BYTES, StoredPage};
+use pilgrimage_core::producer::memory::{Capacity, Host, Kind, PAGE_BYTES, Protection, Slot};
 use pilgrimage_core::types::{Partition, Timestamp, TopicId};
 
-/// Clients may still be retrying an entry of this age.
-const RECENT_MS: i64 = 10 * 60_000;
 /// A state of a steady size varies by less than this, because its last page is in memory until it is full.
 const SLACK_BYTES: usize = 4 * PAGE_BYTES;
 
@@ -23,42 +23,47 @@ pub type LogId = (TopicId, Partition);
 type StateId = (LogId, u64);
 
 /// The memory for deduplication, which all logs of a node share.
-#[derive(Debug)]
 pub struct DeduplicationMemory {
     gauge: Gauge,
+    available: AtomicUsize,
     transactions: Gauge,
+    pub(super) capacity: Capacity,
     pages: KeyPages,
+    clock: AssertUnwindSafe<Box<dyn Fn() -> Timestamp + Send + Sync>>,
     next_number: AtomicU64,
     counts: Mutex<Counts>,
 }
 
-#[derive(Debug, Default)]
-struct Counts {
-    /// The keys and the producers of each state.
-    states: BTreeMap<StateId, [Extent; 2]>,
-    forgotten: BTreeMap<Kind, Timestamp>,
-    now: Timestamp,
-}
-
-impl Counts {
-    /// The size of the log's own state, if this is a further one.
-    fn original_of(&self, id: StateId) -> Option<usize> {
-        let (_, extents) = self.states.range((id.0, 0)..id).next()?;
-        Some(bytes_of(Some(*extents)))
+impl std::fmt::Debug for DeduplicationMemory {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.gauge.fmt(f)
     }
 }
 
-fn bytes_of(extents: Option<[Extent; 2]>) -> usize {
-    extents.iter().flatten().map(|it| it.bytes).sum()
+#[derive(Debug, Default)]
+struct Counts {
+    /// The bytes of each state.
+    states: BTreeMap<StateId, usize>,
+    forgotten: BTreeMap<Kind, Timestamp>,
 }
 
 impl DeduplicationMemory {
-    /// With room for `bytes`, and a temporary file in `dir`.
-    pub fn new(bytes: usize, disk: Arc<dyn Disk>, dir: &Path) -> Arc<Self> {
+    /// With a budget of `bytes`, and a temporary file in `dir`.
+    pub fn new(
+        bytes: usize,
+        capacity: Capacity,
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        clock: impl Fn() -> Timestamp + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        let gauge = Gauge::new(bytes);
         Arc::new(Self {
-            gauge: Gauge::new(bytes),
+            pages: KeyPages::new(disk, dir.join("idempotency-keys.tmp"), gauge.clone()),
+            gauge,
+            available: bytes.into(),
             transactions: Gauge::new(bytes),
-            pages: KeyPages::new(disk, dir.join("idempotency-keys.tmp")),
+            capacity,
+            clock: AssertUnwindSafe(Box::new(clock)),
             next_number: AtomicU64::new(0),
             counts: Mutex::default(),
         })
@@ -78,16 +83,26 @@ impl DeduplicationMemory {
         &self.transactions
     }
 
-    /// Sets the time by which entries count as recent.
-    pub fn set_time(&self, now: Timestamp) {
-        self.counts().now = now;
+    /// The time by which entries count as young.
+    pub fn now(&self) -> Timestamp {
+        (self.clock.0)()
     }
 
-    /// The keys and the producers of each log.
-    pub fn logs(&self) -> BTreeMap<LogId, [Extent; 2]> {
+    /// Sets how much of the budget the node's objects leave to it.
+    pub fn set_available(&self, bytes: usize) {
+        self.available.store(bytes, Ordering::Relaxed);
+    }
+
+    /// The most that young transactions may take. The logs can always shrink to the rest.
+    pub fn young_transaction_bytes(&self) -> usize {
+        self.available.load(Ordering::Relaxed) / 4 * 3
+    }
+
+    /// The bytes of each log.
+    pub fn logs(&self) -> BTreeMap<LogId, usize> {
         let mut logs = BTreeMap::new();
-        for ((log, _), extents) in &self.counts().states {
-            logs.entry(*log).or_insert(*extents);
+        for ((log, _), bytes) in &self.counts().states {
+            logs.entry(*log).or_insert(*bytes);
         }
         logs
     }
@@ -118,92 +133,83 @@ impl DeduplicationMemory {
             .collect()
     }
 
-    pub(super) fn host(self: &Arc<Self>, log: LogId) -> Arc<dyn Host> {
-        Arc::new(StateHost(Arc::new(State {
+    pub(super) fn host(self: &Arc<Self>, log: LogId, first_open: FirstOpen) -> Arc<dyn Host> {
+        Arc::new(StateHost {
             memory: self.clone(),
             id: (log, self.next_number.fetch_add(1, Ordering::Relaxed)),
+            first_open,
             has_failed: AtomicBool::new(false),
-        })))
+        })
     }
 }
 
-/// One state's entry in the counts, which ends with the state.
+/// The host of one state. Its entry in the counts ends with it.
 #[derive(Debug)]
-struct State {
+struct StateHost {
     memory: Arc<DeduplicationMemory>,
     id: StateId,
+    first_open: FirstOpen,
     has_failed: AtomicBool,
 }
 
-impl Drop for State {
+impl Drop for StateHost {
     fn drop(&mut self) {
         let before = self.memory.counts().states.remove(&self.id);
-        self.memory.gauge.exchange(bytes_of(before), 0);
+        self.memory.gauge.exchange(before.unwrap_or(0), 0);
     }
 }
 
-#[derive(Debug)]
-struct StateHost(Arc<State>);
-
 impl Host for StateHost {
-    fn store(&self, page: &[u8]) -> Option<Arc<dyn StoredPage>> {
-        let slot = self.0.memory.pages.write(page)?;
-        Some(Arc::new(Page(self.0.clone(), slot)))
+    fn store(&self, page: &[u8]) -> Slot {
+        self.memory.pages.write(page)
     }
 
-    /// The node evicts the oldest entries of all logs in the background. Only when that is a quarter behind does a large
-    /// state stop growing, and only at twice the budget does it forget recent entries for that.
-    fn charge(&self, keys: Extent, producers: Extent) -> Option<Eviction> {
-        let (gauge, mut counts) = (&self.0.memory.gauge, self.0.memory.counts());
-        let before = bytes_of(counts.states.insert(self.0.id, [keys, producers]));
-        let bytes = keys.bytes + producers.bytes;
-        gauge.exchange(before, bytes);
-        let through = match gauge.used() {
-            used if used <= gauge.size() / 4 * 5 => return None,
-            used if used <= gauge.size() * 2 => Timestamp(counts.now.0 - RECENT_MS),
-            _ => Timestamp(i64::MAX),
-        };
-        // A copy must have all that its log still knows.
-        let needed = counts
-            .original_of(self.0.id)
-            .unwrap_or(gauge.size() / 8 / counts.states.len());
-        let kept = before
-            .next_multiple_of(SLACK_BYTES)
-            .max(needed + SLACK_BYTES);
-        Some(Eviction {
-            bytes: bytes.checked_sub(kept)?,
-            through,
-            latest_plausible: Timestamp(i64::MAX),
-        })
+    fn read(&self, slot: Slot) -> Option<Vec<u8>> {
+        let page = self.memory.pages.read(slot);
+        self.has_failed.fetch_or(page.is_none(), Ordering::Relaxed);
+        page
     }
 
-    fn note_forgotten(&self, kind: Kind, through: Timestamp) {
-        let is_copy = self.0.memory.counts().original_of(self.0.id).is_some();
-        if !is_copy {
-            self.0.memory.note_forgotten(kind, through);
-        }
+    fn free(&self, slot: Slot) {
+        self.memory.pages.free(slot);
     }
 
     fn has_failed(&self) -> bool {
-        self.0.has_failed.load(Ordering::Relaxed)
+        self.has_failed.load(Ordering::Relaxed)
     }
-}
 
-#[derive(Debug)]
-struct Page(Arc<State>, Slot);
-
-impl StoredPage for Page {
-    fn read(&self) -> Option<Vec<u8>> {
-        let page = self.0.memory.pages.read(self.1);
-        self.0
-            .has_failed
-            .fetch_or(page.is_none(), Ordering::Relaxed);
-        page
+    fn capacity(&self) -> Capacity {
+        self.memory.capacity
     }
-}
 
-impl Drop for Page {
-    fn drop(&mut self) {
-        self.0.memory.pages.free(self.1);
+    fn protection(&self) -> Protection {
+        Protection {
+            now: self.memory.now(),
+            open_transaction: self.first_open.get(),
+        }
+    }
+
+    /// The node shrinks the largest logs in the background. Only when that is a quarter behind does a large state stop
+    /// growing by itself.
+    fn charge(&self, bytes: usize) -> Option<usize> {
+        let (gauge, mut counts) = (&self.memory.gauge, self.memory.counts());
+        let before = counts.states.insert(self.id, bytes).unwrap_or(0);
+        gauge.exchange(before, bytes);
+        let assured = gauge.size() / 8 / counts.states.len() + SLACK_BYTES;
+        let kept = before.next_multiple_of(SLACK_BYTES).max(assured);
+        (gauge.size() < gauge.used() / 5 * 4 && kept < bytes).then_some(kept)
+    }
+
+    fn is_copy(&self) -> bool {
+        let counts = self.memory.counts();
+        counts
+            .states
+            .range((self.id.0, 0)..self.id)
+            .next()
+            .is_some()
+    }
+
+    fn note_forgotten(&self, kind: Kind, through: Timestamp) {
+        self.memory.note_forgotten(kind, through);
     }
 }

@@ -1,88 +1,125 @@
-//! One temporary file for the pages of idempotency keys of all logs. It has no name and is never flushed, because a log
-//! can always be read again.
+//! One temporary file for the pages of idempotency keys and producers of all logs. It has no name and is never flushed,
+//! because a log can always be read again.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::disk::{Disk, DiskFile, OpenMode, read_full};
-use pilgrimage_core::producer::memory::PAGE_BYTES;
+use pilgrimage_account::Gauge;
+use pilgrimage_core::producer::memory::{PAGE_BYTES, Slot};
 
-/// No page crosses a block of the file system.
-const SLOT_BYTES: u64 = PAGE_BYTES.next_power_of_two() as u64;
+/// A slot has the length of its page, and the page. No slot crosses a block of the file system.
+const SLOT_BYTES: usize = (size_of::<u16>() + PAGE_BYTES).next_power_of_two();
+/// The file is cut once so many slots at its end are free.
+const SPARE_SLOTS: u32 = 4_096;
 
-/// Where a page is, and its checksum.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Slot {
-    number: u32,
-    crc: u32,
+pub(super) struct KeyPages {
+    slots: Mutex<Slots>,
+    gauge: Gauge,
 }
-
-pub(super) struct KeyPages(Mutex<Slots>);
 
 struct Slots {
     disk: Arc<dyn Disk>,
     /// Where the file is created with the first page.
     path: PathBuf,
     file: Option<Arc<dyn DiskFile>>,
+    /// The slots in the file, and those up to the last one in use.
+    allocated: u32,
     count: u32,
-    free: Vec<u32>,
+    /// The lowest is used first, so that the file can shrink after a burst.
+    free: BTreeSet<u32>,
+    /// The pages that the disk has refused. They stay few, because it then refuses records too.
+    unwritten: BTreeMap<u32, Vec<u8>>,
+}
+
+fn position(number: u32) -> u64 {
+    u64::from(number) * SLOT_BYTES as u64
 }
 
 impl KeyPages {
-    pub(super) fn new(disk: Arc<dyn Disk>, path: PathBuf) -> Self {
-        Self(Mutex::new(Slots {
+    /// Pages that have to stay in memory are charged to `gauge`.
+    pub(super) fn new(disk: Arc<dyn Disk>, path: PathBuf, gauge: Gauge) -> Self {
+        let slots = Mutex::new(Slots {
             disk,
             path,
             file: None,
+            allocated: 0,
             count: 0,
-            free: Vec::new(),
-        }))
+            free: BTreeSet::new(),
+            unwritten: BTreeMap::new(),
+        });
+        Self { slots, gauge }
     }
 
     fn slots(&self) -> MutexGuard<'_, Slots> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// None if the disk is full or has failed.
-    pub(super) fn write(&self, page: &[u8]) -> Option<Slot> {
-        let (file, number) = self.slots().take()?;
-        let slot = Slot {
+    pub(super) fn write(&self, page: &[u8]) -> Slot {
+        let (file, number) = self.slots().take();
+        let len = (page.len() as u16).to_le_bytes();
+        let parts = &mut [IoSlice::new(&len), IoSlice::new(page)];
+        if file.is_none_or(|it| it.write_all_at(parts, position(number)).is_err()) {
+            self.gauge.exchange(0, page.len());
+            self.slots().unwritten.insert(number, page.to_vec());
+        }
+        Slot {
             number,
             crc: crc32c::crc32c(page),
-        };
-        let written = file.write_all_at(&mut [IoSlice::new(page)], u64::from(number) * SLOT_BYTES);
-        written.inspect_err(|_| self.free(slot)).ok().map(|()| slot)
+        }
     }
 
     pub(super) fn read(&self, slot: Slot) -> Option<Vec<u8>> {
-        let (file, mut page) = (self.slots().file.clone()?, vec![0; PAGE_BYTES]);
-        read_full(
-            file.as_ref(),
-            &mut page,
-            u64::from(slot.number) * SLOT_BYTES,
-        )
-        .ok()?;
-        (crc32c::crc32c(&page) == slot.crc).then_some(page)
+        let slots = self.slots();
+        if let Some(page) = slots.unwritten.get(&slot.number) {
+            return Some(page.clone());
+        }
+        let (file, mut bytes) = (slots.file.clone()?, [0; SLOT_BYTES]);
+        drop(slots);
+        read_full(file.as_ref(), &mut bytes, position(slot.number)).ok()?;
+        let (len, rest) = bytes.split_first_chunk()?;
+        let page = rest.get(..usize::from(u16::from_le_bytes(*len)))?;
+        (crc32c::crc32c(page) == slot.crc).then(|| page.to_vec())
     }
 
     pub(super) fn free(&self, slot: Slot) {
-        self.slots().free.push(slot.number);
+        let mut slots = self.slots();
+        if let Some(page) = slots.unwritten.remove(&slot.number) {
+            self.gauge.exchange(page.len(), 0);
+        }
+        slots.give_back(slot.number);
     }
 }
 
 impl Slots {
-    fn take(&mut self) -> Option<(Arc<dyn DiskFile>, u32)> {
+    fn take(&mut self) -> (Option<Arc<dyn DiskFile>>, u32) {
         if self.file.is_none() {
             // A crash between the next two calls may have left one.
             let _ = self.disk.remove(&self.path);
             self.file = self.disk.open(&self.path, OpenMode::Create).ok();
             let _ = self.disk.remove(&self.path);
         }
-        let file = self.file.clone()?;
-        let number = self.free.pop().unwrap_or(self.count);
-        self.count = self.count.max(number.checked_add(1)?);
-        Some((file, number))
+        let number = self.free.pop_first().unwrap_or(self.count);
+        self.count = self.count.max(number + 1);
+        self.allocated = self.allocated.max(self.count);
+        (self.file.clone(), number)
+    }
+
+    fn give_back(&mut self, number: u32) {
+        self.free.insert(number);
+        while self.free.last().is_some_and(|last| last + 1 == self.count) {
+            self.free.pop_last();
+            self.count -= 1;
+        }
+        if let Some(file) = &self.file
+            && self.count + SPARE_SLOTS < self.allocated
+        {
+            // A file that stays longer does no harm.
+            let _ = file.set_len(position(self.count));
+            self.allocated = self.count;
+        }
     }
 }
 

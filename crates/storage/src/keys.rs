@@ -2,7 +2,7 @@
 
 use std::hash::BuildHasher;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
@@ -12,10 +12,12 @@ use super::log::PartitionLog;
 use pilgrimage_account::Meter;
 use pilgrimage_core::producer::{EXPIRE_KEYS_MS, Producers};
 use pilgrimage_core::record::{Key, Mark};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Timestamp, TopicId};
 
 /// How many keys are known across partitions.
 const KEYS: usize = 100_000;
+static CAPACITY: LazyLock<usize> = LazyLock::new(|| tuning::chosen("recent_keys", KEYS));
 /// An entry, with its part of the index.
 const KEY_BYTES: usize = size_of::<Sent>() + 14;
 
@@ -68,14 +70,14 @@ impl Ring {
             return;
         }
         let slot = self.next_slot;
-        self.next_slot = (slot + 1) % KEYS;
+        self.next_slot = (slot + 1) % *CAPACITY;
         if let Some(oldest) = self.entries.get_mut(slot) {
             let hash = self.hasher.hash_one(std::mem::replace(oldest, sent).id);
             if let Ok(indexed) = self.slots.find_entry(hash, |it| *it as usize == slot) {
                 indexed.remove();
             }
         } else {
-            self.entries.reserve_exact(KEYS - slot);
+            self.entries.reserve_exact(*CAPACITY - slot);
             self.entries.push(sent);
         }
         let id_at = |slot: &u32| self.entries[*slot as usize].id;
@@ -88,7 +90,7 @@ impl Ring {
 
 impl Meter for KnownKeys {
     fn size(&self) -> usize {
-        KEYS * KEY_BYTES
+        *CAPACITY * KEY_BYTES
     }
 
     fn used(&self) -> usize {

@@ -149,6 +149,7 @@ impl PartitionLog {
             dir: dir.to_owned(),
             topic_id,
             partition,
+            first_open: Default::default(),
         };
         recovery::open(place, options)
     }

@@ -10,9 +10,9 @@ use crc32c::{Crc32cReader, Crc32cWriter};
 
 use super::disk::{DiskFile, OpenMode, read_full};
 use super::error::{Attempt, StorageError};
-use super::segment::{PRODUCERS, Place, u32_at, u64_at};
+use super::segment::{PRODUCERS, Place, Segment, u32_at, u64_at};
 use pilgrimage_core::producer::Producers;
-use pilgrimage_core::producer::memory::{self, Host};
+use pilgrimage_core::producer::memory::{self, Host, Omitted, Protection};
 use pilgrimage_core::types::Offset;
 
 /// The first four bytes of a file: `PLP` and the format version.
@@ -111,14 +111,36 @@ pub(super) fn parse(place: &Place, base: Offset, mut file: impl Read) -> Option<
 }
 
 impl Place {
-    /// The host for one more state of this log; none without a memory limit.
+    /// The host for one more state of this log; none outside a node.
     pub(super) fn producers_host(&self) -> Option<Arc<dyn Host>> {
         Some(
             self.files
                 .deduplication
                 .as_ref()?
-                .host((self.topic_id, self.partition)),
+                .host((self.topic_id, self.partition), self.first_open.clone()),
         )
+    }
+
+    /// Whether the segment's snapshot may have left out entries that a retry still needs, so that only earlier segments
+    /// have them. None if it cannot be read.
+    pub(super) fn needs_earlier_segments(&self, segment: &Segment) -> Option<bool> {
+        let header = segment.header.as_ref()?;
+        let memory = self.files.deduplication.as_ref();
+        let Some(memory) = memory.filter(|_| header.marked && !header.after_gap) else {
+            return Some(false);
+        };
+        let file = self
+            .disk
+            .open(&segment.producers_path(), OpenMode::Read)
+            .ok()?;
+        let omitted = Omitted::read(
+            &mut BufReader::new(Cursor(file, FILE_HEADER as u64)),
+            memory.capacity,
+        )?;
+        Some(omitted.is_needed(Protection {
+            now: memory.now(),
+            open_transaction: self.first_open.get(),
+        }))
     }
 
     pub(super) fn read_state(&self, path: &Path, base: Offset) -> Option<(u32, Producers)> {

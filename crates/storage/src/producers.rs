@@ -26,9 +26,9 @@ use super::reader::{LogReader, Shared};
 use super::segment::{FIRST, PRODUCERS, Place, Segment};
 use super::walk::{Expect, Walk};
 use pilgrimage_core::producer::Producers;
-use pilgrimage_core::producer::memory::{self, Eviction, Kind};
+use pilgrimage_core::producer::memory;
 use pilgrimage_core::record::{Extension, HEADER_LEN, Header, Mark};
-use pilgrimage_core::types::Offset;
+use pilgrimage_core::types::{Offset, Timestamp};
 
 /// The file with what a log has inherited.
 const INHERITED: &str = "inherited.producers";
@@ -108,7 +108,9 @@ impl PartitionLog {
         let mut state = match self.marks.state.take().filter(|it| !memory::has_failed(it)) {
             Some(state) => state,
             None => {
-                let state = self.shared.fold_producers(end)?;
+                let state = self.shared.fold_back_to(end, |it| {
+                    self.place().needs_earlier_segments(it) == Some(false)
+                })?;
                 self.note_known(&state);
                 state
             }
@@ -126,12 +128,31 @@ impl PartitionLog {
             .is_some_and(|it| !memory::has_failed(it))
     }
 
-    /// Forgets the oldest keys or producers, for lack of memory.
+    /// See [`memory::shrink`].
     #[doc(hidden)]
-    pub fn evict(&mut self, kind: Kind, eviction: Eviction) {
+    pub fn shrink_producers(&mut self, bytes: usize) {
         if let Some(state) = &mut self.marks.state {
-            memory::evict(state, kind, eviction);
+            memory::shrink(state, bytes);
         }
+    }
+
+    /// See [`memory::expire_cold`].
+    #[doc(hidden)]
+    pub fn expire_producers(&mut self) {
+        if let Some(state) = &mut self.marks.state {
+            memory::expire_cold(state);
+        }
+    }
+
+    /// Whether retention should leave the segments before `next` for now, because a restart would need their keys or
+    /// producers (P9). It does so only while a tenth of the disk is free, and as much as the log's `bytes`.
+    pub(super) fn spares_segments_before(&self, next: &Segment, bytes: u64) -> bool {
+        let place = self.place();
+        place.needs_earlier_segments(next) == Some(true)
+            && place
+                .disk
+                .space(&place.dir)
+                .is_ok_and(|(free, total)| bytes.max(total / 10) < free)
     }
 
     /// Batches with marks are about to be appended.
@@ -267,6 +288,24 @@ impl LogReader {
     }
 }
 
+/// The batches whose marks compaction must keep.
+pub(super) struct RememberedBatches {
+    /// Those of a snapshot, in order.
+    pub(super) offsets: Vec<Offset>,
+    /// If the snapshot is full, also all that are young at this time.
+    young_at: Option<Timestamp>,
+}
+
+impl RememberedBatches {
+    pub(super) fn contains(&self, header: &Header) -> bool {
+        self.offsets.binary_search(&header.base_offset).is_ok()
+            || (header.is_marked()
+                && self
+                    .young_at
+                    .is_some_and(|now| memory::is_young(header.append_time, now)))
+    }
+}
+
 impl Shared {
     /// What a log inherits that begins at `start`. Empty when there is nothing.
     pub(super) fn producers_file(&self, start: Offset) -> Result<Bytes, StorageError> {
@@ -277,31 +316,51 @@ impl Shared {
         })
     }
 
-    /// The base offsets of the batches that the state at `to` remembers.
-    pub(super) fn remembered_batches(&self, to: Offset) -> Result<Vec<Offset>, StorageError> {
+    /// The batches that the state at `to` remembers.
+    pub(super) fn remembered_batches(&self, to: Offset) -> Result<RememberedBatches, StorageError> {
         let state = self.fold_producers(to)?;
         let offsets = state.offsets();
         memory::check(&state).attempt("read", &self.place.dir)?;
-        Ok(offsets)
+        let node = self.place.files.deduplication.as_ref();
+        let young_at = node
+            .filter(|_| memory::fills_snapshot(&state))
+            .map(|it| it.now());
+        Ok(RememberedBatches { offsets, young_at })
     }
 
-    /// The fold of the log up to `to`, where a batch begins or the log ends.
+    /// The fold of the log up to `to`, where a batch begins or the log ends. It is enough for a snapshot.
     pub(super) fn fold_producers(&self, to: Offset) -> Result<Producers, StorageError> {
+        self.fold_back_to(to, |_| true)
+    }
+
+    /// The same from the last snapshot that `suffices`, or else from the earliest state that is known.
+    fn fold_back_to(
+        &self,
+        to: Offset,
+        suffices: impl Fn(&Segment) -> bool,
+    ) -> Result<Producers, StorageError> {
         let segments = self.segments.load_full();
         let upto = segments.partition_point(|segment| segment.base <= to);
         let segments = segments.get(..upto).unwrap_or_default();
         let start = segments.first().map_or(to, |first| first.base);
-        let known = segments.iter().enumerate().rev().find_map(|(at, segment)| {
+        let state_before = |at: usize| {
+            let segment = &segments[at];
             let known = match &segment.header {
                 Some(header) if !header.marked => Producers::at(segment.base),
                 _ => self.place.read_producers(segment)?,
             };
             Some((at, known))
-        });
-        let (from, mut state) = known.unwrap_or_else(|| {
-            let inherited = self.place.read_inherited(start);
-            (0, inherited.unwrap_or_else(|| Producers::at(start)))
-        });
+        };
+        let sufficient = segments
+            .iter()
+            .rposition(|it| suffices(it))
+            .map_or(0, |at| at + 1);
+        let (from, mut state) = (0..sufficient)
+            .rev()
+            .find_map(state_before)
+            .or_else(|| Some((0, self.place.read_inherited(start)?)))
+            .or_else(|| (sufficient..segments.len()).find_map(state_before))
+            .unwrap_or_else(|| (0, Producers::at(start)));
         memory::attach(&mut state, || self.place.producers_host());
         for segment in segments.get(from..).unwrap_or_default() {
             self.fold_segment(segment, to, &mut state)?;

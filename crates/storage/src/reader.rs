@@ -57,7 +57,7 @@ impl Shared {
         segments: Vec<Arc<Segment>>,
     ) -> Self {
         Self {
-            transactions: Transactions::new(&place.files),
+            transactions: Transactions::new(&place.files, place.first_open.clone()),
             index_charge: place.files.active_indexes.clone().map(IndexCharge::new),
             place,
             log_start: AtomicU64::new(log_start.0),

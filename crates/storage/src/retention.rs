@@ -118,7 +118,10 @@ impl PartitionLog {
             let too_old = aged
                 .as_ref()
                 .is_some_and(|(times, limit)| times[at] < *limit);
-            if keep < next.base || !(too_much || too_old) {
+            if keep < next.base
+                || !(too_much || too_old)
+                || self.spares_segments_before(next, bytes)
+            {
                 break;
             }
             bytes -= oldest.len();

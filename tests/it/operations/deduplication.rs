@@ -1,4 +1,4 @@
-//! A node whose memory for deduplication is full forgets the oldest entries, and says so.
+//! A node whose memory for deduplication is full still recognises retries for ten minutes.
 
 use std::path::Path;
 
@@ -6,23 +6,30 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::support::caller::{Caller, Reply};
+use crate::support::fake_clock::FakeClock;
 use crate::support::{Node, command, wait_until};
 
-async fn start(dir: &Path, bytes: usize) -> (Node, Caller) {
+async fn start(dir: &Path, tuning: &str, clock: &FakeClock) -> (Node, Caller) {
     let mut start = command(dir);
     start.args(["start", "--memory-limit", "256MiB"]);
-    start.env("TEST_TUNING", format!("deduplication_bytes={bytes}"));
+    start
+        .env("TEST_TUNING", tuning)
+        .envs(clock.environment(false));
     let node = Node::start_as(start, &dir.join("data"), "127.0.0.1:0").await;
     let http = Caller::anonymous(&node);
     (node, http)
 }
 
-/// Sends a request under a key, and returns whether it was recognised as a retry.
-async fn is_replayed(http: &Caller, path: &str, body: &Value, key: usize) -> bool {
+async fn send(http: &Caller, path: &str, body: &Value, key: usize) -> Reply {
     let request = http
         .request(Method::POST, path)
         .header("idempotency-key", key);
-    let reply = Reply::to(request.json(body)).await.success();
+    Reply::to(request.json(body)).await
+}
+
+/// Sends a request under a key, and returns whether it was recognised as a retry.
+async fn is_replayed(http: &Caller, path: &str, body: &Value, key: usize) -> bool {
+    let reply = send(http, path, body, key).await.success();
     reply.headers.contains_key("idempotent-replayed")
 }
 
@@ -34,9 +41,11 @@ async fn is_reported(http: &Caller, kind: &str) -> bool {
 }
 
 #[tokio::test]
-async fn the_oldest_keys_of_all_topics_go_first() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut node, http) = start(dir.path(), 60_000).await;
+async fn only_the_largest_topic_forgets_keys_and_only_after_the_minimum() {
+    let (dir, tuning) = (tempfile::tempdir().unwrap(), "deduplication_bytes=30000");
+    let clock = FakeClock::of(dir.path(), "clock");
+    clock.set("+0");
+    let (mut node, http) = start(dir.path(), tuning, &clock).await;
     let (idle, busy) = ("/v1/topics/idle/records", "/v1/topics/busy/records");
     let one = json!([{"value": 1}]);
     let all = Value::from_iter((0..4).map(|partition| json!({"partition": partition, "value": 1})));
@@ -47,45 +56,95 @@ async fn the_oldest_keys_of_all_topics_go_first() {
     }
     for key in 0..640 {
         assert!(!is_replayed(&http, busy, &all, key).await);
+        assert!(is_replayed(&http, busy, &all, key / 3).await);
     }
-    wait_until("the report", || is_reported(&http, "idempotency_keys")).await;
-    wait_until("the eviction", || async {
-        !is_replayed(&http, idle, &one, 0).await
-    })
-    .await;
-    assert!(is_replayed(&http, busy, &all, 500).await);
-    assert!(
-        is_replayed(&http, idle, &one, 159).await,
-        "each log keeps a few"
-    );
+    assert!(!is_reported(&http, "idempotency_keys").await);
     node.kill();
-    let (_node, http) = start(dir.path(), 60_000).await;
-    assert!(is_replayed(&http, busy, &all, 500).await);
+    let (mut node, http) = start(dir.path(), tuning, &clock).await;
+    for key in (0..640).step_by(20) {
+        assert!(is_replayed(&http, busy, &all, key).await);
+    }
+    node.kill();
+    clock.set("+11m");
+    let (_node, http) = start(dir.path(), tuning, &clock).await;
+    assert!(is_replayed(&http, busy, &all, 639).await);
+    wait_until("the report", || is_reported(&http, "idempotency_keys")).await;
+    assert!(is_replayed(&http, idle, &one, 0).await);
 }
 
 #[tokio::test]
-async fn the_oldest_keys_of_transactions_go_first() {
+async fn a_partition_knows_more_than_its_snapshots_hold_or_has_writes_wait() {
+    let (dir, tuning) = (
+        tempfile::tempdir().unwrap(),
+        "snapshot_keys=20,snapshot_producers=10",
+    );
+    let clock = FakeClock::of(dir.path(), "clock");
+    clock.set("+0");
+    let (mut node, http) = start(dir.path(), tuning, &clock).await;
+    http.create("t", json!({"partitions": 1, "segment_bytes": 65_536}))
+        .await;
+    let (path, records) = (
+        "/v1/topics/t/records",
+        json!([{"partition": 0, "value": "x".repeat(2_000)}]),
+    );
+    let numbered =
+        |id: usize| json!({"records": records, "producer": {"id": id, "epoch": 0, "sequence": 0}});
+    let write_all = async |http: &Caller, is_retry| {
+        for number in 1..=100 {
+            assert_eq!(is_replayed(http, path, &records, number).await, is_retry);
+            let reply = http.post(path, numbered(number)).await.success();
+            assert_eq!(reply.headers.contains_key("idempotent-replayed"), is_retry);
+        }
+    };
+    write_all(&http, false).await;
+    node.kill();
+    let (mut node, http) = start(dir.path(), tuning, &clock).await;
+    write_all(&http, true).await;
+
+    http.delete("/v1/topics/t/partitions/0/records?before=200")
+        .await
+        .success();
+    node.kill();
+    let (mut node, http) = start(dir.path(), tuning, &clock).await;
+    assert!(is_replayed(&http, path, &records, 100).await);
+    send(&http, path, &records, 1)
+        .await
+        .failed(429, "cannot tell");
+    http.post(path, numbered(1))
+        .await
+        .failed(429, "cannot tell");
+    node.kill();
+    clock.set("+11m");
+    let (_node, http) = start(dir.path(), tuning, &clock).await;
+    assert!(!is_replayed(&http, path, &records, 101).await);
+}
+
+#[tokio::test]
+async fn a_flood_of_transactions_is_slowed_and_only_old_ones_are_forgotten() {
     let dir = tempfile::tempdir().unwrap();
-    let (_node, http) = start(dir.path(), 16_000).await;
-    http.topic("t", &[]).await;
-    let (path, body) = (
-        "/v1/transactions",
-        json!({"records": {"t": [{"value": 1}]}}),
-    );
-    for key in 0..120 {
-        assert!(!is_replayed(&http, path, &body, key).await);
+    let clock = FakeClock::of(dir.path(), "clock");
+    clock.set("+0");
+    let (mut node, http) = start(dir.path(), "deduplication_bytes=32000", &clock).await;
+    let path = "/v1/transactions";
+    let [busy, idle] = ["busy", "idle"].map(|topic| json!({"records": {topic: [{"value": 1}]}}));
+    let mut sent = 0;
+    let refusal = loop {
+        let reply = send(&http, path, &busy, sent).await;
+        if !reply.is_success() || sent == 400 {
+            break reply;
+        }
+        sent += 1;
+    };
+    refusal.failed(429, "too many transactions");
+    assert!(!is_replayed(&http, path, &idle, 1_000).await);
+    node.kill();
+    let (mut node, http) = start(dir.path(), "deduplication_bytes=4000", &clock).await;
+    for key in 0..sent {
+        assert!(is_replayed(&http, path, &busy, key).await);
     }
+    node.kill();
+    clock.set("+11m");
+    let (_node, http) = start(dir.path(), "deduplication_bytes=4000", &clock).await;
     wait_until("the report", || is_reported(&http, "transaction_keys")).await;
-    wait_until("the eviction", || async {
-        !is_replayed(&http, path, &body, 0).await
-    })
-    .await;
-    assert!(is_replayed(&http, path, &body, 119).await);
-    assert_eq!(
-        http.get("/v1/topics/t/records?limit=1000").await.ok()["records"]
-            .as_array()
-            .unwrap()
-            .len(),
-        121
-    );
+    assert!(!is_replayed(&http, path, &busy, sent).await);
 }

@@ -1,5 +1,6 @@
 //! What may be appended: judged before the log is touched.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 
 use super::state::{
@@ -158,11 +159,14 @@ impl<'a> Draft<'a> {
             arrived: mark.arrived,
         };
         if let Some(stamp) = &mark.producer {
-            let mut producer = self.producer(stamp.id).cloned().unwrap_or(Producer {
-                epoch: stamp.epoch,
-                at: self.age,
-                recent: VecDeque::new(),
-            });
+            let mut producer = self
+                .producer(stamp.id)
+                .map(Cow::into_owned)
+                .unwrap_or(Producer {
+                    epoch: stamp.epoch,
+                    at: self.age,
+                    recent: VecDeque::new(),
+                });
             let batch = Recent {
                 base_sequence: stamp.base_sequence,
                 fingerprint: mark.fingerprint,
@@ -181,10 +185,14 @@ impl<'a> Draft<'a> {
         }
     }
 
-    fn producer(&self, id: u64) -> Option<&Producer> {
-        let known = self.producers.get(&id);
-        known
-            .or_else(|| self.base.producers.get(&id))
+    pub(super) fn producer(&self, id: u64) -> Option<Cow<'_, Producer>> {
+        let loaded = self
+            .producers
+            .get(&id)
+            .or_else(|| self.base.producers.get(&id));
+        loaded
+            .map(Cow::Borrowed)
+            .or_else(|| self.base.cold_producers.as_ref()?.get(id).map(Cow::Owned))
             .filter(|known| !is_over(self.age, known.at, EXPIRE_PRODUCERS_MS))
     }
 
@@ -192,6 +200,7 @@ impl<'a> Draft<'a> {
         let known = self.keys.get(hash).copied();
         known
             .or_else(|| self.base.keys.get(hash))
+            .or_else(|| self.base.cold_keys.get(hash))
             .filter(|known| !is_over(self.age, known.at, known.life_ms()))
     }
 }

@@ -6,12 +6,14 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::hash::BuildHasher;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 
-use super::memory::{Host, PAGE_BYTES, StoredPage};
+use super::cold_keys::{Pointer, Unindexed};
+use super::memory::{Host, PAGE_BYTES};
+use super::pages::StoredPages;
 use super::snapshot::{KEY_BYTES, put_key, take_key};
 use super::state::Keyed;
 use crate::types::memory::cost;
@@ -23,7 +25,7 @@ const PAGE_KEYS: usize = PAGE_BYTES / KEY_BYTES;
 #[derive(Debug, Clone)]
 enum Entries {
     Loaded(Vec<u8>),
-    Stored(Arc<dyn StoredPage>),
+    Stored(StoredPages),
 }
 
 #[derive(Debug, Clone)]
@@ -37,7 +39,7 @@ impl Page {
     fn read(&self) -> Cow<'_, [u8]> {
         match &self.entries {
             Entries::Loaded(bytes) => bytes.into(),
-            Entries::Stored(stored) => stored.read().unwrap_or_default().into(),
+            Entries::Stored(stored) => stored.read(0).into(),
         }
     }
 }
@@ -73,6 +75,12 @@ impl Pages {
     }
 }
 
+/// Four bytes that stand for a key. They are seeded, so that a client cannot choose keys whose tags collide.
+pub(super) fn tag_of(hash: &Hash) -> u32 {
+    static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::default);
+    HASHER.hash_one(hash) as u32
+}
+
 /// The index takes its bits from both ends of a hash.
 fn bucket(tag: u32) -> u64 {
     u64::from(tag) << 32 | u64::from(tag)
@@ -86,8 +94,6 @@ pub(super) struct Keys {
     end: usize,
     /// The serial numbers of the entries. One that a later use of its key has replaced is missing.
     index: HashTable<u32>,
-    /// Seeded, so that a client cannot choose keys whose tags collide.
-    hasher: RandomState,
     stored_pages: usize,
 }
 
@@ -107,7 +113,7 @@ impl Keys {
     }
 
     fn find(&self, hash: &Hash) -> Option<(usize, Keyed)> {
-        let tag = self.hasher.hash_one(hash) as u32;
+        let tag = tag_of(hash);
         let positions = self
             .index
             .iter_hash(bucket(tag))
@@ -151,7 +157,12 @@ impl Keys {
 
     /// Adds the newest entry. Returns whether it replaces an earlier one, as when a deduplicating key has expired behind
     /// an older key that has not.
-    pub(super) fn push(&mut self, hash: &Hash, keyed: &Keyed, host: Option<&dyn Host>) -> bool {
+    pub(super) fn push(
+        &mut self,
+        hash: &Hash,
+        keyed: &Keyed,
+        host: Option<&Arc<dyn Host>>,
+    ) -> bool {
         let replaced = self.find(hash).map(|(position, _)| self.remove(position));
         if 2 * (self.len() + PAGE_KEYS) < self.end {
             // Most entries have been replaced.
@@ -163,11 +174,11 @@ impl Keys {
         replaced.is_some()
     }
 
-    fn append(&mut self, hash: &Hash, keyed: &Keyed, host: Option<&dyn Host>) {
+    fn append(&mut self, hash: &Hash, keyed: &Keyed, host: Option<&Arc<dyn Host>>) {
         if self.index.len() == self.index.capacity() {
             self.resize();
         }
-        let (at, tag) = (self.end % PAGE_KEYS, self.hasher.hash_one(hash) as u32);
+        let (at, tag) = (self.end % PAGE_KEYS, tag_of(hash));
         if at == 0 {
             self.begin_page(host);
         }
@@ -185,11 +196,13 @@ impl Keys {
         self.end += 1;
     }
 
-    fn begin_page(&mut self, host: Option<&dyn Host>) {
+    fn begin_page(&mut self, host: Option<&Arc<dyn Host>>) {
         let all = &mut self.pages.all;
         if let Some(full) = all.iter_mut().skip(1).next_back()
-            && let Some(stored) = host.and_then(|host| host.store(&full.read()))
+            && let Some(host) = host
         {
+            let mut stored = StoredPages::new(host, 1);
+            stored.push(&full.read());
             full.entries = Entries::Stored(stored);
             self.stored_pages += 1;
         }
@@ -202,6 +215,33 @@ impl Keys {
             tags: [0; PAGE_KEYS],
             entries: Entries::Loaded(Vec::with_capacity(capacity)),
         });
+    }
+
+    /// Takes all entries out, with all their pages on disk.
+    pub(super) fn offload(&mut self, host: &Arc<dyn Host>) -> Option<Unindexed> {
+        let (oldest, newest) = (self.oldest()?, self.newest()?);
+        let Self {
+            pages: taken,
+            start,
+            end,
+            ..
+        } = std::mem::take(self);
+        let pointers = (start..end)
+            .map(|it| Pointer::new(taken.tag(it), it / PAGE_KEYS))
+            .collect();
+        let (mut pages, mut removed) = (StoredPages::new(host, taken.all.len()), start * KEY_BYTES);
+        for page in taken.all {
+            match page.entries {
+                Entries::Loaded(bytes) => pages.push(&bytes[std::mem::take(&mut removed)..]),
+                Entries::Stored(stored) => pages.append(stored),
+            }
+        }
+        Some(Unindexed {
+            pages,
+            pointers,
+            oldest,
+            newest,
+        })
     }
 
     pub(super) fn remove_oldest(&mut self) {
@@ -256,48 +296,14 @@ impl Keys {
     }
 }
 
-impl PartialEq for Keys {
-    fn eq(&self, other: &Self) -> bool {
-        self.iter().eq(other.iter())
-    }
-}
-
-impl Eq for Keys {}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::producer::memory::{Eviction, Extent, Kind};
     use crate::producer::state::Place;
+    use crate::producer::tests::hosted::InMemory;
     use crate::types::{Offset, Timestamp};
-
-    #[derive(Debug)]
-    struct InMemory(Vec<u8>);
-
-    impl StoredPage for InMemory {
-        fn read(&self) -> Option<Vec<u8>> {
-            Some(self.0.clone())
-        }
-    }
-
-    impl Host for InMemory {
-        fn store(&self, page: &[u8]) -> Option<Arc<dyn StoredPage>> {
-            // Its disk is full at times.
-            (!page[0].is_multiple_of(5)).then(|| Arc::new(Self(page.to_vec())) as _)
-        }
-
-        fn charge(&self, _: Extent, _: Extent) -> Option<Eviction> {
-            None
-        }
-
-        fn has_failed(&self) -> bool {
-            false
-        }
-
-        fn note_forgotten(&self, _: Kind, _: Timestamp) {}
-    }
 
     proptest! {
         #![proptest_config(ProptestConfig { cases: 24, rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
@@ -309,6 +315,7 @@ mod tests {
             steps in prop::collection::vec((any::<u8>(), 0..10_u8), 0..1500),
         ) {
             let (mut keys, mut list) = (Keys::default(), VecDeque::<(Hash, Keyed)>::new());
+            let host: Arc<dyn Host> = Arc::new(InMemory::default());
             keys.pages.first_serial = u32::MAX - 40;
             for ((key, action), at) in steps.into_iter().zip(0..) {
                 // The first key is never used again, so replaced entries pile up behind it.
@@ -321,7 +328,7 @@ mod tests {
                 } else {
                     let place = Place { offset: Offset(7), count: 1, append_time: Timestamp(at), arrived: Timestamp(3) };
                     let keyed = Keyed { fingerprint: [key; 16], at, place };
-                    keys.push(&hash, &keyed, Some(&InMemory(Vec::new())));
+                    keys.push(&hash, &keyed, Some(&host));
                     list.retain(|(it, _)| *it != hash);
                     list.push_back((hash, keyed));
                     prop_assert!(keys.end <= 2 * (list.len() + PAGE_KEYS));

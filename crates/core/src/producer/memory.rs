@@ -1,4 +1,5 @@
-//! Keeps what a node remembers for deduplication within its memory limit (PROTOCOL P8).
+//! Keeps what a node remembers for deduplication within its memory limit, without forgetting what a retry
+//! may need (PROTOCOL P8).
 //!
 //! [`Producers`] is a released type, so what only our other crates do with it is in functions.
 
@@ -6,14 +7,21 @@ use std::fmt::Debug;
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
-pub use super::snapshot::{read, write};
+pub use super::snapshot::{Capacity, Omitted, read, write};
 
-use super::state::{EXPIRE_KEYS_MS, EXPIRE_PRODUCERS_MS};
+use super::state::{EXPIRE_KEYS_MS, EXPIRE_PRODUCERS_MS, Place, is_over};
 use super::{Draft, Producers};
-use crate::types::Timestamp;
+use crate::record::Mark;
 use crate::types::memory::cost;
+use crate::types::{Offset, Timestamp, limits};
 
-/// The bytes of a page of idempotency keys.
+/// How long a retry is recognised under any traffic. It is twice librdkafka's delivery timeout, and twice SQS's window.
+pub const MINIMUM_MS: i64 = 10 * 60_000;
+/// How far the clock of another leader may be ahead.
+const CLOCK_TOLERANCE_MS: i64 = 60_000;
+/// Fewer keys are not worth a run on disk.
+const SMALLEST_RUN: usize = 12;
+/// The most bytes of a page.
 pub const PAGE_BYTES: usize = 30 * super::snapshot::KEY_BYTES;
 /// A state is charged after so many batches, because that takes a lock of the whole node.
 const CHARGE_INTERVAL: u8 = 8;
@@ -48,103 +56,74 @@ impl Kind {
     }
 }
 
-/// The memory of one table, and the times of its first and last entries.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+/// Which entries must not be forgotten: the young ones, and the producers of open Kafka transactions.
+#[derive(Debug, Clone, Copy)]
+pub struct Protection {
+    /// The node's time.
+    pub now: Timestamp,
+    /// Where the log's oldest open transaction starts.
+    pub open_transaction: Option<Offset>,
+}
+
+impl Protection {
+    pub(super) fn covers(&self, kind: Kind, place: &Place) -> bool {
+        let may_be_open = self
+            .open_transaction
+            .is_some_and(|first| first <= place.offset);
+        is_young(place.append_time, self.now) || (kind == Kind::Producers && may_be_open)
+    }
+}
+
+/// Whether an entry of this time is within the minimum. One from a clock that was far ahead counts as old.
+pub fn is_young(time: Timestamp, now: Timestamp) -> bool {
+    (-CLOCK_TOLERANCE_MS..=MINIMUM_MS).contains(&now.0.saturating_sub(time.0))
+}
+
+/// Where a host has a page, and its checksum.
+#[derive(Debug, Clone, Copy)]
 #[allow(missing_docs, reason = "exported only to our other crates")]
-pub struct Extent {
-    pub bytes: usize,
-    pub oldest: Timestamp,
-    pub newest: Timestamp,
+pub struct Slot {
+    pub number: u32,
+    pub crc: u32,
 }
 
-/// Which of its oldest entries a table is to forget.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Eviction {
-    /// It stops once it has freed so much.
-    pub bytes: usize,
-    /// It stops at the first entry after this time.
-    pub through: Timestamp,
-    /// A later entry is from a clock that was ahead, and counts as old.
-    pub latest_plausible: Timestamp,
-}
-
-impl Eviction {
-    /// Whether an entry of this time is to go.
-    pub fn covers(&self, time: Timestamp) -> bool {
-        time <= self.through || self.latest_plausible < time
-    }
-
-    /// What each table must forget so that the oldest `excess` bytes of all are freed. It assumes that a table's entries
-    /// are spread evenly over its time. Where they are not, less is freed, and the next plan continues.
-    pub fn plan(tables: &[Extent], excess: usize, latest_plausible: Timestamp) -> Vec<Self> {
-        let bytes_through = |table: &Extent, through: i64| {
-            let (oldest, newest) = (table.oldest.0, table.newest.min(latest_plausible).0);
-            if latest_plausible < table.oldest {
-                return table.bytes;
-            }
-            let span = (newest - oldest).max(0) + 1;
-            let covered = (through - oldest + 1).clamp(0, span);
-            (table.bytes as u128 * covered as u128).div_ceil(span as u128) as usize
-        };
-        let (mut low, mut high) = (0, latest_plausible.0);
-        while low < high {
-            let middle = low.midpoint(high);
-            match excess <= tables.iter().map(|it| bytes_through(it, middle)).sum() {
-                true => high = middle,
-                false => low = middle + 1,
-            }
-        }
-        let mut left = excess;
-        let evictions = tables.iter().map(|table| {
-            let bytes = bytes_through(table, low).min(left);
-            left -= bytes;
-            Self {
-                bytes,
-                through: Timestamp(low),
-                latest_plausible,
-            }
-        });
-        evictions.collect()
-    }
-}
-
-/// A page on disk, which is freed when this is dropped.
-pub trait StoredPage: Debug + Send + Sync + RefUnwindSafe {
-    /// Its bytes; none if the disk has failed.
-    fn read(&self) -> Option<Vec<u8>>;
-}
-
-/// What a node with a memory limit provides to one state.
+/// What a node provides to one state. A state without a host forgets its oldest entries beyond the [`Capacity`].
 pub trait Host: Debug + Send + Sync + RefUnwindSafe {
-    /// Moves a page to disk; none if it has to stay in memory.
-    fn store(&self, page: &[u8]) -> Option<Arc<dyn StoredPage>>;
-    /// Notes the size of the state, and returns what it must forget at once, if anything.
-    fn charge(&self, keys: Extent, producers: Extent) -> Option<Eviction>;
-    /// Notes that entries up to this time were forgotten for lack of memory.
-    fn note_forgotten(&self, kind: Kind, through: Timestamp);
+    /// Moves a page to disk.
+    fn store(&self, page: &[u8]) -> Slot;
+    /// The bytes of a page; none if the disk has failed.
+    fn read(&self, slot: Slot) -> Option<Vec<u8>>;
+    /// Deletes a page.
+    fn free(&self, slot: Slot);
     /// Whether a page could not be read, so that a known key may have been taken for a new one.
     fn has_failed(&self) -> bool;
+    /// See [`Capacity`].
+    fn capacity(&self) -> Capacity;
+    /// What is protected now.
+    fn protection(&self) -> Protection;
+    /// Notes the bytes of the state, and returns to how many it must shrink at once, if it must.
+    fn charge(&self, bytes: usize) -> Option<usize>;
+    /// Whether this is a further state of its log, as during a compaction. That must keep all that the log knows.
+    fn is_copy(&self) -> bool;
+    /// Notes that entries up to this time were forgotten for lack of memory.
+    fn note_forgotten(&self, kind: Kind, through: Timestamp);
 }
 
 /// A state's host, which is no part of its value.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Hosting {
     pub(super) host: Option<Arc<dyn Host>>,
+    pub(super) capacity: Capacity,
     uncharged: u8,
 }
 
-impl PartialEq for Hosting {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Eq for Hosting {}
-
 /// Gives the state a host, unless it has one.
 pub fn attach(state: &mut Producers, host: impl FnOnce() -> Option<Arc<dyn Host>>) {
-    if state.hosting.host.is_none() {
-        state.hosting.host = host();
+    if state.hosting.host.is_none()
+        && let Some(host) = host()
+    {
+        state.hosting.capacity = host.capacity();
+        state.hosting.host = Some(host);
     }
 }
 
@@ -175,102 +154,174 @@ pub fn is_unreliable(draft: &Draft<'_>) -> bool {
     has_failed(draft.base)
 }
 
-/// Forgets the oldest keys or producers.
-pub fn evict(state: &mut Producers, kind: Kind, eviction: Eviction) {
-    let (mut left, mut through) = (state.extent(kind), None);
-    let kept = left.bytes.saturating_sub(eviction.bytes);
-    while kept < left.bytes && eviction.covers(left.oldest) {
-        match kind {
-            Kind::Keys => state.keys.remove_oldest(),
-            Kind::Producers => state.forget_producer(),
-            Kind::Transactions => break,
-        }
-        through = Some(left.oldest)
-            .filter(|it| *it <= eviction.through)
-            .or(through);
-        left = state.extent(kind);
+/// Why a batch that the state does not know has to wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle {
+    /// It could be a retry of something that a snapshot has left out.
+    Incomplete,
+    /// The log has too many protected producers for another one.
+    Crowded,
+}
+
+/// What keeps a batch from being appended, given that the draft has not found it.
+pub fn obstacle(draft: &Draft<'_>, mark: &Mark) -> Option<Obstacle> {
+    let (state, host) = (draft.base, draft.base.hosting.host.as_ref()?);
+    let covers =
+        |kind, place: Option<Place>| place.is_some_and(|it| host.protection().covers(kind, &it));
+    if mark.key.is_some() && covers(Kind::Keys, state.omitted.keys) {
+        return Some(Obstacle::Incomplete);
     }
-    if let Some(host) = &state.hosting.host {
-        host.charge(state.extent(Kind::Keys), state.extent(Kind::Producers));
-        through
-            .into_iter()
-            .for_each(|it| host.note_forgotten(kind, it));
+    let id = mark.producer?.id;
+    let obstacle = match covers(Kind::Producers, state.omitted.producers) {
+        true => Obstacle::Incomplete,
+        false => covers(Kind::Producers, state.cold_producers.as_ref()?.crowded_from)
+            .then_some(Obstacle::Crowded)?,
+    };
+    draft.producer(id).is_none().then_some(obstacle)
+}
+
+/// Whether a snapshot of the state may leave entries out.
+pub fn fills_snapshot(state: &Producers) -> bool {
+    let ((producers, keys), most) = (state.len(), state.hosting.capacity);
+    most.producers <= producers || most.keys <= keys
+}
+
+/// Shrinks the state's memory to about `bytes`. What is protected moves to disk, and other entries may be forgotten.
+pub fn shrink(state: &mut Producers, bytes: usize) {
+    let Some(host) = state.hosting.host.clone() else {
+        return;
+    };
+    state.shrink_tables(&host, bytes);
+    // The rest is for new entries.
+    let cold_bytes = bytes - bytes / 4;
+    state.cold_keys.shrink_filters(cold_bytes);
+    if let Some(cold) = state
+        .cold_producers
+        .as_ref()
+        .filter(|it| cold_bytes < it.memory())
+    {
+        let (most, protection) = (cold.len / 2, host.protection());
+        let through = state.offload_producers(&host, protection, most);
+        note_forgotten(&*host, Kind::Producers, through, protection);
+    }
+    host.charge(state.memory());
+}
+
+/// Frees the entries on disk that have expired. It goes by the node's time too, since a log's own stops with its appends.
+pub fn expire_cold(state: &mut Producers) {
+    let has_cold = state.cold_producers.is_some() || !state.cold_keys.is_empty();
+    let Some(host) = state.hosting.host.clone().filter(|_| has_cold) else {
+        return;
+    };
+    let (protection, most) = (host.protection(), state.hosting.capacity);
+    while let Some((len, newest)) = state.cold_keys.oldest_run()
+        && !protection.covers(Kind::Keys, &newest.place)
+        && (limits::KEYS_PER_PARTITION <= state.len().1 - len
+            || is_over(state.age.ms, newest.at, EXPIRE_KEYS_MS))
+    {
+        state.cold_keys.remove_oldest_run();
+    }
+    if let Some(cold) = &state.cold_producers
+        && most.producers < cold.len
+        && !protection.covers(Kind::Producers, &cold.newest)
+    {
+        state.offload_producers(&host, protection, most.producers);
+    }
+    host.charge(state.memory());
+}
+
+fn note_forgotten(host: &dyn Host, kind: Kind, through: Option<Timestamp>, protection: Protection) {
+    if let Some(through) = through.filter(|it| *it <= protection.now) {
+        host.note_forgotten(kind, through);
     }
 }
 
 impl Producers {
-    fn extent(&self, kind: Kind) -> Extent {
-        let (bytes, ends) = match kind {
-            Kind::Keys => (
-                self.keys.memory(),
-                [self.keys.oldest(), self.keys.newest()].map(|it| Some(it?.place)),
-            ),
-            Kind::Producers => (
-                self.producers.len() * cost::PRODUCER,
-                [self.heard.first_key_value(), self.heard.last_key_value()]
-                    .map(|it| Some(self.producers.get(it?.1)?.recent.back()?.place)),
-            ),
-            Kind::Transactions => (0, [None; 2]),
-        };
-        let [oldest, newest] = ends.map(|it| it.map_or(Timestamp(0), |it| it.append_time));
-        Extent {
-            bytes,
-            oldest,
-            newest,
-        }
+    pub(super) fn memory(&self) -> usize {
+        let cold =
+            self.cold_producers.as_ref().map_or(0, |it| it.memory()) + self.cold_keys.memory();
+        self.producers.len() * cost::PRODUCER + self.keys.memory() + cold
     }
 
-    /// To be called after each new entry. A log that is being read grows faster than the node evicts, so it may have to
-    /// forget its own oldest entries.
-    pub(super) fn charge(&mut self) {
+    /// To be called after each new entry. A log that is being read grows faster than the node has it shrink, so it may
+    /// have to do that by itself.
+    pub(super) fn bound(&mut self) {
+        if self.hosting.capacity.producers < self.producers.len() {
+            self.bound_producers();
+        }
+        if self.hosting.capacity.keys < self.keys.len() {
+            match self.hosting.host.clone() {
+                Some(host) => self.offload_keys(&host),
+                None => self.keys.remove_oldest(),
+            }
+        }
         self.hosting.uncharged = (self.hosting.uncharged + 1) % CHARGE_INTERVAL;
-        let Some(host) = self
-            .hosting
-            .host
-            .as_ref()
-            .filter(|_| self.hosting.uncharged == 0)
-        else {
-            return;
-        };
-        let (keys, producers) = (self.extent(Kind::Keys), self.extent(Kind::Producers));
-        if let Some(eviction) = host.charge(keys, producers) {
-            let larger = if keys.bytes < producers.bytes {
-                Kind::Producers
-            } else {
-                Kind::Keys
-            };
-            evict(self, larger, eviction);
+        if self.hosting.uncharged == 0
+            && let Some(host) = self.hosting.host.clone()
+            && let Some(bytes) = host.charge(self.memory())
+        {
+            self.shrink_tables(&host, bytes);
+            host.charge(self.memory());
         }
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_oldest_entries_of_all_tables_go_first() {
-        let plan = |tables: &[(usize, i64, i64)], excess| {
-            let extent = |&(bytes, oldest, newest)| Extent {
-                bytes,
-                oldest: Timestamp(oldest),
-                newest: Timestamp(newest),
-            };
-            let plan = Eviction::plan(
-                &Vec::from_iter(tables.iter().map(extent)),
-                excess,
-                Timestamp(1000),
-            );
-            (
-                plan[0].through.0,
-                Vec::from_iter(plan.iter().map(|it| it.bytes)),
-            )
+    fn bound_producers(&mut self) {
+        let Some(host) = self.hosting.host.clone() else {
+            return self.forget_producer();
         };
-        let (idle, steady, burst) = ((100, 1, 100), (900, 51, 950), (5000, 900, 900));
-        assert_eq!(plan(&[burst, steady, idle], 40), (40, vec![0, 0, 40]));
-        assert_eq!(plan(&[burst, steady, idle], 250), (200, vec![0, 150, 100]));
-        assert_eq!(plan(&[burst], 10), (900, vec![10]));
-        let from_a_wrong_clock = (300, 9000, 990);
-        assert_eq!(plan(&[steady, from_a_wrong_clock], 50), (0, vec![0, 50]));
+        let protection = host.protection();
+        let oldest = self
+            .heard
+            .values()
+            .next()
+            .and_then(|id| self.producers.get(id));
+        // Forgetting a producer in memory would expose its outdated entry on disk.
+        if self.cold_producers.is_some()
+            || oldest.is_some_and(|it| protection.covers(Kind::Producers, &it.last()))
+        {
+            self.offload_producers(&host, protection, self.hosting.capacity.producers);
+        } else {
+            self.forget_producer();
+        }
+    }
+
+    fn offload_keys(&mut self, host: &Arc<dyn Host>) {
+        if let Some(keys) = self.keys.offload(host) {
+            self.cold_keys.push(keys, host);
+        }
+    }
+
+    fn shrink_tables(&mut self, host: &Arc<dyn Host>, bytes: usize) {
+        let protection = host.protection();
+        if bytes < self.memory() && bytes / 4 < self.producers.len() * cost::PRODUCER {
+            self.offload_producers(host, protection, self.hosting.capacity.producers);
+        }
+        if !host.is_copy() {
+            let through = self.forget_old_keys(bytes, protection);
+            note_forgotten(&**host, Kind::Keys, through, protection);
+        }
+        if bytes < self.memory() && SMALLEST_RUN <= self.keys.len() {
+            self.offload_keys(host);
+        }
+    }
+
+    /// Returns the time of the last key that it has forgotten.
+    fn forget_old_keys(&mut self, bytes: usize, protection: Protection) -> Option<Timestamp> {
+        let mut through = None;
+        while bytes < self.memory()
+            && let Some(next) = self
+                .cold_keys
+                .oldest_run()
+                .map(|it| it.1)
+                .or_else(|| self.keys.oldest())
+            && !protection.covers(Kind::Keys, &next.place)
+        {
+            match self.cold_keys.is_empty() {
+                true => self.keys.remove_oldest(),
+                false => self.cold_keys.remove_oldest_run(),
+            }
+            through = Some(next.place.append_time);
+        }
+        through
     }
 }

@@ -9,10 +9,15 @@
 //! Time is the log's own: the append times that leaders wrote into the batches. A step of it counts
 //! for an hour at most, so that a clock that jumps ahead makes nobody forgotten.
 
+mod cold_keys;
+mod cold_producers;
 mod draft;
+mod filter;
 mod keys;
 pub mod memory;
+mod pages;
 mod resume;
+pub mod shares;
 mod snapshot;
 mod state;
 #[cfg(test)]

@@ -2,8 +2,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::cold_keys::ColdKeys;
+use super::cold_producers::ColdProducers;
 use super::keys::Keys;
-use super::memory::Hosting;
+use super::memory::{Hosting, MINIMUM_MS};
+use super::snapshot::Omitted;
 use crate::record::{Key, Mark};
 use crate::types::{Offset, Timestamp, limits};
 
@@ -14,7 +17,7 @@ pub const EXPIRE_PRODUCERS_MS: i64 = 7 * 24 * 3_600_000;
 /// How long an idempotency key is remembered, by the log's time (P6).
 pub const EXPIRE_KEYS_MS: i64 = 24 * 3_600_000;
 /// How long an idempotency key is young, by the log's time: longer than clients repeat a request.
-pub(super) const YOUNG_KEYS_MS: i64 = 10 * 60_000;
+pub(super) const YOUNG_KEYS_MS: i64 = MINIMUM_MS;
 /// What one step of the log's time counts for at most.
 const STEP_MS: i64 = 3_600_000;
 
@@ -52,6 +55,11 @@ impl Producer {
         self.recent
             .back()
             .map_or(0, |last| last.base_sequence.wrapping_add(last.place.count))
+    }
+
+    /// Where its last batch is.
+    pub(super) fn last(&self) -> Place {
+        self.recent[self.recent.len() - 1].place
     }
 
     /// Takes a batch in: `epoch` is that of the batch.
@@ -107,7 +115,7 @@ impl Age {
 }
 
 /// What a partition remembers of its producers: the fold of its log up to [`Producers::end`].
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct Producers {
     pub(super) end: Offset,
     pub(super) age: Age,
@@ -115,8 +123,24 @@ pub struct Producers {
     /// Who was heard when: the last batch of each producer.
     pub(super) heard: BTreeMap<Offset, u64>,
     pub(super) keys: Keys,
+    /// What has moved to disk. An entry above replaces one there.
+    pub(super) cold_producers: Option<Box<ColdProducers>>,
+    pub(super) cold_keys: ColdKeys,
+    /// What may be missing, because the state began with a full snapshot.
+    pub(super) omitted: Omitted,
     pub(super) hosting: Hosting,
 }
+
+/// States are equal if their snapshots are.
+impl PartialEq for Producers {
+    fn eq(&self, other: &Self) -> bool {
+        (self.end, self.age) == (other.end, other.age)
+            && self.snapshot_producers().1.eq(other.snapshot_producers().1)
+            && self.snapshot_keys().1.eq(other.snapshot_keys().1)
+    }
+}
+
+impl Eq for Producers {}
 
 impl Default for Producers {
     fn default() -> Self {
@@ -133,6 +157,9 @@ impl Producers {
             producers: BTreeMap::new(),
             heard: BTreeMap::new(),
             keys: Keys::default(),
+            cold_producers: None,
+            cold_keys: ColdKeys::default(),
+            omitted: Omitted::default(),
             hosting: Hosting::default(),
         }
     }
@@ -144,35 +171,34 @@ impl Producers {
 
     /// Whether nobody is remembered.
     pub fn is_empty(&self) -> bool {
-        self.producers.is_empty() && self.keys.len() == 0
+        self.len() == (0, 0)
     }
 
     /// Number of producers and of idempotency keys that are remembered.
     pub fn len(&self) -> (usize, usize) {
-        (self.producers.len(), self.keys.len())
+        let cold = self.cold_producers.as_ref().map_or(0, |it| it.len);
+        (
+            self.producers.len() + cold,
+            self.keys.len() + self.cold_keys.len(),
+        )
     }
 
     /// The idempotency keys that are remembered, the oldest first.
     pub fn keys(&self) -> impl Iterator<Item = Key> {
-        self.keys.iter().map(|(hash, keyed)| Key {
+        self.snapshot_keys().1.map(|(hash, keyed)| Key {
             hash,
             fingerprint: keyed.fingerprint,
             arrived: keyed.place.arrived,
         })
     }
 
-    /// The base offsets of the batches that are remembered, in order.
+    /// The base offsets of the batches that a snapshot refers to, in order.
     #[doc(hidden)]
     pub fn offsets(&self) -> Vec<Offset> {
-        let recent = self
-            .producers
-            .values()
-            .flat_map(|producer| &producer.recent);
-        let keyed = self.keys.iter().map(|(_, keyed)| keyed.place.offset);
-        let mut offsets: Vec<_> = recent
-            .map(|batch| batch.place.offset)
-            .chain(keyed)
-            .collect();
+        let mut offsets = Vec::from_iter(self.snapshot_keys().1.map(|(_, it)| it.place.offset));
+        for (_, producer) in self.snapshot_producers().1 {
+            offsets.extend(producer.recent.iter().map(|it| it.place.offset));
+        }
         offsets.sort_unstable();
         offsets
     }
@@ -180,13 +206,13 @@ impl Producers {
     /// Each producer with the sequence number of its last record, and when that was appended.
     #[doc(hidden)]
     pub fn latest(&self) -> impl Iterator<Item = (crate::record::Producer, Timestamp)> {
-        self.producers.iter().filter_map(|(&id, it)| {
+        self.snapshot_producers().1.map(|(id, it)| {
             let last = crate::record::Producer {
                 id,
                 epoch: it.epoch,
                 base_sequence: it.next().wrapping_sub(1),
             };
-            Some((last, it.recent.back()?.place.append_time))
+            (last, it.last().append_time)
         })
     }
 
@@ -223,19 +249,20 @@ impl Producers {
                 fingerprint: mark.fingerprint,
                 place,
             };
-            let producer = self.producers.entry(stamp.id).or_insert_with(|| Producer {
-                epoch: stamp.epoch,
-                at,
-                recent: VecDeque::new(),
+            let producer = self.producers.entry(stamp.id).or_insert_with(|| {
+                let cold = self.cold_producers.as_ref().and_then(|it| it.get(stamp.id));
+                let known = cold.filter(|it| !is_over(at, it.at, EXPIRE_PRODUCERS_MS));
+                known.unwrap_or(Producer {
+                    epoch: stamp.epoch,
+                    at,
+                    recent: VecDeque::new(),
+                })
             });
             if let Some(last) = producer.recent.back() {
                 self.heard.remove(&last.place.offset);
             }
             producer.take(stamp.epoch, at, batch);
             self.heard.insert(offset, stamp.id);
-            if limits::PRODUCERS_PER_PARTITION < self.producers.len() {
-                self.forget_producer();
-            }
         }
         if let Some(key) = mark.key {
             let keyed = Keyed {
@@ -244,10 +271,10 @@ impl Producers {
                 place,
             };
             self.keys
-                .push(&key.hash, &keyed, self.hosting.host.as_deref());
+                .push(&key.hash, &keyed, self.hosting.host.as_ref());
             self.expire_keys();
         }
-        self.charge();
+        self.bound();
     }
 
     fn expire(&mut self) {
@@ -264,8 +291,7 @@ impl Producers {
         while let Some(oldest) = self.keys.oldest() {
             let after = match self.keys.len() {
                 keys if keys <= limits::KEYS_PER_PARTITION => EXPIRE_KEYS_MS,
-                keys if keys <= limits::YOUNG_KEYS_PER_PARTITION => YOUNG_KEYS_MS,
-                _ => -1,
+                _ => YOUNG_KEYS_MS,
             };
             if !is_over(self.age.ms, oldest.at, after.min(oldest.life_ms())) {
                 return;

@@ -1,5 +1,7 @@
 //! Promises of the producer state, over many seeds; and what breaks them is noticed.
 
+pub(super) mod hosted;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::state::YOUNG_KEYS_MS;

@@ -64,12 +64,11 @@ pub const HEADERS: usize = 64;
 /// Greatest sum of header names and values of one record, in bytes.
 pub const HEADER_BYTES: usize = 64 * 1024;
 
-/// Idempotent producers that one partition remembers; who was heard longest ago is forgotten first.
+/// Idempotent producers that one partition remembers for a week. Further ones stay for at least ten minutes.
 pub const PRODUCERS_PER_PARTITION: usize = 10_000;
 /// Idempotency keys that one partition remembers for a day; the oldest are forgotten first.
 pub const KEYS_PER_PARTITION: usize = 100_000;
-/// Idempotency keys that one partition remembers while they are young: so long that whoever has sent
-/// a request may still send it again.
+/// Idempotency keys in the index and in a snapshot of one partition. A node keeps further ones on disk for ten minutes.
 pub const YOUNG_KEYS_PER_PARTITION: usize = 500_000;
 /// Longest idempotency key, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES: usize = 255;

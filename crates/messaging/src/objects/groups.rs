@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::{Books, NoRoom, Objects, Purpose};
+use super::outcomes::queue_limits;
+use super::{Books, Creator, NoRoom, Objects, Purpose};
 use pilgrimage_account::objects::{Source, Tally};
 use pilgrimage_account::{Charge, Meter};
-use pilgrimage_core::producer::memory::Extent;
 use pilgrimage_core::types::memory::cost;
-use pilgrimage_core::types::{GroupName, Partition, TopicName, limits};
+use pilgrimage_core::types::{GroupName, Partition, TopicName};
 use pilgrimage_engine::group::{self, Group, Topics, footprint};
 use pilgrimage_engine::queue::{Settings, released};
 use pilgrimage_node::coordinator::{Desk, Held, Subject};
@@ -110,11 +110,13 @@ pub(super) struct Counted {
     /// The same for those that may come to read any topic.
     per_any_partition: usize,
     /// These are charged to the part for deduplication.
-    ended_transactions: Extent,
+    ended_transactions: usize,
     /// These have a part of their own, because no user can delete them to make room.
     _idle_ids: Option<Charge>,
     /// Likewise.
     _outcomes: Option<Charge>,
+    /// The bytes of the outcomes of each queue that has any.
+    queue_outcomes: Vec<(Creator, usize)>,
 }
 
 impl Counted {
@@ -181,8 +183,8 @@ impl Objects {
         }
     }
 
-    /// The transactions that have ended at each coordinator, as of its last count.
-    pub(crate) fn ended_transactions(&self) -> Vec<(Partition, Extent)> {
+    /// The bytes of the transactions that have ended at each coordinator, as of its last count.
+    pub(crate) fn ended_transactions(&self) -> Vec<(Partition, usize)> {
         let books = self.books();
         let counts = books.iter().flat_map(|it| &it.coordinators);
         counts
@@ -190,28 +192,26 @@ impl Objects {
             .collect()
     }
 
-    /// Charges the outcomes of a coordinator's queues. If the node has too many, and this coordinator more than its
-    /// share, its largest queues forget their older ones.
-    fn charge_outcomes(&self, desk: &mut Desk<'_>) -> Charge {
-        let total = |desk: &Desk<'_>| desk.queues().map(|(_, it)| it.outcome_bytes()).sum();
-        let (size, mut bytes): (_, usize) = (self.outcomes.size(), total(desk));
-        if self.is_limited()
-            && size < self.outcomes.used()
-            && size / (limits::GROUPS_PARTITIONS as usize) < bytes
-        {
-            let sizes = desk
-                .queues()
-                .map(|(name, it)| (it.outcome_bytes(), name.clone()));
-            let mut sizes = Vec::from_iter(sizes);
-            sizes.sort_unstable();
-            let largest = sizes.last().map_or(0, |(bytes, _)| *bytes);
-            sizes.retain(|(bytes, _)| largest / 2 < *bytes);
-            for (_, name) in sizes.into_iter().rev().take(HALVED_QUEUES) {
-                desk.halve_outcomes(name);
-            }
-            bytes = total(desk);
+    /// If the node has too many outcomes, the queues that have more than their fair share forget their older ones.
+    fn bound_outcomes(&self, desk: &mut Desk<'_>, creators: &BTreeMap<GroupName, Arc<str>>) {
+        let size = self.outcomes.size();
+        let Some(books) = self.books().filter(|_| size < self.outcomes.used()) else {
+            return;
+        };
+        let counts = books.coordinators.values();
+        let limits = queue_limits(counts.flat_map(|it| &it.queue_outcomes), size);
+        drop(books);
+        let mut excessive = Vec::from_iter(desk.queues().filter_map(|(name, queue)| {
+            let (bytes, limit) = (
+                queue.outcome_bytes(),
+                limits.get(&creators.get(name).cloned())?,
+            );
+            (*limit < bytes).then(|| (bytes, name.clone()))
+        }));
+        excessive.sort_unstable();
+        for (_, name) in excessive.into_iter().rev().take(HALVED_QUEUES) {
+            desk.halve_outcomes(name);
         }
-        Charge::new(&self.outcomes, bytes)
     }
 
     pub(crate) fn count_desk(&self, partition: Partition, desk: &mut Desk<'_>) {
@@ -221,9 +221,15 @@ impl Objects {
         });
         let mut creators = creators.unwrap_or_default();
         let (mut tally, mut counted) = (Tally::default(), Counted::default());
-        counted.ended_transactions = desk.ended_transactions();
+        counted.ended_transactions = desk.ended_transaction_bytes();
         counted._idle_ids = Some(Charge::new(&self.idle_ids, desk.idle_id_bytes()));
-        counted._outcomes = Some(self.charge_outcomes(desk));
+        self.bound_outcomes(desk, &creators);
+        let outcomes = desk
+            .queues()
+            .map(|(name, it)| (creators.get(name).cloned(), it.outcome_bytes()));
+        counted.queue_outcomes = outcomes.filter(|(_, bytes)| *bytes != 0).collect();
+        let outcome_bytes = counted.queue_outcomes.iter().map(|(_, bytes)| bytes).sum();
+        counted._outcomes = Some(Charge::new(&self.outcomes, outcome_bytes));
         for (name, held) in desk.groups() {
             let bytes = match held {
                 Held::Group(group) => {

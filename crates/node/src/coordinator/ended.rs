@@ -9,6 +9,7 @@ use hashbrown::HashTable;
 use super::encoded::Encoded;
 use super::fold::Kept;
 use pilgrimage_account::{Charge, Gauge, Meter};
+use pilgrimage_core::producer::memory::is_young;
 use pilgrimage_core::types::memory::cost;
 use pilgrimage_core::types::{Offset, Timestamp};
 
@@ -83,6 +84,7 @@ pub(super) struct Ended {
     bytes: usize,
     /// None without a memory limit.
     charge: Option<Charge>,
+    loaded_at: Timestamp,
     /// The bytes after the last check of [`fit`](Self::fit).
     fitted_bytes: usize,
     /// The time of the newest transaction that [`fit`](Self::fit) has dropped.
@@ -90,10 +92,11 @@ pub(super) struct Ended {
 }
 
 impl Ended {
-    /// An empty one that shares `gauge` with the node's other coordinators.
-    pub(super) fn within(gauge: Option<&Gauge>) -> Self {
+    /// An empty one that shares a gauge with the node's other coordinators, and is loaded at the given time.
+    pub(super) fn within(limit: Option<(&Gauge, Timestamp)>) -> Self {
         Self {
-            charge: gauge.map(|it| Charge::new(it, 0)),
+            charge: limit.map(|(gauge, _)| Charge::new(gauge, 0)),
+            loaded_at: limit.map(|(_, now)| now).unwrap_or_default(),
             ..Self::default()
         }
     }
@@ -215,7 +218,7 @@ impl Ended {
     }
 
     /// Bounds a coordinator that is loading, from which the node cannot evict yet. While transactions alone exceed the
-    /// budget by a quarter, it drops as much of its oldest as it has added.
+    /// budget by a quarter, it drops as much of its oldest as it has added, unless they are young.
     pub(super) fn fit(&mut self) {
         let Some(gauge) = self.charge.as_ref().map(Charge::gauge) else {
             return;
@@ -229,6 +232,7 @@ impl Ended {
             self.sort();
             while kept < self.bytes
                 && let Some((key, time)) = self.oldest()
+                && !is_young(time, self.loaded_at)
             {
                 self.remove(key);
                 self.dropped_through = self.dropped_through.max(Some(time));
@@ -292,10 +296,20 @@ mod tests {
     }
 
     #[test]
+    fn a_coordinator_loads_every_young_transaction() {
+        let mut ended = Ended::within(Some((&Gauge::new(10 * EACH), Timestamp(500))));
+        for number in 0..500 {
+            push(&mut ended, number);
+            ended.fit();
+        }
+        assert_eq!((ended.len(), ended.dropped_through), (500, None));
+    }
+
+    #[test]
     fn coordinators_load_all_that_fits_and_otherwise_their_newest() {
         let gauge = Gauge::new(1_000 * EACH);
         let load = |count: u32| {
-            let mut ended = Ended::within(Some(&gauge));
+            let mut ended = Ended::within(Some((&gauge, Timestamp(1 << 50))));
             for number in 0..count {
                 push(&mut ended, number * 7_919 % count);
                 ended.fit();

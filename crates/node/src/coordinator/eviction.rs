@@ -1,38 +1,78 @@
-//! Lets the node count and evict a coordinator's ended transactions (PROTOCOL P8).
+//! Keeps a coordinator's ended transactions within the node's memory (PROTOCOL P8).
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::ended::Ended;
+use super::pace::{Pace, Sender};
 use super::{Desk, Subject};
-use pilgrimage_core::producer::memory::{Eviction, Extent};
-use pilgrimage_core::types::Timestamp;
+use pilgrimage_core::producer::memory::is_young;
+use pilgrimage_core::types::memory::cost;
+use pilgrimage_core::types::{Partition, Timestamp};
+use pilgrimage_storage::deduplication::DeduplicationMemory;
 
 /// The most that one eviction removes, which bounds its batch.
 const EVICTED: usize = 2_000;
+/// The budget for young transactions on a node without a memory limit.
+const UNLIMITED_BYTES: usize = 1 << 30;
+/// About what the fields of an ended transaction take, and what each of its partitions adds.
+const FIELD_BYTES: usize = 38;
+const PART_BYTES: usize = 10;
 
-impl Desk<'_> {
-    /// The memory and the times of the transactions that have ended.
-    #[doc(hidden)]
-    pub fn ended_transactions(&self) -> Extent {
-        let ended = &self.fold.kept.ended;
-        let mut times = ended.iter().map(|(_, time)| time);
-        let oldest = times.next().unwrap_or(self.wall);
-        Extent {
-            bytes: ended.bytes(),
-            oldest,
-            newest: times.next_back().unwrap_or(oldest),
-        }
+/// What the coordinators of a node share for their ended transactions.
+#[derive(Debug)]
+pub(super) struct TransactionMemory {
+    /// None without a memory limit.
+    pub(super) limited: Option<Arc<DeduplicationMemory>>,
+    pace: Mutex<Pace>,
+}
+
+impl TransactionMemory {
+    pub(super) fn new(limited: Option<Arc<DeduplicationMemory>>) -> Arc<Self> {
+        let pace = Mutex::default();
+        Arc::new(Self { limited, pace })
     }
 
-    /// Forgets the oldest of them, and returns the time of the last.
+    fn pace(&self) -> MutexGuard<'_, Pace> {
+        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn on_loaded(&self, coordinator: Partition, ended: &Ended, now: Timestamp) {
+        let each = ended.bytes() / ended.len().max(1);
+        let young = ended.iter().filter(|(_, time)| is_young(*time, now));
+        self.pace()
+            .on_loaded(coordinator, young.map(|(_, time)| (time, each)));
+    }
+}
+
+impl Desk<'_> {
+    /// Whether the node has the memory to remember a new transaction with so many parts, which it then counts.
     #[doc(hidden)]
-    pub fn evict_transactions(&mut self, eviction: Eviction) -> Option<Timestamp> {
-        let kept = self.fold.kept.ended.bytes().saturating_sub(eviction.bytes);
+    pub fn admit_transaction(&mut self, sender: Sender, parts: usize) -> bool {
+        let limited = self.memory.limited.as_ref();
+        let budget = limited.map_or(UNLIMITED_BYTES, |it| it.young_transaction_bytes());
+        let bytes = cost::TRANSACTION + FIELD_BYTES + parts * PART_BYTES;
+        self.memory
+            .pace()
+            .admit(self.partition, sender, bytes, budget, self.wall)
+    }
+
+    /// The memory of the transactions that have ended.
+    #[doc(hidden)]
+    pub fn ended_transaction_bytes(&self) -> usize {
+        self.fold.kept.ended.bytes()
+    }
+
+    /// Forgets old ones until `bytes` are left, and returns the time of the last.
+    #[doc(hidden)]
+    pub fn evict_transactions(&mut self, bytes: usize) -> Option<Timestamp> {
         let mut through = None;
-        while kept < self.fold.kept.ended.bytes()
+        while bytes < self.fold.kept.ended.bytes()
             && self.entries.len() < EVICTED
             && let Some((key, time)) = self.fold.kept.ended.oldest()
-            && eviction.covers(time)
+            && !is_young(time, self.wall)
         {
             self.remove(Subject::Transaction(key));
-            through = through.max(Some(time).filter(|it| *it <= eviction.through));
+            through = through.max(Some(time).filter(|it| *it <= self.wall));
         }
         through
     }

@@ -48,9 +48,7 @@ const ABORTED_MS: i64 = 3_600_000;
 /// How many keys a coordinator knows at most, as a partition does.
 const KNOWN: usize = limits::KEYS_PER_PARTITION;
 /// How long such a key is young, in milliseconds: longer than clients repeat a request.
-const YOUNG_MS: i64 = 10 * 60_000;
-/// How many young ones a coordinator knows at most.
-const YOUNG: usize = 300_000;
+const YOUNG_MS: i64 = pilgrimage_core::producer::memory::MINIMUM_MS;
 /// Keys that are forgotten in one go.
 const FORGOTTEN: usize = 1_000;
 /// How many transactions that are over take as much room as a group, about.
@@ -346,11 +344,9 @@ impl Fold {
             };
             let keeps_for = match self.kept.ended.len() {
                 known if known <= KNOWN => KNOWN_MS,
-                known if known <= YOUNG => YOUNG_MS,
-                _ => i64::MIN,
+                _ => YOUNG_MS,
             };
-            let is_old = keeps_for == i64::MIN
-                || deletes_by.is_some_and(|now| decided_at.0 + keeps_for < now.0);
+            let is_old = deletes_by.is_some_and(|now| decided_at.0 + keeps_for < now.0);
             if !is_old {
                 break;
             }
@@ -590,7 +586,7 @@ mod tests {
             Subject::Transaction(1),
             pilgrimage_account::Gauge::new(1000),
         );
-        for limit in [None, Some(&gauge)] {
+        for limit in [None, Some((&gauge, Timestamp(7)))] {
             let (mut memory, mut log) = (Fold::of(Subjects::within(limit)), Fold::default());
             memory.put(subject.clone(), ended(7));
             assert_eq!(memory.held(&subject), Some(&mut ended(7)));

@@ -8,6 +8,7 @@ use super::encoded::Encoded;
 use super::ended::Ended;
 use super::fold::Kept;
 use pilgrimage_account::Gauge;
+use pilgrimage_core::types::Timestamp;
 
 /// No subject is in both parts.
 #[derive(Debug, Default)]
@@ -32,10 +33,10 @@ impl Keys<'_> {
 
 impl Subjects {
     /// See [`Ended::within`].
-    pub(super) fn within(gauge: Option<&Gauge>) -> Self {
+    pub(super) fn within(limit: Option<(&Gauge, Timestamp)>) -> Self {
         Self {
             live: BTreeMap::new(),
-            ended: Ended::within(gauge),
+            ended: Ended::within(limit),
         }
     }
 

@@ -17,9 +17,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::Subject;
 use super::encoded::Encoded;
+use super::eviction::TransactionMemory;
 use super::fold::{Held, Kept};
 use super::subjects::Subjects;
-use pilgrimage_account::Gauge;
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::types::{Offset, Partition, TopicId};
 use pilgrimage_engine::group::classic::has_offset_metadata;
@@ -90,8 +90,7 @@ enum Message {
 pub struct Table {
     messages: mpsc::Sender<Message>,
     files: Arc<AtomicU64>,
-    /// None without a memory limit.
-    pub(super) memory: Option<Arc<DeduplicationMemory>>,
+    pub(super) memory: Arc<TransactionMemory>,
 }
 
 /// Messages that wait for the file: a few for each partition.
@@ -121,7 +120,7 @@ impl Table {
         let (path, stop) = (storage.join(FILE), tasks.stopping());
         let files = Arc::new(AtomicU64::new(0));
         let removed = files.clone();
-        let transactions = memory.as_ref().map(|it| it.transactions().clone());
+        let transactions = memory.clone();
         tasks.spawn("consumer-table", async move {
             let mut file = File {
                 path,
@@ -140,7 +139,7 @@ impl Table {
         Self {
             messages,
             files,
-            memory,
+            memory: TransactionMemory::new(memory),
         }
     }
 
@@ -176,7 +175,7 @@ struct File {
     removed: Arc<AtomicU64>,
     masters: Option<Arc<ArcSwap<MasterKeys>>>,
     /// Bounds the ended transactions that are loaded.
-    transactions: Option<Gauge>,
+    transactions: Option<Arc<DeduplicationMemory>>,
     open: Option<SqliteConnection>,
     /// Those whose names are written down.
     topics: Arc<Topics>,
@@ -329,7 +328,11 @@ impl File {
 
     async fn load(&mut self, partition: Partition) -> Result<Option<Known>, sqlx::Error> {
         let masters = self.masters.as_ref().map(|masters| masters.load_full());
-        let mut subjects = Subjects::within(self.transactions.as_ref());
+        let mut subjects = Subjects::within(
+            self.transactions
+                .as_ref()
+                .map(|it| (it.transactions(), it.now())),
+        );
         let Some(open) = self.file(false).await? else {
             return Ok(None);
         };
@@ -501,7 +504,10 @@ mod tests {
     async fn a_table_with_more_transactions_than_fit_opens_with_the_newest() {
         let (dir, tasks) = (tempfile::tempdir().unwrap(), Tasks::new());
         let disk = Arc::new(pilgrimage_storage::StdDisk);
-        let memory = DeduplicationMemory::new(20 * 152, disk, dir.path());
+        let memory =
+            DeduplicationMemory::new(20 * 152, Default::default(), disk, dir.path(), || {
+                pilgrimage_core::types::Timestamp(1 << 50)
+            });
         let table = Table::start_with(dir.path(), None, Some(memory), &tasks);
         for key in 0..100 {
             note(&table, 0, key, false).await.unwrap();

@@ -13,6 +13,7 @@ use super::alarm::Alarm;
 use super::audit::{Audit, Folded};
 use super::classic::Waiters;
 use super::desk::Desk;
+use super::eviction::TransactionMemory;
 use super::fold::{Entry, Fold};
 use super::handle::{Coordinator, Lost, Release, Work};
 use super::logged::Logged;
@@ -30,7 +31,6 @@ use pilgrimage_core::tuning::{self, RarePath, threshold};
 use pilgrimage_core::types::{Acks, Clock, LeaderEpoch, Offset, Shape, Timestamp, limits};
 use pilgrimage_engine::group::Topics;
 use pilgrimage_metadata::{TopicEntry, View};
-use pilgrimage_storage::deduplication::DeduplicationMemory;
 
 /// The time by which something may be forgotten for its age; none while no clock can be believed
 /// (PROTOCOL C3). If it is after the present, nothing is forgotten by more than the present.
@@ -100,7 +100,7 @@ struct Owner {
     wakeups: Wakeups,
     state_id: u64,
     notes: Notes,
-    memory: Option<Arc<DeduplicationMemory>>,
+    memory: Arc<TransactionMemory>,
     /// Bytes of the log when it was last trimmed: what is needed may be much by itself.
     shortened_to: u64,
     restored_at: u64,
@@ -269,15 +269,16 @@ type Wholes = Vec<(Subject, u64)>;
 async fn read(
     partition: &PartitionHandle,
     notes: &mut Notes,
-    memory: Option<&DeduplicationMemory>,
+    memory: &TransactionMemory,
     now: impl Fn() -> (u64, Timestamp),
 ) -> Result<(Fold, Offset), String> {
     let reader = partition.reader();
     let end = reader.log_end();
     let known = notes.known(partition).await;
+    let limited = memory.limited.as_deref();
     let empty = || {
         Fold::of(Subjects::within(
-            memory.map(DeduplicationMemory::transactions),
+            limited.map(|it| (it.transactions(), it.now())),
         ))
     };
     let (mut fold, mut at) = known.unwrap_or_else(|| (empty(), reader.log_start()));
@@ -296,7 +297,7 @@ async fn read(
         }
     }
     fold.kept.ended.sort();
-    if let Some((memory, through)) = memory.zip(fold.kept.ended.dropped_through) {
+    if let Some((memory, through)) = limited.zip(fold.kept.ended.dropped_through) {
         memory.note_forgotten(Kind::Transactions, through);
         is_table_outdated = true;
     }
@@ -306,6 +307,7 @@ async fn read(
         notes.known(partition).await;
     }
     let (now, wall) = now();
+    memory.on_loaded(partition.name().partition, &fold.kept.ended, wall);
     fold.resume(now, wall);
     Ok((fold, at))
 }
@@ -367,7 +369,7 @@ impl Owner {
         self.stopwatch.append_ends(Instant::now());
         let (stopwatch, clock) = (self.stopwatch, self.clock.clone());
         let now = move || (stopwatch.read(Instant::now()), clock.now());
-        let memory = self.memory.as_deref();
+        let memory = &*self.memory;
         let mut reading = std::pin::pin!(read(&self.partition, &mut self.notes, memory, now));
         let late = Instant::now() + AGAIN;
         let mut is_late = false;
@@ -584,6 +586,8 @@ impl Owner {
             stirs: false,
             defers: false,
             visits: Visits::default(),
+            memory: self.memory.clone(),
+            partition: self.partition.name().partition,
             state_id: self.state_id,
             topics: self.topics.clone(),
             now: self.now(),

@@ -68,7 +68,6 @@ use self::contact::Contact;
 use self::rpc::Peering;
 use crate::partition::ColdStore;
 use pilgrimage_cluster::{Gossip, Hello};
-use pilgrimage_core::producer::memory::{Eviction, Kind};
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::telemetry::Stats;
 use pilgrimage_core::types::memory::{MemoryPlan, Pressure};
@@ -142,12 +141,12 @@ impl Node {
         self.deduplication.as_ref()
     }
 
-    /// Has a log forget its oldest keys or producers.
-    pub async fn evict(&self, (topic, partition): LogId, kind: Kind, eviction: Eviction) {
+    /// Has a log shrink the memory of its keys and producers to about `bytes`.
+    pub async fn shrink_producers(&self, (topic, partition): LogId, bytes: usize) {
         let topic = self.topic_by_id(topic);
         if let Some(replica) = topic.and_then(|it| it.place(partition).ok()?.hosted.clone()) {
             let evicted = replica.with_log(move |log| {
-                log.evict(kind, eviction);
+                log.shrink_producers(bytes);
                 Ok(())
             });
             // A replica that is closed or offline has nothing to free.

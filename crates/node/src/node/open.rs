@@ -27,6 +27,7 @@ use pilgrimage_cluster::{
     Buffers, ClusterSecret, GOSSIP_INTERVAL, Gossip, GossipOptions, Hello, Peers, SECRET_FILE_NAME,
     SecretError, reachable,
 };
+use pilgrimage_core::producer::memory::Capacity;
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning;
@@ -193,16 +194,28 @@ impl Opened {
             let reader = Reader::new(bucket, cache_bytes, self.tasks.clone());
             Arc::new(ColdStore::new(reader, self.store.view(), keyring.clone()))
         });
-        let deduplication = memory.deduplication(0).map(|bytes| {
-            let bytes = tuning::chosen("deduplication_bytes", bytes);
-            DeduplicationMemory::new(bytes, Arc::new(StdDisk), &self.options.storage)
-        });
+        let budget = memory
+            .deduplication(0)
+            .map(|it| tuning::chosen("deduplication_bytes", it));
+        let capacity = Capacity {
+            producers: tuning::chosen("snapshot_producers", Capacity::default().producers),
+            keys: tuning::chosen("snapshot_keys", Capacity::default().keys),
+        };
+        let time = clock.clone();
+        let hosts = DeduplicationMemory::new(
+            budget.unwrap_or(usize::MAX),
+            capacity,
+            Arc::new(StdDisk),
+            &self.options.storage,
+            move || time.now(),
+        );
+        let deduplication = budget.map(|_| hosts.clone());
         if let Some(memory) = &deduplication {
             super::windows::restore(&self.options.storage, memory);
         }
         let files = FileCache::for_process()
             .within(memory)
-            .deduplicating_in(deduplication.clone());
+            .deduplicating_in(Some(hosts));
         let node = Arc::new(Node {
             options: self.options,
             id: self.store.node(),

@@ -67,7 +67,13 @@ mod tests {
     fn a_shortened_window_is_reported_after_a_restart() {
         let (dir, now) = (tempfile::tempdir().unwrap(), Timestamp(5_000));
         let start = || {
-            let memory = DeduplicationMemory::new(1, Arc::new(StdDisk), dir.path());
+            let memory = DeduplicationMemory::new(
+                1,
+                Default::default(),
+                Arc::new(StdDisk),
+                dir.path(),
+                move || now,
+            );
             restore(dir.path(), &memory);
             memory
         };

@@ -355,6 +355,7 @@ fn maintain(
             if log.durable_end() < log.log_end() {
                 sync(log, stats)?;
             }
+            log.expire_producers();
             log.bound_index()?;
             if !around.leads {
                 log.note_idle();

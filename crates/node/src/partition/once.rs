@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::handle::{Appended, Reply};
 use super::job::{Answer, Waiting, Written};
 use super::{AppendError, SequenceError};
+use pilgrimage_core::producer::memory::Obstacle;
 use pilgrimage_core::producer::{Draft, Verdict, memory};
 use pilgrimage_core::record::{Header, Mark, TransactionKey, TransactionTag};
 use pilgrimage_core::types::{Acks, Offset, TopicPartition};
@@ -95,6 +96,7 @@ enum Judged {
     Take(Vec<Option<Appended>>),
     Early(SequenceError),
     Refuse(SequenceError),
+    Blocked(Obstacle),
 }
 
 /// Whether any batch of the group has a mark.
@@ -162,6 +164,14 @@ impl<'a> Plan<'a> {
                     Some(error) => self.planned.answers.push((waiting.reply, Err(error))),
                     None => self.planned.early.push((waiting, early)),
                 };
+            }
+            Judged::Blocked(obstacle) => {
+                let partition = self.name.clone();
+                let error = match obstacle {
+                    Obstacle::Incomplete => AppendError::MayBeDuplicate { partition },
+                    Obstacle::Crowded => AppendError::TooManyProducers { partition },
+                };
+                return self.planned.answers.push((waiting.reply, Err(error)));
             }
             Judged::Refuse(reason) => {
                 let partition = self.name.clone();
@@ -283,6 +293,14 @@ impl<'a> Plan<'a> {
             }
             if let Some(tag) = TransactionTag::of(batch) {
                 verdict = self.within_transaction(tag.key, verdict);
+            }
+            // A decided transaction must complete, and the log recognises its parts and markers in other ways.
+            if matches!(verdict, Verdict::Fresh | Verdict::Unknown)
+                && let Some(obstacle) = memory::obstacle(&ahead, &mark)
+                && mark.part_of.is_none()
+                && TransactionTag::of(batch).is_none_or(|tag| tag.marker.is_none())
+            {
+                return Judged::Blocked(obstacle);
             }
             if waiting.resumes && verdict == Verdict::Unknown {
                 verdict = Verdict::Fresh;

@@ -15,7 +15,7 @@ impl AppendError {
     }
 }
 
-/// An append's error between nodes. It is the released form, but memory pressure adds a field that older nodes ignore.
+/// An append's error between nodes. It is the released form, but newer causes add fields that older nodes ignore.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Sent {
     Overloaded {
@@ -23,6 +23,10 @@ pub(super) enum Sent {
         waiting: usize,
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         memory_pressure: bool,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        may_be_duplicate: bool,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        too_many_producers: bool,
     },
     #[serde(untagged)]
     Other(AppendError),
@@ -31,11 +35,15 @@ pub(super) enum Sent {
 impl From<super::AppendError> for Sent {
     fn from(error: super::AppendError) -> Self {
         let memory_pressure = matches!(error, super::AppendError::MemoryPressure { .. });
+        let may_be_duplicate = matches!(error, super::AppendError::MayBeDuplicate { .. });
+        let too_many_producers = matches!(error, super::AppendError::TooManyProducers { .. });
         match AppendError::from(error) {
             AppendError::Overloaded { partition, waiting } => Self::Overloaded {
                 partition,
                 waiting,
                 memory_pressure,
+                may_be_duplicate,
+                too_many_producers,
             },
             other => Self::Other(other),
         }
@@ -50,6 +58,16 @@ impl From<Sent> for super::AppendError {
                 memory_pressure: true,
                 ..
             } => Self::MemoryPressure { partition },
+            Sent::Overloaded {
+                partition,
+                may_be_duplicate: true,
+                ..
+            } => Self::MayBeDuplicate { partition },
+            Sent::Overloaded {
+                partition,
+                too_many_producers: true,
+                ..
+            } => Self::TooManyProducers { partition },
             Sent::Overloaded {
                 partition, waiting, ..
             } => Self::Overloaded { partition, waiting },

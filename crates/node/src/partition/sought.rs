@@ -10,11 +10,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::AppendError;
 use super::job::Waiting;
 use pilgrimage_account::Meter;
-use pilgrimage_core::record::{Key, hash_key};
-use pilgrimage_core::types::Offset;
+use pilgrimage_core::record::{Key, Mark, hash_key};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::memory::MemoryPlan;
+use pilgrimage_core::types::{Offset, Timestamp, TopicPartition};
 use pilgrimage_storage::deduplication::LogId;
 
 /// No log ends here: an append that expects it is a question, answered with what was appended before.
@@ -30,12 +32,13 @@ const LASTS: Duration = Duration::from_secs(120);
 /// The entries of one partition without a memory limit.
 const MOST: usize = 65_536;
 /// An entry in both collections.
-const ENTRY_BYTES: usize = 80;
+const ENTRY_BYTES: usize = 88;
 
 /// The hash of a log, a key and what was sent under it.
 type Id = [u8; 16];
 
-/// What was forbidden lately. Under a memory limit all partitions share one, so that the oldest of all go first.
+/// What was forbidden lately. Under a memory limit all partitions share one. When it is full, the oldest entry
+/// gives way to a time: every request that has been under way since then is refused, and its retry looks again.
 #[derive(Debug)]
 pub(crate) struct Forbidden {
     most: usize,
@@ -45,10 +48,10 @@ pub(crate) struct Forbidden {
 #[derive(Debug, Default)]
 struct Entries {
     all: BTreeSet<Id>,
-    /// In the order of the questions.
-    asked: VecDeque<(Instant, Id)>,
-    /// The time of the newest entry that was dropped.
-    dropped_through: Option<Instant>,
+    /// In the order of the questions, each with the time at which its retry arrived.
+    asked: VecDeque<(Instant, Timestamp, Id)>,
+    /// When the last dropped entry would have expired, and the latest arrival among the dropped ones.
+    dropped: Option<(Instant, Timestamp)>,
 }
 
 impl Forbidden {
@@ -59,25 +62,22 @@ impl Forbidden {
 
     /// The one that the partitions of a node share; none without a memory limit.
     pub(crate) fn within(plan: MemoryPlan) -> Option<Arc<Self>> {
-        plan.overtaken_keys(ENTRY_BYTES).map(Self::new)
-    }
-
-    /// How far back all entries are known, and how far they should be, if some were dropped early.
-    pub(crate) fn shortened_window(&self, now: Instant) -> Option<(Duration, Duration)> {
-        let length = now.duration_since(self.at(now).dropped_through?);
-        (length < LASTS).then_some((length, LASTS))
+        let most = plan.overtaken_keys(ENTRY_BYTES)?;
+        Some(Self::new(tuning::chosen("overtaken_keys", most)))
     }
 
     /// The entries that have not expired, with room for one more.
     fn at(&self, now: Instant) -> MutexGuard<'_, Entries> {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
-        while let Some(&(at, id)) = entries.asked.front()
+        while let Some(&(at, arrived, id)) = entries.asked.front()
             && (self.most <= entries.asked.len() || at + LASTS < now)
         {
             entries.all.remove(&id);
             entries.asked.pop_front();
-            entries.dropped_through = Some(at);
+            let latest = entries.dropped.map_or(arrived, |it| arrived.max(it.1));
+            entries.dropped = Some((at + LASTS, latest));
         }
+        entries.dropped.take_if(|(until, _)| *until < now);
         if entries.asked.is_empty() {
             entries.asked.shrink_to_fit();
         }
@@ -86,9 +86,15 @@ impl Forbidden {
 }
 
 impl Entries {
-    fn forbid(&mut self, id: Id, now: Instant) {
+    /// Whether the entry that forbids this request may have been dropped. An original arrives before its retry.
+    fn may_have_dropped(&self, key: &Key) -> bool {
+        self.dropped
+            .is_some_and(|(_, latest)| key.arrived <= latest)
+    }
+
+    fn forbid(&mut self, id: Id, arrived: Timestamp, now: Instant) {
         if self.all.insert(id) {
-            self.asked.push_back((now, id));
+            self.asked.push_back((now, arrived, id));
         }
     }
 }
@@ -110,6 +116,13 @@ pub(super) struct Sought {
     forbidden: Arc<Forbidden>,
     /// When its last entry expires. Without any, appends take no lock.
     until: Option<Instant>,
+    /// The widest spread among its entries. No request over more partitions was forbidden.
+    widest: u32,
+}
+
+/// See [`Key::fingerprint`].
+fn spread(key: &Key) -> u32 {
+    (u128::from_le_bytes(key.fingerprint) >> 96) as u32
 }
 
 impl Sought {
@@ -118,6 +131,7 @@ impl Sought {
             log,
             forbidden: shared.unwrap_or_else(|| Forbidden::new(MOST)),
             until: None,
+            widest: 0,
         }
     }
 
@@ -129,7 +143,7 @@ impl Sought {
 
     /// Takes note of what is forbidden: a request that comes all the same is answered if it was appended
     /// before, and refused if not.
-    pub(super) fn pass(&mut self, waiting: &mut Waiting) {
+    pub(super) fn pass(&mut self, waiting: &mut Waiting, name: &TopicPartition) {
         let request = &waiting.request;
         let (forbids, allows) = (
             request.expected == Some(FORBIDS),
@@ -145,16 +159,28 @@ impl Sought {
         };
         let mut entries = self.forbidden.at(now);
         for index in 0..request.batches.len() {
-            let Some(key) = waiting.sent_mark(index).and_then(|mark| mark.key) else {
+            let Some(Mark {
+                key: Some(key),
+                part_of,
+                ..
+            }) = waiting.sent_mark(index)
+            else {
                 continue;
             };
             let id = self.id(&key);
             if allows {
                 entries.all.remove(&id);
             } else if forbids {
-                entries.forbid(id, now);
+                self.widest = self.widest.max(spread(&key));
+                entries.forbid(id, key.arrived, now);
             } else if entries.all.contains(&id) {
                 waiting.request.expected = Some(OVERTAKEN);
+            } else if part_of.is_none()
+                && spread(&key) <= self.widest
+                && entries.may_have_dropped(&key)
+            {
+                let partition = name.clone();
+                waiting.refused = Some(AppendError::MayBeDuplicate { partition });
             }
         }
     }
@@ -163,10 +189,10 @@ impl Sought {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pilgrimage_core::types::{Partition, Timestamp, TopicId};
+    use pilgrimage_core::types::{Partition, TopicId};
 
     #[test]
-    fn partitions_share_one_bound_and_the_oldest_entries_go_first() {
+    fn partitions_share_one_bound_and_a_dropped_entry_still_stops_its_original() {
         let (shared, now) = (Forbidden::new(3), Instant::now());
         let key = Key {
             hash: [1; 16],
@@ -176,18 +202,25 @@ mod tests {
         let ids = [0, 1, 2, 3].map(|partition| {
             let log = (TopicId(uuid::Uuid::nil()), Partition(partition));
             let sought = Sought::new(log, Some(shared.clone()));
-            sought.forbidden.at(now).forbid(sought.id(&key), now);
+            sought
+                .forbidden
+                .at(now)
+                .forbid(sought.id(&key), key.arrived, now);
             sought.id(&key)
         });
         assert_eq!(
             ids.map(|id| shared.at(now).all.contains(&id)),
             [false, false, true, true]
         );
+        let later = Key {
+            arrived: Timestamp(1),
+            ..key
+        };
         assert_eq!(
-            shared.shortened_window(now + LASTS / 2),
-            Some((LASTS / 2, LASTS))
+            [key, later].map(|it| shared.at(now + LASTS).may_have_dropped(&it)),
+            [true, false]
         );
-        assert_eq!(shared.shortened_window(now + 2 * LASTS), None);
+        assert!(!shared.at(now + 2 * LASTS).may_have_dropped(&key));
         assert_eq!(shared.at(now + 2 * LASTS).asked.capacity(), 0);
     }
 }

@@ -181,13 +181,6 @@ impl Replicas {
         }
     }
 
-    /// How long overtaken keys are kept, and how long they should be, while the memory limit shortens that.
-    pub fn shortened_overtaken_window(&self) -> Option<(std::time::Duration, std::time::Duration)> {
-        self.forbidden
-            .as_ref()?
-            .shortened_window(tokio::time::Instant::now())
-    }
-
     /// The idempotency keys in the logs here.
     pub fn keys(&self) -> &KnownKeys {
         &self.keys

@@ -26,6 +26,7 @@ use self::state::State;
 use super::age::last_appends;
 use super::error::{ReadError, StorageError};
 use super::log::{LogOptions, PartitionLog};
+use super::producers::RememberedBatches;
 use super::reader::LogReader;
 use super::rewrite::{Compress, Everything, Recompressed, Rewrite, Selection, with_records};
 use super::segment::Segment;
@@ -468,8 +469,7 @@ struct Survivors {
     /// The end of the indexed records. Later ones are left alone.
     end: Offset,
     purge_below: Offset,
-    /// The offsets of the batches that the producer state still refers to, in order.
-    marks: Vec<Offset>,
+    marks: RememberedBatches,
     /// The offset after the last tombstone that was found to be expired.
     purged: Offset,
     /// The first tombstone that stays, or else `end`.
@@ -530,6 +530,6 @@ impl Selection for Survivors {
     }
 
     fn keeps_mark(&self, header: &Header) -> bool {
-        self.marks.binary_search(&header.base_offset).is_ok()
+        self.marks.contains(header)
     }
 }

@@ -7,15 +7,17 @@ use super::file_name;
 use crate::disk::Disk;
 use crate::error::{Attempt, StorageError};
 use crate::files::FileCache;
+use crate::transactions::FirstOpen;
 use pilgrimage_core::types::{Offset, Partition, TopicId};
 
-/// Where a log lives: what its writer and readers share and never changes.
+/// Where a log lives: what its writer and readers share.
 pub(crate) struct Place {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) files: Arc<FileCache>,
     pub(crate) dir: PathBuf,
     pub(crate) topic_id: TopicId,
     pub(crate) partition: Partition,
+    pub(crate) first_open: FirstOpen,
 }
 
 impl Place {

@@ -6,7 +6,7 @@ use super::sim::{Faults, SimDisk};
 use super::*;
 use crate::deduplication::DeduplicationMemory;
 use pilgrimage_account::{Gauge, Meter};
-use pilgrimage_core::producer::memory::{self, Eviction, Kind};
+use pilgrimage_core::producer::memory::{self, Capacity, Kind, MINIMUM_MS, Obstacle};
 use pilgrimage_core::producer::{Draft, Verdict};
 use pilgrimage_core::record::{Extension, Header, Key, Mark};
 
@@ -31,7 +31,22 @@ fn open_with(
 }
 
 fn open(disk: &SimDisk, bytes: usize) -> (PartitionLog, Arc<DeduplicationMemory>) {
-    let memory = DeduplicationMemory::new(bytes, Arc::new(disk.clone()), Path::new("/log"));
+    open_at(disk, bytes, 5_000, Capacity::default())
+}
+
+fn open_at(
+    disk: &SimDisk,
+    bytes: usize,
+    now: i64,
+    capacity: Capacity,
+) -> (PartitionLog, Arc<DeduplicationMemory>) {
+    let memory = DeduplicationMemory::new(
+        bytes,
+        capacity,
+        Arc::new(disk.clone()),
+        Path::new("/log"),
+        move || Timestamp(now),
+    );
     let files = FileCache::new(16).deduplicating_in(Some(memory.clone()));
     (open_with(disk, &Arc::new(files), "/log", 200_000), memory)
 }
@@ -55,23 +70,31 @@ fn keyed(number: u32) -> BytesMut {
 }
 
 /// Each key is appended at the offset and the time of its number.
-fn filled(disk: &SimDisk) -> (PartitionLog, Arc<DeduplicationMemory>) {
-    let (mut log, memory) = open(disk, 1 << 20);
+fn fill(log: &mut PartitionLog) {
     for number in 0..KEYS {
         log.append(vec![keyed(number)], EPOCH, Timestamp(number.into()))
             .unwrap();
     }
     log.sync().unwrap();
+}
+
+fn filled(disk: &SimDisk) -> (PartitionLog, Arc<DeduplicationMemory>) {
+    let (mut log, memory) = open(disk, 1 << 20);
+    fill(&mut log);
     (log, memory)
 }
 
 /// Whether a retry is recognised; none if the log cannot tell.
 fn knows(log: &mut PartitionLog, number: u32) -> Option<bool> {
     let batch = keyed(number);
-    let mark = Mark::of(&Header::parse(&batch).unwrap(), &batch).unwrap();
+    let mark = Mark::of(&Header::parse(&batch).unwrap(), &batch)
+        .unwrap()
+        .unwrap();
     let draft = Draft::new(log.producers().unwrap(), Timestamp(KEYS.into()));
-    let is_known = matches!(draft.judge(&mark.unwrap()), Verdict::Again(it) if it.offset == Offset(number.into()));
-    (!memory::is_unreliable(&draft)).then_some(is_known)
+    let is_known =
+        matches!(draft.judge(&mark), Verdict::Again(it) if it.offset == Offset(number.into()));
+    let is_open = !is_known && memory::obstacle(&draft, &mark) == Some(Obstacle::Incomplete);
+    (!memory::is_unreliable(&draft) && !is_open).then_some(is_known)
 }
 
 #[test]
@@ -93,41 +116,81 @@ fn keys_on_disk_take_little_memory_and_outlast_a_failed_read_and_a_restart() {
 }
 
 #[test]
-fn an_eviction_takes_the_oldest_keys_and_is_reported() {
-    let ((mut log, memory), now) = (filled(&SimDisk::default()), Timestamp(5_000));
-    assert_eq!(memory.shortened_windows(now), []);
-    log.evict(
-        Kind::Keys,
-        Eviction {
-            bytes: usize::MAX,
-            through: Timestamp(1_000),
-            latest_plausible: now,
-        },
+fn shrinking_forgets_only_keys_beyond_the_minimum_and_is_reported() {
+    let (mut log, memory) = open_at(
+        &SimDisk::default(),
+        1 << 20,
+        MINIMUM_MS + 1_001,
+        Capacity::default(),
     );
+    fill(&mut log);
+    assert_eq!(memory.shortened_windows(memory.now()), []);
+    log.shrink_producers(3_000);
+    assert!(memory.gauge().used() <= 3_000);
+    assert!((0..KEYS).all(|it| knows(&mut log, it) == Some(1_000 < it)));
     assert_eq!(
-        [1_000, 1_001].map(|it| knows(&mut log, it).unwrap()),
-        [false, true]
+        memory.shortened_windows(memory.now()),
+        [(Kind::Keys, MINIMUM_MS as u64 + 1)]
     );
-    assert_eq!(memory.shortened_windows(now), [(Kind::Keys, 4_000)]);
     assert_eq!(memory.shortened_windows(Timestamp(90_000_000)), []);
 }
 
 #[test]
-fn a_log_with_more_keys_than_fit_opens_with_the_newest() {
+fn a_log_with_more_keys_than_fit_opens_with_the_newest_and_all_young_ones() {
     let disk = SimDisk::default();
     drop(filled(&disk));
-    // Recent keys may take twice the budget.
-    for (now, kept) in [(5_000, 2_000), (5_000_000, 1_000)] {
-        let (mut log, memory) = open(&disk, 24_000);
-        memory.set_time(Timestamp(now));
+    for (now, is_young) in [(5_000, true), (5_000_000, false)] {
+        let (mut log, memory) = open_at(&disk, 24_000, now, Capacity::default());
         assert_eq!(
-            [kept + 700, kept].map(|it| knows(&mut log, KEYS - it).unwrap()),
-            [false, true]
+            [0, 1_300, 2_000].map(|it| knows(&mut log, it).unwrap()),
+            [is_young, is_young, true]
         );
-        assert_eq!(memory.shortened_windows(Timestamp(now)).len(), 1);
+        assert!(memory.gauge().used() < 36_000);
+        assert_eq!(memory.shortened_windows(memory.now()).is_empty(), is_young);
         let copy = log.shared.remembered_batches(log.log_end()).unwrap();
-        assert!(log.producers().unwrap().len().1 <= copy.len());
+        assert!(log.producers().unwrap().len().1 <= copy.offsets.len());
     }
+}
+
+#[test]
+fn young_keys_beyond_a_snapshot_outlast_retention_and_restarts_or_writes_wait() {
+    let (disk, capacity) = (
+        SimDisk::default(),
+        Capacity {
+            producers: 10,
+            keys: 200,
+        },
+    );
+    let open = |now| {
+        let (mut log, _) = open_at(&disk, 1 << 20, now, capacity);
+        log.publish(log.log_end());
+        log
+    };
+    let expires = |log: &PartitionLog| log.expired((None, Some(1)), None, log.log_end()).is_some();
+    fill(&mut open(5_000));
+    assert!(expires(&open(MINIMUM_MS + 5_000)));
+    let mut log = open(5_000);
+    assert!(!expires(&log));
+    assert!((0..=KEYS).all(|it| knows(&mut log, it) == Some(it < KEYS)));
+    let first = Header {
+        append_time: Timestamp(1),
+        ..Header::parse(&keyed(0)).unwrap()
+    };
+    assert!(
+        log.shared
+            .remembered_batches(log.log_end())
+            .unwrap()
+            .contains(&first)
+    );
+
+    log.trim(log.log_end()).unwrap();
+    assert_eq!(knows(&mut log, 0), Some(true));
+    drop(log);
+    assert_eq!(
+        [0, KEYS - 1].map(|it| knows(&mut open(5_000), it)),
+        [None, Some(true)]
+    );
+    assert_eq!(knows(&mut open(MINIMUM_MS + 5_000), KEYS), Some(false));
 }
 
 #[test]

@@ -20,7 +20,7 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::error::{ReadError, StorageError};
 use super::files::{FileCache, FileId};
@@ -29,9 +29,30 @@ use pilgrimage_core::record::{Decision, Header, TransactionKey, TransactionTag};
 use pilgrimage_core::transaction::{OPEN, OpenTransaction, OpenTransactions};
 use pilgrimage_core::types::Offset;
 
+/// Where a log's oldest open transaction starts. Clones share it.
+#[derive(Debug, Clone)]
+pub(crate) struct FirstOpen(Arc<AtomicU64>);
+
+impl Default for FirstOpen {
+    fn default() -> Self {
+        Self(Arc::new(u64::MAX.into()))
+    }
+}
+
+impl FirstOpen {
+    pub(super) fn get(&self) -> Option<Offset> {
+        let first = self.0.load(Ordering::Acquire);
+        (first != u64::MAX).then_some(Offset(first))
+    }
+
+    fn set(&self, first: Option<Offset>) {
+        self.0
+            .store(first.map_or(u64::MAX, |it| it.0), Ordering::Release);
+    }
+}
+
 pub(super) struct Transactions {
-    /// Where the oldest open one starts; `u64::MAX` without any.
-    first: AtomicU64,
+    first: FirstOpen,
     state: Mutex<State>,
 }
 
@@ -46,7 +67,7 @@ struct State {
 }
 
 impl Transactions {
-    pub(super) fn new(files: &FileCache) -> Self {
+    pub(super) fn new(files: &FileCache, first: FirstOpen) -> Self {
         let state = State {
             open: OpenTransactions::default(),
             unknown: BTreeSet::new(),
@@ -54,7 +75,7 @@ impl Transactions {
             gap: None,
         };
         Self {
-            first: AtomicU64::new(u64::MAX),
+            first,
             state: state.into(),
         }
     }
@@ -66,10 +87,7 @@ impl Transactions {
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.lock();
         change(&mut state);
-        self.first.store(
-            state.open.first().map_or(u64::MAX, |it| it.0),
-            Ordering::Release,
-        );
+        self.first.set(state.open.first());
     }
 
     pub(super) fn truncate(&self, end: Offset, files: &FileCache) {
@@ -157,8 +175,7 @@ impl Shared {
 impl LogReader {
     /// Where the oldest open Kafka transaction starts.
     pub fn first_open_transaction(&self) -> Option<Offset> {
-        let first = self.shared.transactions.first.load(Ordering::Acquire);
-        (first != u64::MAX).then_some(Offset(first))
+        self.shared.transactions.first.get()
     }
 
     /// Whether compaction may have removed a marker. It cannot have in a log that never had a marked batch.

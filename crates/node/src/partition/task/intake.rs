@@ -161,7 +161,7 @@ impl Task {
 
     /// A1: what cannot be appended is refused before it touches the log.
     fn admit(&mut self, mut waiting: Waiting) {
-        self.sought.pass(&mut waiting);
+        self.sought.pass(&mut waiting, &self.shared.name);
         waiting.resumes = self.resumes(&waiting);
         let partition = || self.shared.name.clone();
         let refused = match &self.role {
