@@ -8,43 +8,46 @@ mod api_v1 {
     use pilgrimage::api::v1::{
         AbortKafkaTransaction, AccountPart, Ack, AcknowledgeRequest, Acknowledged, Acl, AclList,
         AclOperation, AclResource, AclRule, AcquireRequest, Acquired, Addressed, ApiKey,
-        ApiKeyList, AssignedTopic, AttemptQuery, AuthMethod, Autoscaler, AutoscalerDecision,
-        AutoscalerFailure, AutoscalerHistory, AutoscalerLoad, AutoscalerPoint, AutoscalerPolicy,
-        AutoscalerStep, AutoscalerTarget, BATCHES, BatchPosition, BrokerRef, CLOUDEVENT,
-        CLOUDEVENT_BATCH, ChosenLetters, CleanupPatch, CleanupPolicy, CleanupSettings, Cluster,
-        ClusterDetails, ClusterHistory, ClusterLevel, ClusterMemory, ClusterNode,
+        ApiKeyList, ApiKeyRotation, AssignedTopic, AttemptQuery, AuthMethod, Autoscaler,
+        AutoscalerDecision, AutoscalerFailure, AutoscalerHistory, AutoscalerLoad, AutoscalerPoint,
+        AutoscalerPolicy, AutoscalerStep, AutoscalerTarget, BATCHES, BatchPosition, BrokerRef,
+        CLOUDEVENT, CLOUDEVENT_BATCH, ChosenLetters, CleanupPatch, CleanupPolicy, CleanupSettings,
+        Cluster, ClusterDetails, ClusterHistory, ClusterLevel, ClusterMemory, ClusterNode,
         ClusterNodeDetails, ClusterTime, CommitRequest, Compacted, CompactedPartition,
         CompactionStatus, CompatibilityLevel, CompatibilityPolicy, CompatibilityReport,
         ConsumeMessage, ConsumerHealth, ConsumerHealthList, ConsumerKind, ConsumerProblem,
-        ConsumerTrace, CopyInfo, Copying, DEFAULT_GROUP, DEFAULT_TOPIC, DamagedRange, DeadLetterId,
-        DeadLetters, DecodedPage, DecodedRecord, DelayedMessage, DelayedMessages, DeliveryAttempt,
-        DeliveryAttempts, Discarded, Effect, Elect, Encryption, ExpiringTopic, Finding, Group,
-        GroupHistory, GroupLag, GroupList, GroupMember, GroupOffset, GroupOffsets, GroupPoint,
-        GroupPosition, GroupRecord, GroupState, GroupSummary, HEADER_ATTEMPT, HEADER_DURABILITY,
-        HEADER_ESTIMATED_BYTES, HEADER_HIGH_WATERMARK, HEADER_IDEMPOTENCY_KEY, HEADER_KEY,
-        HEADER_LEADER_EPOCH, HEADER_MEMBERSHIP, HEADER_NEXT, HEADER_OFFSET, HEADER_PARTITION,
-        HEADER_PREFIX, HEADER_PRODUCER_EPOCH, HEADER_PRODUCER_ID, HEADER_PRODUCER_SEQUENCE,
-        HEADER_REDIRECT, HEADER_REPLAYED, HEADER_SCHEMA_ID, HEADER_SUBSCRIPTION, HEADER_TEST,
-        HEADER_TIMESTAMP, HEADER_TOMBSTONE, HEADER_TOPIC, HEADER_VALUES, HEADER_WARNING,
-        HeaderValues, Headers, Health, HealthState, HeldPartition, HeldPartitionList, Identity,
-        IssuedToken, KafkaTransaction, KafkaTransactionList, KafkaTransactionState, LeaveRequest,
-        LoadPoint, Login, LoginMethods, Membership, Message, MessageState, MetadataReport,
-        MissedTimes, NDJSON, NewApiKey, NewProducer, NewRecord, NewToken, Node, NodeHistory,
-        NodeLevels, NodeList, NodeLoad, NodeMasterKeys, NodeMemory, NodeReport, ObjectStore,
-        ObjectStoreState, Offloaded, OffloadedPartition, OffsetMoved, OidcCallback, OidcLogin,
-        OidcRedirect, PROBLEM, PartUser, PartitionCounts, PartitionDetails, PartitionDetailsList,
-        PartitionEncryption, PartitionInfo, PartitionList, PartitionTiers, PasswordChange,
-        Permissions, PollRequest, Polled, Position, Problem, ProduceRequest, Produced,
-        ProducedBatches, ProducerStamp, Published, Queue, QueueBacklog, QueueConfigPatch,
-        QueueCounts, QueueDetails, QueueExits, QueueHistory, QueueList, QueuePartition, QueuePatch,
-        QueuePoint, QueueSettings, QueueSummary, Quota, Reassign, Record, RecordPage, Recover,
-        Recovered, RecoveredPartition, RedriveOutcome, RedriveRequest, Redriven, RegistryConfig,
+        ConsumerTrace, CopyInfo, Copying, DEFAULT_EVENT_TYPE_FROM, DEFAULT_GROUP, DEFAULT_TOPIC,
+        DamagedRange, DeadLetterId, DeadLetters, DecodedPage, DecodedRecord, DelayedMessage,
+        DelayedMessages, DeliveryAttempt, DeliveryAttempts, Discarded, DryRun, DryRunAction,
+        DryRunRefusal, DryRunResult, DryRunStep, Effect, Elect, Encryption, ExpiringTopic, Finding,
+        Group, GroupHistory, GroupLag, GroupList, GroupMember, GroupOffset, GroupOffsets,
+        GroupPoint, GroupPosition, GroupRecord, GroupState, GroupSummary, HEADER_ATTEMPT,
+        HEADER_DURABILITY, HEADER_ESTIMATED_BYTES, HEADER_HIGH_WATERMARK, HEADER_IDEMPOTENCY_KEY,
+        HEADER_KEY, HEADER_LEADER_EPOCH, HEADER_MEMBERSHIP, HEADER_NEXT, HEADER_OFFSET,
+        HEADER_PARTITION, HEADER_PREFIX, HEADER_PRODUCER_EPOCH, HEADER_PRODUCER_ID,
+        HEADER_PRODUCER_SEQUENCE, HEADER_REDIRECT, HEADER_REPLAYED, HEADER_SCHEMA_ID,
+        HEADER_SUBSCRIPTION, HEADER_TEST, HEADER_TIMESTAMP, HEADER_TOMBSTONE, HEADER_TOPIC,
+        HEADER_VALUES, HEADER_WARNING, HeaderValues, Headers, Health, HealthState, HeldPartition,
+        HeldPartitionList, Identity, IssuedToken, KafkaTransaction, KafkaTransactionList,
+        KafkaTransactionState, KeyBacklog, KeyBacklogs, KeyLimit, LeaveRequest, LoadPoint, Login,
+        LoginMethods, Membership, Message, MessageState, MetadataReport, MissedTimes, NDJSON,
+        NewApiKey, NewProducer, NewRecord, NewToken, Node, NodeHistory, NodeLevels, NodeList,
+        NodeLoad, NodeMasterKeys, NodeMemory, NodeReport, ObjectStore, ObjectStoreState, Offloaded,
+        OffloadedPartition, OffsetMoved, OidcCallback, OidcLogin, OidcRedirect, PROBLEM, PartUser,
+        PartitionCounts, PartitionDetails, PartitionDetailsList, PartitionEncryption,
+        PartitionInfo, PartitionList, PartitionTiers, PasswordChange, Permissions, PollRequest,
+        Polled, Position, Problem, ProduceRequest, Produced, ProducedBatches, ProducerStamp,
+        Published, Queue, QueueBacklog, QueueConfigPatch, QueueCounts, QueueDetails, QueueExits,
+        QueueHistory, QueueItem, QueueItems, QueueList, QueuePartition, QueuePatch, QueuePoint,
+        QueueSettings, QueueSummary, Quota, Reassign, Record, RecordPage, Recover, Recovered,
+        RecoveredPartition, RedriveOutcome, RedriveRequest, Redriven, RegistryConfig,
         RegistryError, RegistryMode, Reject, Release, ReleaseWithReason, Renew, Replace,
         ReplayRequest, ReplicaMove, ResetRequest, ResetResult, RetentionHold, RewrappedKeys,
         RotateSecretRequest, RotatedKeys, SCHEDULE_MANUAL, SCHEDULE_NAME, SCHEDULE_TIME,
         SCHEMA_REGISTRY, SSE, Schedule, ScheduleList, ScheduleProblem, ScheduleSettings,
         ScheduleState, SchemaDefinition, SchemaReference, SchemaType, SchemaVersion, SendMessage,
-        Session, SkippedRecords, StartBroker, StreamAck, SubjectBinding, Subscription,
+        Session, SignatureEncoding, SkippedRecords, Source, SourceList, SourceRefusal,
+        SourceScheme, SourceSettings, StartBroker, StreamAck, SubjectBinding, Subscription,
         SubscriptionFilter, SubscriptionList, SubscriptionPatch, SubscriptionState, TAR, TierPatch,
         TierSettings, Topic, TopicAutoscaling, TopicDetails, TopicEncryption, TopicHealth,
         TopicHealthList, TopicList, TopicPatch, TopicSchema, TopicSummary, Trace, TraceSearch,
@@ -68,14 +71,14 @@ mod api_v1 {
     }
 
     constants! {
-        &str: BATCHES CLOUDEVENT CLOUDEVENT_BATCH DEFAULT_GROUP DEFAULT_TOPIC HEADER_ATTEMPT
-            HEADER_DURABILITY HEADER_ESTIMATED_BYTES HEADER_HIGH_WATERMARK HEADER_IDEMPOTENCY_KEY
-            HEADER_KEY HEADER_LEADER_EPOCH HEADER_MEMBERSHIP HEADER_NEXT HEADER_OFFSET
-            HEADER_PARTITION HEADER_PREFIX HEADER_PRODUCER_EPOCH HEADER_PRODUCER_ID
-            HEADER_PRODUCER_SEQUENCE HEADER_REDIRECT HEADER_REPLAYED HEADER_SCHEMA_ID
-            HEADER_SUBSCRIPTION HEADER_TEST HEADER_TIMESTAMP HEADER_TOMBSTONE HEADER_TOPIC
-            HEADER_VALUES HEADER_WARNING NDJSON PROBLEM SCHEDULE_MANUAL SCHEDULE_NAME SCHEDULE_TIME
-            SCHEMA_REGISTRY SSE TAR;
+        &str: BATCHES CLOUDEVENT CLOUDEVENT_BATCH DEFAULT_EVENT_TYPE_FROM DEFAULT_GROUP
+            DEFAULT_TOPIC HEADER_ATTEMPT HEADER_DURABILITY HEADER_ESTIMATED_BYTES
+            HEADER_HIGH_WATERMARK HEADER_IDEMPOTENCY_KEY HEADER_KEY HEADER_LEADER_EPOCH
+            HEADER_MEMBERSHIP HEADER_NEXT HEADER_OFFSET HEADER_PARTITION HEADER_PREFIX
+            HEADER_PRODUCER_EPOCH HEADER_PRODUCER_ID HEADER_PRODUCER_SEQUENCE HEADER_REDIRECT
+            HEADER_REPLAYED HEADER_SCHEMA_ID HEADER_SUBSCRIPTION HEADER_TEST HEADER_TIMESTAMP
+            HEADER_TOMBSTONE HEADER_TOPIC HEADER_VALUES HEADER_WARNING NDJSON PROBLEM
+            SCHEDULE_MANUAL SCHEDULE_NAME SCHEDULE_TIME SCHEMA_REGISTRY SSE TAR;
     }
 
     fields! {
@@ -182,8 +185,10 @@ mod api_v1 {
         AccountPart: name unit size used users;
         Acl: id rule warning;
         AclList: acls transaction_acls;
-        ApiKey: id key user name created_at expires_at access_key subscriptions schedules;
+        ApiKey: id key user name created_at expires_at access_key subscriptions schedules
+            previous_key_expires_at sources;
         ApiKeyList: api_keys;
+        ApiKeyRotation: overlap expires_in;
         AttemptQuery: message failed since limit page_token;
         Autoscaler: policy provider nodes desired reason load step failure decisions;
         AutoscalerDecision: at action from to reason;
@@ -205,19 +210,23 @@ mod api_v1 {
         CompactedPartition: partition saved_bytes removed_records bytes compacted_to;
         CompactionStatus: saved_bytes removed_records last_run last_run_ms unknown_partitions;
         CompatibilityReport: is_compatible messages;
-        ConsumerHealth: kind name state duration_ms problems;
+        ConsumerHealth: kind name state duration_ms problems endpoint;
         ConsumerHealthList: consumers missing;
-        ConsumerProblem: state partition duration_ms detail hint kept_for_ms;
-        ConsumerTrace: kind name state due deliveries detail letter attempts;
+        ConsumerProblem: state partition duration_ms detail hint kept_for_ms endpoint;
+        ConsumerTrace: kind name state due deliveries detail letter attempts limit;
         DeadLetterId: partition offset;
         DecodedPage: records next high_watermark;
         DecodedRecord: record schema_id key_schema_id;
         DelayedMessage: topic due attempts record last_error;
         DelayedMessages: messages next_page_token;
         DeliveryAttempt: timestamp id topic partition offset records attempt status error
-            duration_ms;
+            duration_ms key key_base64;
         DeliveryAttempts: attempts kept_from next_page_token;
         Discarded: discarded;
+        DryRun: step after;
+        DryRunRefusal: code detail field;
+        DryRunResult: refusal creates_topics differs omitted stopped;
+        DryRunStep: action kind name settings;
         Encryption: enabled master_key previous_master_keys nodes;
         ExpiringTopic: topic at;
         GroupHistory: now points;
@@ -227,6 +236,8 @@ mod api_v1 {
         IssuedToken: token expires_at;
         KafkaTransaction: id state age_ms timeout_ms partitions groups;
         KafkaTransactionList: transactions incomplete;
+        KeyBacklog: key key_base64 waiting in_flight limit;
+        KeyBacklogs: keys warnings;
         LoadPoint: at records_in bytes_in records_out bytes_out copied_bytes fsyncs cpu;
         Login: username password;
         LoginMethods: oidc;
@@ -252,10 +263,13 @@ mod api_v1 {
         PasswordChange: current_password password;
         Permissions: rules transaction_rules;
         QueueBacklog: backlog;
-        QueueConfigPatch: settings latest_per_key;
-        QueueDetails: queue latest_per_key warning dying dead_letter_error exits oldest_lock_ms;
+        QueueConfigPatch: settings latest_per_key fair key_concurrency key_rate;
+        QueueDetails: queue latest_per_key warning dying dead_letter_error exits oldest_lock_ms fair
+            key_concurrency key_rate paused;
         QueueExits: dead_lettered dropped cancelled replaced skipped expired purged detached;
         QueueHistory: now points;
+        QueueItem: summary paused;
+        QueueItems: queues next_page_token missing;
         QueuePoint: at ready in_flight delayed;
         RedriveOutcome: redriven more;
         RegistryConfig: compatibility_level compatibility_policy normalize;
@@ -264,7 +278,7 @@ mod api_v1 {
         ReplayRequest: since;
         RetentionHold: cause since ends_at expiring;
         RewrappedKeys: master_key rewrapped;
-        RotateSecretRequest: overlap;
+        RotateSecretRequest: overlap secret;
         RotatedKeys: topics;
         Schedule: name state error topic record cron timezone every_ms missed encode owner
             created_at next_time last_time written skipped node may_change may_run may_delete;
@@ -275,17 +289,23 @@ mod api_v1 {
         SchemaReference: name subject version;
         SchemaVersion: subject version id guid definition deleted;
         Session: token expires_at;
+        Source: name topic verify key_from header prefix encoding path secret_count owner created_at
+            may_change may_delete accepted duplicates refused last_accepted_at warning
+            recent_refusals missing;
+        SourceList: sources next_page_token;
+        SourceRefusal: timestamp code detail;
+        SourceSettings: topic verify secrets key_from header prefix encoding;
         SubjectBinding: subject;
         Subscription: name secret state paused_reason topics url filter concurrency rate_limit
             key_ordered timeout_ms max_deliveries backoff_ms max_backoff_ms header_count batch
             dead_letter owner created_at previous_secret_expires_at backlog counts node delivered
             failed rate last_error recent_attempts redacted give_up_after_ms latest_per_key warning
-            pause_after_ms;
+            pause_after_ms event_types event_type_from fair key_concurrency key_rate stable_ids;
         SubscriptionFilter: key header json text any_header any_json;
         SubscriptionList: subscriptions next_page_token;
         SubscriptionPatch: topics url start filter concurrency rate_limit key_ordered timeout
             max_deliveries backoff max_backoff headers batch give_up_after latest_per_key
-            pause_after;
+            pause_after event_types event_type_from secret fair key_concurrency key_rate stable_ids;
         TopicAutoscaling: max_partitions;
         TopicDetails: topic cleanup compaction tier local_bytes remote_bytes;
         TopicEncryption: enabled data_key partitions;
@@ -294,7 +314,7 @@ mod api_v1 {
         TopicSchema: key value;
         Trace: records search warnings;
         TraceSearch: since unsearched attempts_since;
-        TracedRecord: record consumers;
+        TracedRecord: record consumers excluded;
         UnsearchedRecords: partition before;
         User: name roles has_password limits created_at;
         UserList: users;
@@ -312,16 +332,20 @@ mod api_v1 {
         CompatibilityLevel: None Backward Forward Full BackwardTransitive ForwardTransitive
             FullTransitive;
         CompatibilityPolicy: Strict Lenient;
-        ConsumerKind: Group Queue Subscription Schedule;
+        ConsumerKind: Group Queue Subscription Schedule Source;
+        DryRunAction: Put Delete Compare;
         HealthState: DeadLetters Failing FallingBehind Full Healthy NoConsumers Paused RecordsLost
             Stuck Unknown;
         KafkaTransactionState: Open Committing Aborting;
+        KeyLimit: KeyConcurrency KeyRate;
         MessageState: NotReached Excluded Delayed InFlight Retrying Done Replaced Cancelled Dead
             Expired Skipped Unknown;
         MissedTimes: Latest All Skip;
         RegistryMode: Readwrite Readonly Import;
         ScheduleState: Active Failing Paused Unknown;
         SchemaType: Avro Json Protobuf;
+        SignatureEncoding: Hex Base64;
+        SourceScheme: Standard Stripe Github Shopify Slack Hmac Token;
         SubscriptionState: Active Probing Paused;
         VersionId: Latest Number(_);
     }
@@ -332,6 +356,7 @@ mod api_v1 {
         AutoscalerPolicy: new;
         ConsumerKind: as_str;
         DeadLetterId: new;
+        DryRun: new;
         HealthState: as_str;
         MessageState: is_unfinished;
         NewToken: for_topic;
@@ -413,10 +438,19 @@ mod api_v1 {
         MessageState, UnsearchedRecords: Auto, Value, Copy, Serde, ToSchema;
         AttemptQuery: Auto, Value, Default, Serde, utoipa::IntoParams;
         IssuedToken, NewToken, Trace, TracedRecord: Auto, Debug, Clone, Serde, ToSchema;
+        ApiKeyRotation: Auto, Debug, Clone, Default, Serde, ToSchema;
+        DryRun, DryRunStep: Auto, Debug, Clone, Serde, ToSchema;
+        DryRunAction, KeyLimit, SourceScheme: Auto, Value, Copy, Serde, ToSchema;
+        DryRunRefusal, KeyBacklog, KeyBacklogs, QueueItem, Source, SourceList, SourceRefusal: Auto,
+            Value, Serde, ToSchema;
+        DryRunResult, SourceSettings: Auto, Value, Default, Serde, ToSchema;
+        QueueItems: Auto, Value, Serde;
+        SignatureEncoding: Auto, Value, Copy, Default, Serde, ToSchema;
     }
 
     fn generic_methods() {
         use crate::any;
+        _ = DryRunStep::new(any(), "", "");
         _ = NewApiKey::new("", "");
         _ = NewToken::for_key(any(), "");
         _ = Problem::new(any(), "");

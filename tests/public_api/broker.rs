@@ -18,18 +18,19 @@ mod broker {
         BrokerError, Brokers, ClusterError, ClusterOptions, ClusterStatus, ConsumeError, Consumer,
         Copying, DEAD_LETTER_HEADERS, DELIVER_AFTER, DELIVER_AT, DamageState, DamagedRange,
         DecodedRecord, DelayedMessage, DelayedPage, Elsewhere, EncryptionError, ExtraOptions,
-        Fatal, FetchError, Fetched, Finding, FinishedMessages, FinishedOffsets, From,
-        GroupDescription, GroupError, GroupRecord, HeldPartition, Lags, ListedGroup, ListedQueue,
-        Load, LookupError, MasterKeys, Message, MessageError, MetadataReport, NodeDescription,
-        NodeReport, ObjectStorage, ObjectStoreError, ObjectStoreOptions, ObjectStoreStatus,
-        ObjectStoreUrl, OffsetReset, OidcOptions, Once, OpenError, Options, Page, PartitionCounts,
-        PartitionOffset, PartitionProgress, PartitionStatus, PartitionStorage, Passed,
-        PassedAnswer, PassedRequest, Place, Placed, Poll, Polled, Portion, Process, Produce,
-        ProduceError, Produced, QueueDescription, QueueMessages, QueuePartition, RecordList,
-        Recovered, ReplicaMove, ResetOffsets, RestoredBackup, RouteError, SESSION, Scrub, Severity,
-        Skipped, Source, StartOptions, Status, Subscription, Timekeeping, TopicDescription,
-        TopicError, TopicSchemaError, TopicStorage, Transacted, TransactionRequest,
-        UnknownPartition, UserBroker, Verdict, Worker, restore_backup,
+        FairnessPatch, Fatal, FetchError, Fetched, Finding, FinishedMessages, FinishedOffsets,
+        From, GroupDescription, GroupError, GroupRecord, HeldPartition, Lags, ListedGroup,
+        ListedQueue, Load, LookupError, MasterKeys, Message, MessageError, MetadataReport,
+        NodeDescription, NodeReport, ObjectStorage, ObjectStoreError, ObjectStoreOptions,
+        ObjectStoreStatus, ObjectStoreUrl, OffsetReset, OidcOptions, Once, OpenError, Options,
+        Page, PartitionCounts, PartitionOffset, PartitionProgress, PartitionStatus,
+        PartitionStorage, Passed, PassedAnswer, PassedRequest, Place, Placed, Poll, Polled,
+        Portion, Process, Produce, ProduceError, Produced, QueueControls, QueueDescription,
+        QueueMessages, QueuePartition, RecordList, Recovered, ReplicaMove, ResetOffsets,
+        RestoredBackup, RouteError, SESSION, Scrub, Severity, Skipped, Source, StartOptions,
+        Status, Subscription, Timekeeping, TopicDescription, TopicError, TopicSchemaError,
+        TopicStorage, Transacted, TransactionRequest, UnknownPartition, UserBroker, Verdict,
+        Worker, restore_backup,
     };
 
     type AccessError = pilgrimage::broker::AccessError<std::fmt::Error>;
@@ -116,10 +117,12 @@ mod broker {
         DelayedPage: messages next;
         ExtraOptions: bootstrap_expect master_keys push_allow push_hosts object_store memory_limit
             shutdown_timeout process_memory_limit;
+        FairnessPatch: fair key_concurrency key_rate;
         ObjectStoreOptions: url restore upload_interval cache_bytes variables reclaim_generation;
         ObjectStoreStatus: url in_use taken_over restorable_at upload_interval_ms remote_bytes error
             corrupt_objects generation;
         PartitionStorage: partition remote_bytes uploaded_to local_start;
+        QueueControls: fair key_concurrency key_rate paused;
         RestoredBackup: taken_at topics bytes expiring;
         TopicStorage: remote_bytes partitions;
     }
@@ -177,16 +180,18 @@ mod broker {
             held_by id import_schema import_schema_with_guid is_ready kafka_transactions keep_alive
             lags latest_value leader_elsewhere leads_all leave_group login max_partitions name_of
             new_producer node_named object_storage open open_with options partition_count partitions
-            pass_on passed_requests peer_address poll process produce produce_batches
+            pass_on passed_requests pause_queue peer_address poll process produce produce_batches
             produce_encoded produce_once progress put_queue put_queue_latest_per_key put_topic
-            put_topic_with put_topic_with_cleanup put_user queue_messages queues queues_here
-            reassign receive_message record_list recover_topic redrive register_schema
-            registry_config registry_mode release remove_node replace_node requires_auth reset_group
-            reset_group_as_seen reset_queue reset_registry_config reset_registry_mode resolve
-            rewrap_data_keys rotate_data_keys schema_by_id schema_version schema_versions
-            set_autoscaler set_max_partitions set_registry_config set_registry_mode set_topic_schema
-            source stats status stop_node subjects subscribe takes_records time topic topic_config
-            topic_encryption topic_schema topics transact transact_encoded trim user users worker;
+            put_topic_with put_topic_with_cleanup put_user queue_controls queue_keys queue_messages
+            queues queues_here reassign receive_message record_list recover_topic redrive
+            register_schema registry_config registry_mode release remove_node replace_node
+            requires_auth reset_group reset_group_as_seen reset_queue reset_registry_config
+            reset_registry_mode resolve resume_queue rewrap_data_keys rotate_api_key
+            rotate_data_keys schema_by_id schema_version schema_versions set_autoscaler
+            set_max_partitions set_queue_fairness set_registry_config set_registry_mode
+            set_topic_schema source stats status stop_node subjects subscribe takes_records time
+            topic topic_config topic_encryption topic_schema topics transact transact_encoded trim
+            user users worker;
         Brokers: MOST close get ids new own own_stopped start stop;
         ClusterError: code;
         ConsumeError: code;
@@ -282,6 +287,8 @@ mod broker {
         TopicSchemaError: std::convert::From<TopicError>;
         AbortTransactionError: Auto, Error, Clone, std::convert::From<GroupError>;
         Timekeeping: Shared, Debug, Copy;
+        FairnessPatch: Auto, Value, Default, Serde;
+        QueueControls: Auto, Value;
     }
 
     /// These errors have internal forms with the same names, which users must never get.

@@ -152,7 +152,7 @@ mod client {
     some_fields! {
         ClientSecurity: credentials ca_pem identity_pem;
         LatestValue: partition offset record;
-        TraceOptions: limit partition before;
+        TraceOptions: limit partition before fold;
     }
 
     tuples! {
@@ -183,33 +183,36 @@ mod client {
             cluster_time commit compact_topic consume_message consumer create_api_key
             create_subscription create_token create_topic create_topic_with
             create_topic_with_cleanup dead_letters delete_acl delete_api_key delete_group
-            delete_queue delete_schedule delete_schema_version delete_subject delete_subscription
-            delete_topic delete_topic_schema delete_user describe_node disable_autoscaler drain_node
-            elect encryption finalize_upgrade find_schema follow force_alter_topic
-            force_compact_topic force_delete_queue force_delete_topic force_trim group groups
-            healthz held_by import_schema import_schema_with_guid kafka_transactions logout
-            max_partitions metrics new new_producer node nodes object_store offload_topic parse_urls
-            partition_details partitions pause_schedule pause_subscription poll poll_batches produce
-            produce_batches produce_json producer publish put_queue put_queue_config put_schedule
-            put_subscription put_user queue queue_details queue_messages queues read read_decoded
+            delete_queue delete_schedule delete_schema_version delete_source delete_subject
+            delete_subscription delete_topic delete_topic_schema delete_user describe_node
+            disable_autoscaler drain_node dry_run elect encryption finalize_upgrade find_schema
+            follow force_alter_topic force_compact_topic force_delete_queue force_delete_topic
+            force_trim group groups healthz held_by import_schema import_schema_with_guid
+            kafka_transactions logout max_partitions metrics new new_producer node nodes
+            object_store offload_topic parse_urls partition_details partitions pause_queue
+            pause_schedule pause_subscription poll poll_batches produce produce_batches produce_json
+            producer publish put_queue put_queue_config put_schedule put_source put_subscription
+            put_user queue queue_details queue_items queue_messages queues read read_decoded
             read_matching readyz reassign record recover_topic redrive redrive_subscription
             register_schema registry_config registry_mode release remove_node replace_node
             replay_subscription resend_to_subscription reset_group reset_queue reset_registry_config
-            reset_registry_mode resume_retention resume_schedule resume_subscription
-            retry_subscription rewrap_data_keys rotate_data_keys rotate_subscription_secret
-            run_schedule schedule schedules schema_by_id schema_version schema_versions secured
-            send_message set_autoscaler set_max_partitions set_registry_config set_registry_mode
-            set_topic_schema set_topic_schema_with_key_form start_broker stop_broker subjects
-            subscription subscription_attempts subscription_dead_letters subscription_messages
-            subscriptions test_subscription topic topic_details topic_encryption topic_schema topics
-            transact trim url urls user users whoami with_compression with_credentials with_decoding
-            with_encoding with_exact_values with_options with_warnings worker;
+            reset_registry_mode resume_queue resume_retention resume_schedule resume_subscription
+            retry_subscription rewrap_data_keys rotate_api_key rotate_data_keys
+            rotate_subscription_secret run_schedule schedule schedules schema_by_id schema_version
+            schema_versions secured send_message set_autoscaler set_max_partitions
+            set_registry_config set_registry_mode set_topic_schema set_topic_schema_with_key_form
+            source sources start_broker stop_broker subjects subscription subscription_attempts
+            subscription_dead_letters subscription_messages subscriptions subscriptions_in_state
+            test_subscription topic topic_details topic_encryption topic_schema topics trace_record
+            trace_record_folded transact trim url urls user users whoami with_compression
+            with_credentials with_decoding with_encoding with_exact_values with_options
+            with_warnings worker;
         ClientError: code is_tls outcome retryable status;
         ClientSecurity: credentials;
         Consumer: discard finished heartbeat leave poll request skipped through;
         Follow: into_stream matching next position;
-        Messages: cancel dead_letters_with_key delayed delayed_page delayed_with_key discard redrive
-            redrive_pending;
+        Messages: cancel dead_letters_with_key delayed delayed_page delayed_with_key discard keys
+            redrive redrive_pending;
         Next: advance of;
         PolledBatches: next;
         Producer: id send through;
@@ -257,8 +260,8 @@ mod client {
 
 mod config {
     use pilgrimage::config::{
-        Config, ConfigError, KafkaListener, LogFormat, NodeConfig, NodeConfigError, NodeOptions,
-        Options,
+        Config, ConfigError, FollowerReads, JavaCodec, KafkaListener, LogFormat, NodeConfig,
+        NodeConfigError, NodeOptions, Options,
     };
 
     fields! {
@@ -276,14 +279,16 @@ mod config {
         KafkaListener: listen advertise;
         NodeConfig: base bootstrap_expect auth tls master_keys scaler push_allow push_hosts kafka
             object_store named_kafka kafka_max_transaction_timeout memory_limit shutdown_timeout
-            kafka_read_uncommitted kafka_fetch_as_stored process_memory_limit;
+            kafka_read_uncommitted kafka_fetch_as_stored process_memory_limit kafka_follower_reads
+            kafka_java_codec;
         NodeOptions: base bootstrap_expect auth allow_plaintext admin_password admin_password_file
             reset_admin_password session_ttl master_key_file tls_cert tls_key tls_client_ca
             oidc_issuer oidc_audience oidc_user_claim oidc_roles_claim scaler scaler_command
             scaler_service_account push_allow oidc_client_id oidc_client_secret_file oidc_scopes
             push_hosts push kafka_listen kafka_advertise object_store restore upload_interval
             object_store_cache_bytes kafka_max_transaction_timeout memory_limit reclaim_generation
-            shutdown_timeout kafka_read_uncommitted kafka_fetch_as_stored;
+            shutdown_timeout kafka_read_uncommitted kafka_fetch_as_stored kafka_follower_reads
+            kafka_java_codec;
     }
 
     variants! {
@@ -294,6 +299,8 @@ mod config {
     }
 
     some_variants! {
+        FollowerReads: Auto All Off;
+        JavaCodec: Auto Lz4 Gzip;
         NodeConfigError: Base(_) UnknownKey(_) Invalid{setting why} Conflict(_, _) Requires(_, _)
             Plaintext(_) MasterKey(_) PasswordFile{path source};
     }
@@ -316,18 +323,20 @@ mod config {
             From<pilgrimage::types::InvalidName>, From<pilgrimage::types::InvalidSettings>;
         NodeConfig: From<Config>;
         NodeConfigError: From<ConfigError>, From<pilgrimage::metadata::EncryptionError>;
+        FollowerReads, JavaCodec: Auto, Value, Copy, Default, Display, FromStr;
     }
 }
 
 mod docs {
     use pilgrimage::docs::{
         architecture, autoscaling, browsers, clocks, compaction, concepts, console, consumers,
-        definitions, delivery, deployment, embedding, encryption, guarantees, health, http_input,
-        kafka, kafka_mapping, kafka_transactions, kubernetes, log_format, metrics, object_storage,
-        operations, performance, producing, protocol, push, push_reference, queue_reference,
-        queues, reading, replication, schedules, schema_reference, schemas, security, settings,
-        shop, sqs, sqs_reference, storage, tls, topic_schemas, tour, transactions, troubleshooting,
-        verification,
+        coordinators, cryptography, definitions, delivery, deployment, embedding, encryption,
+        guarantees, health, http_input, kafka, kafka_mapping, kafka_transactions, key_reads,
+        kubernetes, levels, log_format, metrics, object_storage, operations, performance,
+        producing, protocol, push, push_internals, push_reference, queue_reference, queues,
+        reading, replication, schedules, schema_reference, schemas, security, settings, sharing,
+        shop, sources, sqs, sqs_reference, storage, tls, topic_schemas, tour, tracing,
+        transactions, troubleshooting, verification, webhook_service,
     };
 }
 
