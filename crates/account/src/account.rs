@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 
 use super::{Budget, Exhausted};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::memory::{MemoryPlan, Pressure};
 
 /// What a part counts.
@@ -62,6 +63,10 @@ pub trait Meter: Send + Sync {
     fn users(&self) -> Vec<(Arc<str>, usize)> {
         Vec::new()
     }
+    /// How often it had no room for a share. None if nothing waits for it or takes shares of it.
+    fn shortages(&self) -> Option<u64> {
+        None
+    }
     /// Switches on or off that large shares are granted only while little is in use.
     fn throttle(&self, _is_throttled: bool) {}
 }
@@ -95,6 +100,7 @@ impl Account {
 
     /// Adds a part of this size, for as long as the node runs.
     pub fn open(&self, part: Part, size: usize) -> Budget {
+        let size = tuning::chosen(part.name, size);
         let budget = match part.unit {
             Unit::Bytes => Budget::within(self.plan, size, part.exhausted),
             Unit::Count => Budget::counted(size, part.exhausted),
@@ -117,6 +123,12 @@ impl Account {
         for (part, budget) in self.parts.load().iter() {
             budget.throttle(part.unit == Unit::Bytes && pressure == Pressure::High);
         }
+    }
+
+    /// The [shortages](Meter::shortages) of each part that counts them, by its name.
+    pub fn shortages(&self) -> Vec<(&'static str, u64)> {
+        let counted = |(part, meter): &Entry| Some((part.name, meter.shortages()?));
+        self.parts.load().iter().filter_map(counted).collect()
     }
 
     /// The use of each part, in the order in which they were opened.

@@ -11,7 +11,7 @@ use super::SMALL_BYTES;
 /// While a budget is throttled, large shares are granted only until one of this many parts is in use.
 const THROTTLED_PARTS: usize = 8;
 /// A holder gets at most all but one of this many parts of what the others leave.
-pub(super) const RESERVE_PARTS: usize = 8;
+pub const RESERVE_PARTS: usize = 8;
 
 /// To whom a share is charged. The default is nobody in particular, who may take all of a budget.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,6 +92,8 @@ pub(super) struct Ledger<W> {
     size: usize,
     keeps_reserve: bool,
     pub(super) is_throttled: bool,
+    /// How many shares were not granted at once.
+    pub(super) shortages: u64,
     used: usize,
     users: Holdings<Option<Arc<str>>>,
     tasks: Holdings<Holder>,
@@ -105,6 +107,7 @@ impl<W> Ledger<W> {
             size,
             keeps_reserve,
             is_throttled: false,
+            shortages: 0,
             used: 0,
             users: Holdings(BTreeMap::new()),
             tasks: Holdings(BTreeMap::new()),
@@ -139,6 +142,8 @@ impl<W> Ledger<W> {
         let is_granted = amount == 0 || (is_first && self.fits(holder, amount));
         if is_granted {
             self.charge(holder, amount);
+        } else {
+            self.shortages += 1;
         }
         is_granted
     }

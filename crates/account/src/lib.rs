@@ -16,7 +16,7 @@ mod share;
 
 pub use account::{Account, Meter, Part, PartUsage, Unit};
 pub use gauge::{Charge, Gauge};
-pub use ledger::Holder;
+pub use ledger::{Holder, RESERVE_PARTS};
 pub use share::{Budget, Exhausted, Share};
 
 /// Under a memory limit, responses and deliveries up to this size go out even when their budget is spent.

@@ -105,6 +105,7 @@ struct Pool {
     size: usize,
     /// No share is larger, so that the largest valid request fits a small budget, if only alone.
     largest_share: usize,
+    is_limited: bool,
     exhausted: Exhausted,
 }
 
@@ -146,11 +147,18 @@ pub struct Budget {
 }
 
 impl Budget {
-    fn with(size: usize, largest_share: usize, keeps_reserve: bool, exhausted: Exhausted) -> Self {
+    fn with(
+        size: usize,
+        largest_share: usize,
+        keeps_reserve: bool,
+        is_limited: bool,
+        exhausted: Exhausted,
+    ) -> Self {
         let pool = Arc::new(Pool {
             ledger: Ledger::new(size, keeps_reserve).into(),
             size,
             largest_share,
+            is_limited,
             exhausted,
         });
         let holder = Holder::default();
@@ -159,21 +167,17 @@ impl Budget {
 
     /// A budget of this size, all of which one holder may take.
     pub fn new(size: usize, exhausted: Exhausted) -> Self {
-        Self::with(size, usize::MAX, false, exhausted)
+        Self::with(size, usize::MAX, false, false, exhausted)
     }
 
-    /// A budget of `size` bytes. Under a memory limit, one share takes at most three quarters of it, and every holder
-    /// leaves a reserve.
+    /// A budget of `size` bytes. One share takes at most three quarters of it, and every holder leaves a reserve.
     pub fn within(plan: MemoryPlan, size: usize, exhausted: Exhausted) -> Self {
-        match plan.limit() {
-            Some(_) => Self::with(size, size / 4 * 3, true, exhausted),
-            None => Self::with(size, size, false, exhausted),
-        }
+        Self::with(size, size / 4 * 3, true, plan.limit().is_some(), exhausted)
     }
 
     /// A budget of `count` things, of which every holder leaves a reserve.
     pub fn counted(count: usize, exhausted: Exhausted) -> Self {
-        Self::with(count, count, true, exhausted)
+        Self::with(count, count, true, false, exhausted)
     }
 
     /// A handle of the same budget that charges `holder`.
@@ -236,7 +240,7 @@ impl Budget {
 
     /// Whether it is a part of a memory limit.
     pub fn is_limited(&self) -> bool {
-        self.pool.largest_share < self.pool.size
+        self.pool.is_limited
     }
 
     /// Its size.
@@ -278,6 +282,10 @@ impl Meter for Budget {
         self.pool.ledger().users().collect()
     }
 
+    fn shortages(&self) -> Option<u64> {
+        Some(self.pool.ledger().shortages)
+    }
+
     fn throttle(&self, is_throttled: bool) {
         self.pool
             .change(|ledger| ledger.is_throttled = is_throttled);
@@ -289,6 +297,17 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
+
+    #[test]
+    fn a_user_leaves_room_for_others_without_a_memory_limit_too() {
+        let budget = Budget::within(MemoryPlan::default(), 800, Exhausted::Requests);
+        let [ada, bob] = ["ada", "bob"].map(|name| budget.of(&Holder::user(name)));
+        let shares = [(&ada, 800), (&ada, 100), (&ada, 1), (&bob, 100)];
+        let shares = shares.map(|(user, bytes)| user.try_take(bytes).ok());
+        let sizes = shares.map(|share| share.map(|it| it.bytes()));
+        assert_eq!(sizes, [Some(600), Some(100), None, Some(100)]);
+        assert_eq!(budget.shortages(), Some(1));
+    }
 
     #[test]
     fn a_cancelled_wait_holds_nothing_whether_or_not_it_was_served() {

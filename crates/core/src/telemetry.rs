@@ -210,6 +210,8 @@ pub const DISK_TOTAL: &str = "pilgrimage_disk_bytes";
 pub const BUDGET_SIZE: &str = "pilgrimage_budget_size";
 /// How much of each part is in use.
 pub const BUDGET_USED: &str = "pilgrimage_budget_used";
+/// How often each part had no room for a share, so that work waited or was refused.
+pub const BUDGET_SHORTAGES: &str = "pilgrimage_budget_shortages_total";
 /// How much of each part its largest users hold.
 pub const BUDGET_USER_USED: &str = "pilgrimage_budget_user_used";
 /// The node's memory limit.

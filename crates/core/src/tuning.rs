@@ -35,6 +35,7 @@ pub fn threshold<T: Copy + Ord + TryFrom<u64>>(name: &str, least: u64, default: 
 }
 
 /// A bound that users would notice, so that no seed shrinks it: `default`, or in a test the number under its name.
+/// The size of a part of the node's account has the name of that part.
 pub fn chosen(name: &str, default: usize) -> usize {
     number(&SETTING, name).map_or(default, |it| default.min(it as usize))
 }

@@ -415,8 +415,10 @@ impl GateInner {
         user: Option<&Authenticated>,
         parts: &Parts,
     ) -> Result<(Holder, Share), Box<Response<Body>>> {
-        if let Some((peer, token)) = peer.zip(user.and_then(Authenticated::browser_token)) {
-            return claim_for_token(admission.budgets(), peer, token, parts.version);
+        if let Some((peer, user)) = peer.zip(user)
+            && let Some(token) = user.browser_token()
+        {
+            return claim_for_token(admission.budgets(), peer, user.name(), token, parts.version);
         }
         let holder = match (peer, self.access.resource) {
             (None, _) => return Ok((Holder::current(), Share::default())),

@@ -1,6 +1,7 @@
 //! Running a cluster: replacing nodes, recovery, upgrades, wrong clocks and resource limits.
 
 mod account;
+mod bounds;
 mod clocks;
 mod deduplication;
 mod lost_volumes;

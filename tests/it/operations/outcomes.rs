@@ -13,7 +13,7 @@ async fn a_queue_forgets_old_outcomes_but_no_message() {
     let start = async || {
         let mut start = command(dir.path());
         start.args(["start", "--memory-limit", "256MiB"]);
-        start.env("TEST_TUNING", format!("outcome_bytes={BUDGET}"));
+        start.env("TEST_TUNING", format!("outcomes={BUDGET}"));
         let node = Node::start_as(start, &dir.path().join("data"), "127.0.0.1:0").await;
         (Caller::anonymous(&node), node)
     };

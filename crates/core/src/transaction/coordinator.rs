@@ -129,6 +129,9 @@ pub struct TransactionalId {
     /// For each topic of the open transaction, the sum of its partitions' last unclean epochs. From level 5.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     unclean_epochs: BTreeMap<TopicId, u64>,
+    /// The user who last started it or added to a transaction, and for whom it counts. From level 8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
 }
 
 impl TransactionalId {
@@ -148,6 +151,7 @@ impl TransactionalId {
             rollback,
             is_vacant: true,
             unclean_epochs: BTreeMap::new(),
+            owner: None,
         }
     }
 

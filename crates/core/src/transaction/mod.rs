@@ -25,6 +25,7 @@ pub const PARTITIONS: usize = 10_000;
 pub const GROUPS: usize = 100;
 /// Most open transactions in one partition, in one group, and at one coordinator.
 pub const OPEN: usize = 5_000;
-/// How long an unused id is kept, and how many of them by one coordinator.
+/// How long an unused id is kept.
 pub const IDLE_MS: u64 = 7 * 24 * 3_600_000;
-pub const IDLE_IDS: usize = 100_000;
+/// How long it is kept however many other ids are started.
+pub const MIN_IDLE_MS: u64 = 15 * 60_000;

@@ -91,4 +91,8 @@ capabilities! {
     7 QueueExchanges    "The requests with which acknowledgements share an append with the locks of the next acquire."
     7 QueueWakeups      "The long poll for the queues whose waiting consumers should ask again."
     7 Sources           "Stored sources of webhooks, and the request for their counts."
+
+    8 LastingLimits     "A fair queue stores the keys that it learns late, and those that have spent their rate."
+    8 SparseReads       "The request for single records of a queue."
+    8 TransactionOwners "A transactional id stores the user for whom it counts."
 }

@@ -1,6 +1,7 @@
 //! How a node divides its memory limit among its objects, budgets and caches, and when it is too near that limit.
 
 use super::limits;
+use crate::tuning::chosen;
 
 const MIB: usize = 1024 * 1024;
 /// For the program, its threads, the journal and one password hash.
@@ -142,18 +143,23 @@ impl MemoryPlan {
 
     /// For what queues know about how their messages ended. Not bounded in sum without a limit.
     pub fn outcomes(self) -> Option<usize> {
-        self.part(16)
+        Some(chosen("outcomes", self.part(16)?))
     }
 
     /// For the indexes of active segments, which take up to 9 MiB for each GiB of those. Not bounded without a limit.
     pub fn active_indexes(self) -> Option<usize> {
-        self.part(12)
+        Some(chosen("active_indexes", self.part(12)?))
     }
 
     /// For the index of the messages that queues have parked.
     pub fn parked_messages(self) -> usize {
-        self.part(4)
-            .map_or(1024 * MIB, |part| part - self.waiting_matches())
+        let limited = self.part(4).map(|part| part - self.waiting_matches());
+        chosen("waiting_messages", limited.unwrap_or(1024 * MIB))
+    }
+
+    /// For the keys that have spent a queue's `key_rate`. One queue can remember a million in 256 MiB.
+    pub fn key_rates(self) -> usize {
+        chosen("key_rates", self.part_up_to(6, 256 * MIB))
     }
 
     /// For the offsets that match the filters of subscriptions, until their queues take them.
@@ -199,18 +205,18 @@ impl MemoryPlan {
 
     /// For a cache or an index that has `most` bytes without a limit. Together they get less than a quarter.
     pub fn cache(self, most: usize) -> usize {
-        self.budget_up_to(2048 * MIB / most, most)
+        chosen("caches", self.budget_up_to(2048 * MIB / most, most))
     }
 
-    /// How many idle transactional ids a coordinator keeps, up to `most`.
-    pub fn idle_ids(self, most: usize) -> usize {
-        self.limit
-            .map_or(most, |limit| most.min(limit / (128 * 1024)))
+    /// For the idle transactional ids of one coordinator: at most 100,000 with names of 64 bytes.
+    pub fn coordinator_idle_id_bytes(self) -> usize {
+        let all = self.idle_id_bytes().unwrap_or(usize::MAX);
+        (all / limits::GROUPS_PARTITIONS as usize).min(100_000 * (cost::IDLE_ID + 64))
     }
 
     /// For the idle transactional ids of all coordinators. Not bounded without a limit.
     pub fn idle_id_bytes(self) -> Option<usize> {
-        Some(self.limit? / 8)
+        Some(chosen("transactional_ids", self.limit? / 8))
     }
 
     /// How many entries of `bytes` each the table of overtaken idempotency keys has. Not bounded without a limit.

@@ -9,8 +9,8 @@ use pilgrimage_api::v1::{AccountPart, ClusterMemory, NodeMemory};
 use pilgrimage_broker::ShownUsers;
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::telemetry::{
-    BUDGET_SIZE, BUDGET_USED, BUDGET_USER_USED, DEDUPLICATION_WINDOW, MEMORY_LIMIT,
-    MEMORY_PRESSURE, MEMORY_RESIDENT,
+    BUDGET_SHORTAGES, BUDGET_SIZE, BUDGET_USED, BUDGET_USER_USED, DEDUPLICATION_WINDOW,
+    MEMORY_LIMIT, MEMORY_PRESSURE, MEMORY_RESIDENT,
 };
 
 /// Who uses how much of each node's memory and connections.
@@ -65,6 +65,11 @@ pub(super) fn put_metrics(text: &mut String, app: &AdmittedApp, memory: &NodeMem
         })
     });
     put_gauge(text, BUDGET_USER_USED, users);
+    let _ = writeln!(text, "# TYPE {BUDGET_SHORTAGES} counter");
+    for (part, count) in app.budgets.account.shortages() {
+        let _ = writeln!(text, "{BUDGET_SHORTAGES}{{part=\"{part}\"}} {count}");
+    }
+    text.push('\n');
 }
 
 fn put_gauge(text: &mut String, name: &str, samples: impl IntoIterator<Item = (String, u64)>) {

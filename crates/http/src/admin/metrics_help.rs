@@ -20,6 +20,7 @@ const HELP: &[(&str, &str)] = &[
     (AWAY_NODES, "Nodes of the cluster that are offline."),
     (BROKER_STARTS, "Brokers started in this process."),
     (BROKER_STOPS, "Brokers stopped in this process."),
+    (BUDGET_SHORTAGES, "Times that a budget had no room."),
     (BUDGET_SIZE, "Size of a budget, by part and unit."),
     (BUDGET_USED, "How much of a budget is in use."),
     (

@@ -46,6 +46,7 @@ pub(crate) fn claim(
 pub(crate) fn claim_for_token(
     budgets: &Budgets,
     peer: &Peer,
+    issuer: &str,
     token: &BrowserToken,
     version: Version,
 ) -> Result<(Holder, Share), Box<Response<Body>>> {
@@ -53,7 +54,7 @@ pub(crate) fn claim_for_token(
         is_tls: peer.is_tls,
         is_http2: Version::HTTP_2 <= version,
     };
-    let admitted = (budgets.token_readers).admit(token, &peer.connection, transport);
+    let admitted = (budgets.token_readers).admit(issuer, token, &peer.connection, transport);
     admitted.map_err(|error| closing(error.into(), version))
 }
 

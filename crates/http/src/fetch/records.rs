@@ -332,12 +332,13 @@ const PREPAID_CURSORS: u32 = 16;
 
 /// Charges a reader with a browser token for its places in a topic of many partitions.
 fn charge_cursors(app: &AdmittedApp, topic: &TopicName) -> Result<Share, ApiError> {
-    let Some(token) = app.user.as_ref().and_then(|user| user.browser_token()) else {
+    let user = app.user.as_ref();
+    let Some((issuer, token)) = user.and_then(|it| Some((it.name(), it.browser_token()?))) else {
         return Ok(Share::default());
     };
     let partitions = app.reader.partition_count(topic).unwrap_or(0);
     let bytes = partitions.saturating_sub(PREPAID_CURSORS) as usize * CURSOR_BYTES;
-    Ok(app.budgets.token_readers.take(token, bytes)?)
+    Ok(app.budgets.token_readers.take(issuer, token, bytes)?)
 }
 
 /// Bytes of records that are gathered before they are sent on in a stream.

@@ -1,7 +1,7 @@
 //! The share of the readers with browser tokens.
 //!
-//! Their connections and requests are charged to a part of their own. In all other parts they count as one user, who is
-//! not their issuer, so that a crowd of pages cannot keep their own back end from writing.
+//! Their connections and requests are charged to a part of their own, in the name of their issuer. In all other parts they
+//! count as one user, who is not their issuer, so that a crowd of pages cannot keep their own back end from writing.
 
 use std::hash::BuildHasher;
 use std::sync::{Arc, LazyLock};
@@ -9,6 +9,7 @@ use std::sync::{Arc, LazyLock};
 use foldhash::quality::RandomState;
 
 use super::{Account, Budget, Connection, Connections, Exhausted, Holder, Part, Share};
+use pilgrimage_account::RESERVE_PARTS;
 use pilgrimage_core::auth::BrowserToken;
 use pilgrimage_core::types::memory::MemoryPlan;
 
@@ -65,7 +66,8 @@ impl TokenReaders {
         let connectable = connections.most_of_tokens() * (CONNECTION_BYTES + REQUEST_BYTES);
         let turns = (0..TURNS).map(|turn| TOKENS.clone().task(turn.to_string()));
         Self {
-            memory: account.open(part, size),
+            // One issuer can use the whole share, and the reserve for the others comes on top.
+            memory: account.open(part, size + size / (RESERVE_PARTS - 1)),
             connections: connections.clone(),
             most_of_one: size.min(connectable) / TOKEN_PARTS,
             hasher: RandomState::default(),
@@ -80,16 +82,17 @@ impl TokenReaders {
     /// Claims the connection unless an earlier request has, and returns who pays for the request's reads and its share.
     pub fn admit(
         &self,
+        issuer: &str,
         token: &BrowserToken,
         connection: &Connection,
         transport: Transport,
     ) -> Result<(Holder, Share), TooManyReaders> {
-        let request = self.take(token, REQUEST_BYTES)?;
+        let request = self.take(issuer, token, REQUEST_BYTES)?;
         if !connection.is_claimed() {
             let bytes = CONNECTION_BYTES
                 + usize::from(transport.is_tls) * TLS_BYTES
                 + usize::from(transport.is_http2) * HTTP2_BYTES;
-            let claimed = connection.claim_for_token(self.take(token, bytes)?);
+            let claimed = connection.claim_for_token(self.take(issuer, token, bytes)?);
             claimed.ok_or(TooManyReaders::OfAllTokens)?;
         }
         let turn = &self.turns[(self.hash(token) % TURNS) as usize];
@@ -97,8 +100,13 @@ impl TokenReaders {
     }
 
     /// Takes further memory for a request with this token.
-    pub fn take(&self, token: &BrowserToken, bytes: usize) -> Result<Share, TooManyReaders> {
-        let holder = Holder::default().task(self.hash(token).to_string());
+    pub fn take(
+        &self,
+        issuer: &str,
+        token: &BrowserToken,
+        bytes: usize,
+    ) -> Result<Share, TooManyReaders> {
+        let holder = Holder::user(issuer).task(self.hash(token).to_string());
         let memory = self.memory.of(&holder);
         if self.most_of_one < memory.held_by_task() + bytes {
             return Err(TooManyReaders::OfOneToken);

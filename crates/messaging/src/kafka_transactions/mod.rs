@@ -13,13 +13,14 @@ use std::time::Duration;
 use self::completion::{Completions, Ending};
 use self::requests::Verify;
 use crate::coordinators::{Coordinators, GroupError};
+use crate::objects::creator;
 use crate::write::Writer;
 use pilgrimage_core::record::{Decision, TransactionKey};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::transaction::{
-    ID_BYTES, IDLE_IDS, Init, OPEN, Participants, ProducerEpoch, Refusal, TransactionalId, hash_id,
+    ID_BYTES, Init, Participants, ProducerEpoch, Refusal, TransactionalId, hash_id,
 };
-use pilgrimage_core::types::{Capability, NodeId, Partition, limits};
+use pilgrimage_core::types::{Capability, NodeId, Partition};
 use pilgrimage_node::coordinator::{Desk, Lost};
 use pilgrimage_node::node::{Node, Site, Topic};
 use pilgrimage_node::replica::Replicas;
@@ -41,6 +42,9 @@ pub enum KafkaTransactionError {
     Level,
     #[error("this node does not coordinate the transactional id")]
     NotCoordinator,
+    /// Producers retry, and the oldest ids become replaceable meanwhile.
+    #[error("too many transactional ids were used recently; reuse ids, or raise memory_limit")]
+    TooManyIds,
     #[error("{0}")]
     Unavailable(String),
 }
@@ -92,6 +96,12 @@ impl KafkaTransactions {
     /// Whether there may be any transactional id.
     fn is_in_use(&self) -> bool {
         self.is_enabled() && self.coordinators.has_groups()
+    }
+
+    /// The user for whom the caller's ids count.
+    fn owner(&self) -> Option<String> {
+        let user = creator().filter(|_| self.node.allows(Capability::TransactionOwners));
+        user.map(|name| name.to_string())
     }
 
     /// The hash of an id that may be used.
@@ -169,11 +179,9 @@ impl KafkaTransactions {
         was: Option<ProducerEpoch>,
     ) -> Result<ProducerEpoch, KafkaTransactionError> {
         let (id, mut fresh, mut has_waited) = (self.checked(name)?, None, false);
-        let most_idle = self.node.memory().idle_ids(IDLE_IDS);
-        let idle_bytes = self.node.memory().idle_id_bytes();
-        let idle_bytes =
-            idle_bytes.map_or(usize::MAX, |all| all / limits::GROUPS_PARTITIONS as usize);
+        let idle_bytes = self.node.memory().coordinator_idle_id_bytes();
         loop {
+            let owner = self.owner();
             let (name, init) = (
                 name.to_owned(),
                 Init {
@@ -183,12 +191,18 @@ impl KafkaTransactions {
                 },
             );
             let started = self.change(id, move |desk| {
-                if fresh.is_some() {
-                    desk.remove_idle_ids(most_idle - 1, None);
-                    desk.shrink_idle_ids(idle_bytes);
+                if desk.transactional_id(id).is_none() && !desk.make_room_for_id(&owner, idle_bytes)
+                {
+                    return Some(Err(Refusal::TooMany));
                 }
                 let absent = TransactionalId::new(&name, desk.rollback());
-                desk.change_id(id, Some(&absent), |state| state.init(init))
+                desk.change_id(id, Some(&absent), |state| {
+                    let producer = state.init(init)?;
+                    if producer.is_some() {
+                        state.owner = owner;
+                    }
+                    Ok(producer)
+                })
             });
             match started.await {
                 Ok(Some(producer)) => return Ok(producer),
@@ -204,6 +218,9 @@ impl KafkaTransactions {
                 Err(KafkaTransactionError::Refused(Refusal::Concurrent)) if !has_waited => {
                     has_waited = true
                 }
+                Err(KafkaTransactionError::Refused(Refusal::TooMany)) => {
+                    return Err(KafkaTransactionError::TooManyIds);
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -217,12 +234,12 @@ impl KafkaTransactions {
         producer: ProducerEpoch,
         more: Participants,
     ) -> Result<(), KafkaTransactionError> {
-        let id = self.checked(name)?;
+        let (id, owner) = (self.checked(name)?, self.owner());
         let added = self.change(id, move |desk| {
-            let (is_full, now) = (OPEN <= desk.active_id_count(), desk.wall);
+            let (is_full, now) = (!desk.has_room_for_transaction(&owner), desk.wall);
             desk.change_id(id, None, |state| match is_full && !state.is_active() {
                 true => Err(Refusal::TooMany),
-                false => state.add(producer, more, now),
+                false => state.add(producer, more, now).map(|()| state.owner = owner),
             })
         });
         added.await

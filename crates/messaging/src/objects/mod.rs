@@ -8,6 +8,7 @@
 mod entries;
 mod groups;
 mod metadata;
+mod outcomes;
 #[cfg(test)]
 mod tests;
 
@@ -167,16 +168,13 @@ impl Objects {
         account: &Account,
     ) -> Arc<Self> {
         let books = node.memory().objects().map(|size| Books {
-            ledger: Ledger::new(size),
+            ledger: Ledger::new(tuning::chosen(PART.name, size)),
             metadata: metadata::Claims::default(),
             coordinators: BTreeMap::new(),
         });
         let books = books.map(|it| Arc::new(SharedBooks(it.into())));
         let idle_ids = Gauge::new(node.memory().idle_id_bytes().unwrap_or(0));
-        let outcomes = Gauge::new(tuning::chosen(
-            "outcome_bytes",
-            node.memory().outcomes().unwrap_or(0),
-        ));
+        let outcomes = Gauge::new(node.memory().outcomes().unwrap_or(0));
         if let Some(books) = &books {
             account.add(PART, books.clone());
             account.add(IDLE_IDS, Arc::new(idle_ids.clone()));

@@ -1,6 +1,5 @@
 //! Compares the manual's table of what a node holds with the plan and the costs.
 
-use pilgrimage_core::transaction::IDLE_IDS;
 use pilgrimage_core::types::memory::{MemoryPlan, cost};
 
 /// Rounded down to two digits, with commas.
@@ -57,7 +56,7 @@ fn the_manual_says_what_a_node_of_each_size_holds() {
             mib(plan.limit().unwrap() as usize / 8)
         }),
         row("Idle transactional ids, per coordinator", &|plan| {
-            about(plan.idle_ids(IDLE_IDS))
+            about(plan.coordinator_idle_id_bytes() / (cost::IDLE_ID + 64))
         }),
     ];
     let (table, page) = (

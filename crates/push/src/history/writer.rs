@@ -18,7 +18,7 @@ use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::types::{
     Capability, Compression, Partition, TimestampType, TopicName, TopicPatch,
 };
-use pilgrimage_messaging::budget::{Budget, Share};
+use pilgrimage_messaging::budget::{Budget, Exhausted, Share};
 
 /// How long attempts collect before they are appended, unless there are many.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(200);
@@ -50,6 +50,7 @@ struct Waiting {
     source: Source,
     row: Row,
     memory: Share,
+    _accepted: Share,
 }
 
 /// Whether so much waits that it is appended at once.
@@ -61,6 +62,8 @@ fn is_filling(buffer: &Budget) -> bool {
 pub(crate) struct Recorder {
     rows: mpsc::Sender<Waiting>,
     buffer: Budget,
+    /// The three quarters of the buffer that accepted attempts may take. The rest is for failures.
+    accepted: Budget,
     filling: Arc<Notify>,
     /// How many rows the writer was given, and how many of those it has appended.
     queued: AtomicUsize,
@@ -74,12 +77,9 @@ impl Recorder {
         let _ = written.wait_for(|written| queued <= *written).await;
     }
 
-    /// Keeps an attempt with these messages, if there is room.
+    /// Keeps an attempt with these messages, if the caller has room in the buffer.
     pub(crate) fn keep(&self, queue: QueueId, attempt: &DeliveryAttempt, messages: &[Pending]) {
-        // The last quarter of the buffer is for failures.
-        if attempt.error.is_none() && self.buffer.free() < self.buffer.size() / 4 {
-            return;
-        }
+        let (buffer, accepted) = (self.buffer.of_caller(), self.accepted.of_caller());
         let source = |it: &Pending| Source {
             queue,
             topic: it.topic,
@@ -89,7 +89,12 @@ impl Recorder {
         let runs = messages.chunk_by(|one, next| source(one) == source(next));
         for (index, run) in runs.enumerate() {
             let bytes = ROW_BYTES + error_bytes + OFFSET_BYTES * run.len();
-            let (Ok(memory), Ok(slot)) = (self.buffer.try_take(bytes), self.rows.try_reserve())
+            let accepted = match attempt.error {
+                None => accepted.try_take(bytes),
+                Some(_) => Ok(Share::default()),
+            };
+            let (Ok(accepted), Ok(memory), Ok(slot)) =
+                (accepted, buffer.try_take(bytes), self.rows.try_reserve())
             else {
                 return;
             };
@@ -110,6 +115,7 @@ impl Recorder {
                 source,
                 row,
                 memory,
+                _accepted: accepted,
             });
         }
         if is_filling(&self.buffer) {
@@ -127,6 +133,7 @@ impl History {
         self.recorder.store(Some(Arc::new(Recorder {
             rows,
             buffer: self.buffer.clone(),
+            accepted: Budget::counted(self.buffer.size() / 4 * 3, Exhausted::Responses),
             filling: filling.clone(),
             queued: AtomicUsize::new(0),
             written: written.subscribe(),

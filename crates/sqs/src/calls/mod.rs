@@ -4,6 +4,7 @@ mod acknowledge;
 mod move_tasks;
 mod queues;
 mod receive;
+mod receive_attempts;
 mod send;
 
 use serde::Serialize;

@@ -1,11 +1,13 @@
 //! `ReceiveMessage`.
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quick_cache::sync::Cache;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
+use super::receive_attempts::{Attempt, Attempts};
 use super::{Call, reply_with};
 use crate::protocol::error::Result;
 use crate::protocol::message::{Origin, Received, check_id};
@@ -15,35 +17,31 @@ use crate::service::Reply;
 use pilgrimage_broker::budget::{RESPONSE_TIMEOUT, Share};
 use pilgrimage_broker::{Acquire, AuthError, Message, Receiver};
 use pilgrimage_core::record::hash_key;
-use pilgrimage_core::types::{Partition, Timestamp, TopicName};
-use pilgrimage_engine::queue::{Action, Token};
+use pilgrimage_core::types::Timestamp;
+use pilgrimage_engine::queue::Action;
 
 /// How often a long poll checks its caller's key and rights.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a short poll goes on skipping expired messages.
 const SKIP_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a `ReceiveRequestAttemptId` is valid.
-const ATTEMPT_LIFE: Duration = Duration::from_secs(300);
-
-/// A receive that its client may retry.
-#[derive(Clone)]
-struct Attempt {
-    at: Instant,
-    bytes: usize,
-    deliveries: Vec<(TopicName, Partition, Token)>,
-}
 
 /// What SQS reports about earlier receives, and queues do not store.
 pub(crate) struct RecentReceives {
     first: Cache<Uuid, Timestamp>,
-    attempts: Cache<[u8; 16], Attempt>,
+    attempts: Mutex<Attempts>,
+}
+
+impl RecentReceives {
+    fn attempts(&self) -> MutexGuard<'_, Attempts> {
+        self.attempts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Default for RecentReceives {
     fn default() -> Self {
         Self {
             first: Cache::new(20_000),
-            attempts: Cache::new(2_000),
+            attempts: Attempts::default().into(),
         }
     }
 }
@@ -153,7 +151,7 @@ impl Call<'_> {
     /// Retention deletes whole segments, so this finishes the expired messages that are still in the log.
     async fn acquire(&self, queue: &Queue, mut acquire: Acquire) -> Result<(Vec<Message>, Share)> {
         let (deliveries, began, wait) = (&self.features.deliveries, Instant::now(), acquire.wait);
-        let sqs = self.features.topics.sqs();
+        let queues = &self.features.queues;
         let receiver = match queue.profile.is_fifo {
             true => Receiver::FifoConsumer,
             false => Receiver::Consumer,
@@ -166,7 +164,11 @@ impl Call<'_> {
             let times = messages.iter().filter(|it| is_own(it));
             // The retention may have changed during a long poll.
             let expiry = match times.map(|it| it.record.timestamp).min() {
-                Some(oldest) => sqs.confirmed_expiry(queue.topic_id, oldest).await,
+                Some(oldest) => {
+                    queues
+                        .confirmed_expiry(&queue.name.queue, queue.topic_id, oldest)
+                        .await
+                }
                 None => None,
             };
             let expired =
@@ -198,11 +200,9 @@ impl Call<'_> {
             )
             .as_bytes(),
         );
-        let attempts = &self.sqs.recent.attempts;
-        if let Some(attempt) = attempts
-            .get(&key)
-            .filter(|it| it.at.elapsed() < ATTEMPT_LIFE)
-        {
+        let (recent, topic) = (&self.sqs.recent, &queue.name.topic);
+        let earlier = recent.attempts().get(topic, key, Instant::now());
+        if let Some(attempt) = earlier {
             let memory = self.features.budgets.reads.take(attempt.bytes).await;
             let messages = self.repeat(queue, attempt, acquire.lock).await?;
             if !messages.is_empty() {
@@ -216,9 +216,10 @@ impl Call<'_> {
                 .map(|it| (it.topic.clone(), it.partition, it.token))
                 .collect();
             let bytes = messages.iter().map(|it| it.record.record.size()).sum();
-            attempts.insert(
-                key,
+            recent.attempts().insert(
+                topic,
                 Attempt {
+                    key,
                     at: Instant::now(),
                     bytes,
                     deliveries,

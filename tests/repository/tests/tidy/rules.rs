@@ -202,6 +202,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/node/src/membership/restore/meeting.rs", 2),
     // Who holds what of a budget: every request takes its share, and returns it.
     ("crates/account/src/share.rs", 1),
+    // The receives that SQS clients may retry: each looks its id up, and adds it.
+    ("crates/sqs/src/calls/receive.rs", 1),
     // The open client connections: each listener adds its own, and closes those of others.
     ("crates/messaging/src/budget/connections.rs", 2),
     // The memory of objects: all coordinators and all requests charge it, and must not share its last room.
@@ -223,6 +225,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/messaging/src/queues/unreadable_delays.rs", 1),
     // Batches that consumers of queues have just read: each request looks its offset up, or adds what it read.
     ("crates/messaging/src/queues/read_cache.rs", 1),
+    // The batches that are read sparsely: each read holds it for one lookup, mostly on a blocking thread.
+    ("crates/messaging/src/read/sparse/index.rs", 1),
     // The key index of a partition: one search at a time extends it, on a blocking thread.
     ("crates/messaging/src/read/keys/runs.rs", 1),
     // The readers of keys: each asks what to read next, while the partitions' tasks give them records.
