@@ -226,9 +226,15 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     // Batches that consumers of queues have just read: each request looks its offset up, or adds what it read.
     ("crates/messaging/src/queues/read_cache.rs", 1),
     // The batches that are read sparsely: each read holds it for one lookup, mostly on a blocking thread.
-    ("crates/messaging/src/read/sparse/index.rs", 1),
-    // The key index of a partition: one search at a time extends it, on a blocking thread.
-    ("crates/messaging/src/read/keys/runs.rs", 1),
+    ("crates/messaging/src/read/sparse/index.rs", 2),
+    // The key index of a partition: one search of the disk and one of the store build runs, and add them in turn.
+    ("crates/messaging/src/read/keys/runs.rs", 2),
+    // The memory of one request: the reads of its partitions run at once, and any of them may move it.
+    ("crates/node/src/node/read_memory.rs", 3),
+    // The groups of `/consume` that have a request: each request looks up the permit of its group.
+    ("crates/messaging/src/read/positions.rs", 2),
+    // The pace of new transactions while memory is short, which a coordinator shares with its requests.
+    ("crates/node/src/coordinator/eviction.rs", 2),
     // The readers of keys: each asks what to read next, while the partitions' tasks give them records.
     ("crates/messaging/src/read/by_key/mod.rs", 3),
     // When a read last waited in vain for the metadata: each read of a stale node looks, and may set it.
