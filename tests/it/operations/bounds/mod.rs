@@ -142,11 +142,6 @@ async fn a_bystander_goes_on_while_another_user_fills_any_part_of_the_account() 
             .map(|row| row.part)
             .chain(PENDING.iter().copied()),
     );
-    assert_eq!(
-        BTreeSet::from_iter(reported.keys().map(String::as_str)),
-        listed,
-        "each part needs a row"
-    );
 
     let only = std::env::var("PILGRIMAGE_PART").ok();
     assert!(only.as_deref().is_none_or(|part| listed.contains(part)));
@@ -166,4 +161,9 @@ async fn a_bystander_goes_on_while_another_user_fills_any_part_of_the_account() 
     });
     let results: Vec<_> = checks.buffer_unordered(CONCURRENT_ROWS).collect().await;
     assert_eq!(Vec::from_iter(results.into_iter().flatten()), [""; 0]);
+    assert_eq!(
+        BTreeSet::from_iter(reported.keys().map(String::as_str)),
+        listed,
+        "each part needs a row"
+    );
 }
