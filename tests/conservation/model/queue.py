@@ -45,7 +45,7 @@ class Queue(Consumer):
         self.paused: dict[tuple[Record, Position | None], tuple[float, int]] = {}
         # Whether the whole queue is paused. A subscription's pause is not modelled.
         self.is_paused = False
-        # The records that it may have tracked without their keys before it became fair. No limit applies to them.
+        # Below cluster level 8, the records that it may have tracked without their keys before it became fair. No limit applies to them.
         self.unlimited: set[Record] = set()
 
     @property

@@ -37,7 +37,8 @@ def set_fairness(world: World, queue: str, changes: dict[str, Any]) -> None:
     model = checked_queue(world, queue)
     if model.settings.get("key_ordered") and changes.get("key_concurrency"):
         changes = changes | {"key_concurrency": 1}
-    model.note_unknown_keys()
+    if world.level() < 8:
+        model.note_unknown_keys()
     (alter_subscription if queue in SUBSCRIPTIONS else alter_queue)(world, queue, changes)
 
 

@@ -139,7 +139,7 @@ macro_rules! convert_change {
 
 fn release(changes: Vec<engine::Change>) -> Vec<Change> {
     let changes = changes.into_iter().map(|change| {
-        convert_change!(change, engine::Change => Change, engine::Change::Parking(..) => {
+        convert_change!(change, engine::Change => Change, engine::Change::Parking(..) | engine::Change::Delivered(_) => {
             unreachable!("the adapter cannot allow parking")
         })
     });

@@ -43,6 +43,7 @@ use pilgrimage_node::partition::{PartitionHandle, Role};
 
 const ACTIVE_INDEXES: Part = Part::memory("active_indexes", Exhausted::Requests);
 const SEALED_INDEXES: Part = Part::memory("sealed_indexes", Exhausted::Requests);
+const KEY_RATES: Part = Part::memory("key_rates", Exhausted::Requests);
 const WAITING_MESSAGES: Part = Part::memory("waiting_messages", Exhausted::Requests);
 
 /// The coordinators on this node, and the way to those on others.
@@ -62,6 +63,7 @@ impl Coordinators {
         let (hosted, account) = (Arc::default(), Account::new(node.memory()));
         let objects = Objects::new(node, &hosted, &account);
         let parking = ParkingBudget::of(node.memory());
+        account.add(KEY_RATES, Arc::new(parking.rates_gauge()));
         account.add(WAITING_MESSAGES, Arc::new(parking.gauge()));
         if let Some(indexes) = node.files().active_indexes() {
             account.add(ACTIVE_INDEXES, Arc::new(indexes));

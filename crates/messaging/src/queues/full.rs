@@ -34,8 +34,8 @@ pub(super) fn warning(queue: &GroupName, is_fair: bool) -> String {
     let (kind, name) = kind_and_name(queue);
     if is_fair {
         return format!(
-            "{kind} {name} is full: it has no room for more waiting messages or keys, so the keys of newer records get \
-             no turn until its backlog shrinks; raise the node's memory_limit, or let it deliver faster"
+            "{kind} {name} is full: it has no room for more waiting messages, keys or spent rates, so further keys get \
+             no turn for now; raise the node's memory_limit, let it deliver faster, or spread the keys over several {kind}s"
         );
     }
     format!(

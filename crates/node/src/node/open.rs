@@ -32,7 +32,7 @@ use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning;
 use pilgrimage_core::types::memory::MemoryPlan;
-use pilgrimage_core::types::{Incarnation, TopicPatch};
+use pilgrimage_core::types::{Clock, Incarnation, TopicPatch};
 use pilgrimage_metadata::data_keys::check_master_keys;
 use pilgrimage_metadata::{MasterKeys, Stopped, Store, StoreOptions, View};
 use pilgrimage_storage::deduplication::DeduplicationMemory;

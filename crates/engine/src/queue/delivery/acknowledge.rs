@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::queue::state::change::Moves;
 use crate::queue::state::partition::Stage;
-use crate::queue::{Cause, Change, MessageId, Moment, Outcome, Queue, Ranges, Slot, Step, Token};
+use crate::queue::{
+    Cause, Change, Key, MessageId, Moment, Outcome, Queue, Ranges, Slot, Step, Token,
+};
 
 /// What a consumer does with a message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,11 +69,14 @@ impl Queue {
         wall: Timestamp,
     ) -> (Vec<Result<(), LockLost>>, Vec<Change>) {
         let now = Moment(now);
+        if self.fairness.key_concurrency.is_some() {
+            self.pass(now, wall);
+        }
         let mut answers = vec![Ok(()); requests.len()];
         let mut changes = Vec::new();
         let mut draft = Draft::default();
         let mut reasons = self.reason_bytes();
-        let mut last = None;
+        let (mut last, mut regained) = (None, BTreeMap::new());
         let place = |index: &usize| requests[*index].0.message();
         let mut order: Vec<usize> = (0..requests.len()).collect();
         order.sort_by_key(place);
@@ -79,9 +84,13 @@ impl Queue {
             // What is asked second of a message is judged by what the first has made of it.
             if last.replace(place(&index)) == Some(place(&index)) {
                 changes.extend(self.take(&mut draft, now));
+                regained.clear();
             }
             let (token, action) = &requests[index];
             match self.judge(token, action, wall) {
+                Ok(Some(Step::Renewed(1..))) if !self.keeps_slot(token, &mut regained) => {
+                    answers[index] = Err(LockLost)
+                }
                 Ok(step) => draft.extend(step.map(|mut step| {
                     cut(&mut step, &mut reasons);
                     (token.message(), step)
@@ -102,12 +111,13 @@ impl Queue {
         wall: Timestamp,
     ) -> bool {
         let now = Moment(now);
+        let mut regained = BTreeMap::new();
         let repeated = |(token, action): &(Token, Action)| {
             let step = self.judge(token, action, wall).ok()??;
             let stage = self.share(token.slot)?.open.get(&token.offset)?.stage;
             let is_stored =
                 matches!(stage, Stage::Leased { lock_ms, .. } if step == Step::Renewed(lock_ms));
-            is_stored.then_some((token.message(), step))
+            (is_stored && self.keeps_slot(token, &mut regained)).then_some((token.message(), step))
         };
         let Some(steps) = requests.iter().map(repeated).collect::<Option<Vec<_>>>() else {
             return false;
@@ -126,12 +136,41 @@ impl Queue {
     /// same was said before, or because they differ from another one for the same message.
     pub fn refused(&self, requests: &[(Token, Action)], wall: Timestamp) -> usize {
         let mut first: BTreeMap<MessageId, &(Token, Action)> = BTreeMap::new();
+        let mut regained = BTreeMap::new();
         let refused = requests.iter().filter(|request| {
             let (token, action) = *request;
+            let is_repeated = first.contains_key(&token.message());
             let known = first.entry(token.message()).or_insert(request);
-            *known != *request || !matches!(self.judge(token, action, wall), Ok(Some(_)))
+            // A transaction may hold the message, and then return its lock.
+            *known != *request
+                || !matches!(self.judge(token, action, wall), Ok(Some(_)))
+                || !(is_repeated || self.keeps_slot(token, &mut regained))
         });
         refused.count()
+    }
+
+    /// Whether `key_concurrency` lets a consumer go on with a message. An expired lock has lost its slot, and needs a free
+    /// one. `regained` counts those that the same call has taken.
+    fn keeps_slot(&self, token: &Token, regained: &mut BTreeMap<Key, u32>) -> bool {
+        let turns = self
+            .agenda
+            .turns
+            .as_ref()
+            .filter(|_| self.fairness.key_concurrency.is_some());
+        let Some((turns, entry)) =
+            turns.and_then(|it| Some((it, self.share(token.slot)?.entry(token.offset)?)))
+        else {
+            return true;
+        };
+        if Some(self.agenda.now) < entry.stage.locked_until() {
+            return true;
+        }
+        let taken = regained.entry(entry.key).or_default();
+        let is_free = turns.has_slot(entry.key, *taken)
+            && !self.has_unread_key(token.message())
+            && !self.awaits_keys();
+        *taken += u32::from(is_free);
+        is_free
     }
 
     /// The step that follows from a request; none if it was taken before.

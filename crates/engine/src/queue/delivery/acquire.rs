@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::ops::Range;
 
 use pilgrimage_core::types::{Offset, Partition, Timestamp, TopicId, limits};
@@ -47,6 +48,10 @@ pub(crate) struct Acquiring {
     pub(crate) has_one_look: bool,
     leases: Vec<Lease>,
     moves: Moves,
+    /// The changes that come before those moves.
+    changes: Vec<Change>,
+    /// With a `key_rate`, the keys of its leases.
+    keys: Vec<NonZeroU64>,
     /// Where its scans have reached the end of the log. Elsewhere, a newer record may have replaced any message.
     scanned_to: BTreeMap<Slot, u64>,
 }
@@ -57,9 +62,19 @@ impl Acquiring {
         self.reserved.max - self.leases.len()
     }
 
-    /// The steps that were taken since the last call.
-    fn take_moves(&mut self) -> Option<Change> {
-        (!self.moves.is_empty()).then(|| Change::Moved(std::mem::take(&mut self.moves)))
+    /// Adds changes that were applied after the steps so far.
+    fn extend(&mut self, changes: impl IntoIterator<Item = Change>) {
+        for change in changes {
+            self.end_moves();
+            self.changes.push(change);
+        }
+    }
+
+    fn end_moves(&mut self) {
+        if !self.moves.is_empty() {
+            self.changes
+                .push(Change::Moved(std::mem::take(&mut self.moves)));
+        }
     }
 
     /// Whether the next message of its key may follow this one, which was just leased.
@@ -157,6 +172,12 @@ impl Queue {
         self.agenda.reservations.remove(&reservation.id)
     }
 
+    pub(crate) fn end_reservations(&mut self) {
+        for reserved in std::mem::take(&mut self.agenda.reservations).values() {
+            self.return_all(reserved);
+        }
+    }
+
     pub(crate) fn return_all(&mut self, reserved: &Reserved) {
         for look in &reserved.looks {
             self.edit_reserved(look).give_back(look);
@@ -187,7 +208,7 @@ impl Queue {
         if self.agenda.turns.is_some() {
             self.pass(now, wall);
         }
-        let looks = std::mem::take(&mut reserved.looks);
+        let mut looks = std::mem::take(&mut reserved.looks);
         let lock_ms = lock_ms.unwrap_or(self.settings.lock_ms);
         let mut acquiring = Acquiring {
             reserved,
@@ -197,44 +218,102 @@ impl Queue {
             has_one_look: looks.len() == 1,
             leases: Vec::new(),
             moves: Moves::new(),
+            changes: Vec::new(),
+            keys: Vec::new(),
             scanned_to: BTreeMap::new(),
         };
-        let (mut changes, mut has_new) = (Vec::new(), false);
-        for (index, mut look) in looks.into_iter().enumerate() {
-            let found = found.get(index).and_then(Option::as_ref);
-            match found.filter(|found| look.is_answered_by(found)) {
-                Some(found) => {
-                    if matches!(look.kind, LookKind::Scan | LookKind::ShortScan)
-                        && let Some(noted) = self.note_newer(look.slot, found)
-                    {
-                        changes.extend(acquiring.take_moves());
-                        changes.push(noted);
-                    }
-                    has_new |= !look.is_tracked();
-                    let mut choice = self.choose(&mut look, found, &mut acquiring);
-                    if let Some(from) = retained_from.get(index) {
-                        self.skip_compacted(&mut choice, from.0);
-                    }
-                    self.carry_out(choice, &look, &mut acquiring);
-                }
-                None if acquiring.reserved.unread.contains(&index) => {}
-                None => {
-                    let until = now + FAILED_MS;
-                    self.edit_reserved(&look).leave_alone(until);
-                }
+        let (mut start, mut has_new) = (0, false);
+        while let Some(first) = looks.get(start) {
+            let count = self.answered_together(
+                &looks[start..],
+                found.get(start..).unwrap_or_default(),
+                &acquiring,
+            );
+            let group = start..start + count.max(1);
+            if 0 < count {
+                has_new |= !first.is_tracked();
+                let retained_from = retained_from.get(start..).unwrap_or_default();
+                self.take_found(
+                    &mut looks[group.clone()],
+                    &found[group.clone()],
+                    retained_from,
+                    &mut acquiring,
+                );
+            } else if !acquiring.reserved.unread.contains(&start) {
+                self.edit_reserved(first).leave_alone(now + FAILED_MS);
             }
-            self.edit_reserved(&look).give_back(&look);
+            start = group.end;
+            looks[group]
+                .iter()
+                .for_each(|look| self.edit_reserved(look).give_back(look));
         }
-        changes.extend(acquiring.take_moves());
+        let delivered = self.store_deliveries(&acquiring.keys);
+        acquiring.extend(delivered);
         if has_new {
-            changes.extend(self.note_indexes());
+            acquiring.extend(self.note_indexes());
         }
-        Ok((acquiring.leases, changes))
+        acquiring.end_moves();
+        Ok((acquiring.leases, acquiring.changes))
+    }
+
+    /// How many of the first looks have an answer, and can share their steps. A fair queue has a look for nearly every message.
+    fn answered_together(
+        &self,
+        looks: &[Look],
+        found: &[Option<Found>],
+        acquiring: &Acquiring,
+    ) -> usize {
+        let can_share = self.agenda.turns.is_some() && !acquiring.reserved.has_runs;
+        let mut groups = looks.chunk_by(|it, next| {
+            can_share
+                && it.is_tracked()
+                && next.is_tracked()
+                && it.slot == next.slot
+                && it.offsets.end <= next.offsets.start
+        });
+        let first = groups.next().unwrap_or_default().iter().zip(found);
+        first
+            .take_while(|(look, found)| found.as_ref().is_some_and(|it| look.is_answered_by(it)))
+            .count()
+    }
+
+    /// Takes in what those looks have found.
+    fn take_found(
+        &mut self,
+        looks: &mut [Look],
+        found: &[Option<Found>],
+        retained_from: &[Offset],
+        acquiring: &mut Acquiring,
+    ) {
+        match (looks[0].kind, &found[0]) {
+            (LookKind::Scan | LookKind::ShortScan, Some(found)) => {
+                acquiring.extend(self.note_newer(looks[0].slot, found))
+            }
+            (LookKind::Tracked, _) if self.agenda.turns.is_some() => {
+                acquiring.extend(self.learn_keys(looks, found));
+                acquiring.extend(self.track_reserved(looks, found));
+            }
+            (LookKind::Index, _) => acquiring.extend(self.learn_keys(looks, found)),
+            _ => {}
+        }
+        let mut choice = Choice::default();
+        for (index, (look, found)) in looks.iter_mut().zip(found.iter().flatten()).enumerate() {
+            self.choose(look, found, acquiring, &mut choice);
+            if let Some(from) = retained_from.get(index) {
+                self.skip_compacted(&mut choice, from.0);
+            }
+        }
+        self.carry_out(choice, &looks[0], acquiring);
     }
 
     /// Decides about the records of one look. What it does not come to is left of `look`.
-    fn choose(&mut self, look: &mut Look, found: &Found, acquiring: &mut Acquiring) -> Choice {
-        let mut choice = Choice::default();
+    fn choose(
+        &mut self,
+        look: &mut Look,
+        found: &Found,
+        acquiring: &mut Acquiring,
+        choice: &mut Choice,
+    ) {
         if look.kind != LookKind::Tracked {
             choice.parker = self.parker(look.slot);
         }
@@ -242,17 +321,17 @@ impl Queue {
         let pieces = self.per_partition(bounds::ends());
         let (mut editor, from) = (self.edit_reserved(look), look.offsets.start);
         match look.kind {
-            LookKind::Index => editor.extend_index(from, found, &mut choice),
-            LookKind::Tracked => editor.choose_tracked(look, found, acquiring, &mut choice),
+            LookKind::Index => editor.extend_index(from, found, choice),
+            LookKind::Tracked => editor.choose_tracked(look, found, acquiring, choice),
             _ if editor.awaits_index() => {}
-            LookKind::New => editor.choose_new(look, found, acquiring, pieces, &mut choice),
+            LookKind::New => editor.choose_new(look, found, acquiring, pieces, choice),
             LookKind::Scan => {
                 let may_keep = has_room && !is_filtered;
                 let found = match may_keep {
-                    true => editor.affordable(found, &choice),
+                    true => editor.affordable(found, choice),
                     false => Cow::Borrowed(found),
                 };
-                editor.scan(from, &found, may_keep, &mut choice);
+                editor.scan(from, &found, may_keep, choice);
                 if !editor.share.live.is_scanning {
                     acquiring.scanned_to.insert(look.slot, found.to.0);
                 }
@@ -261,11 +340,10 @@ impl Queue {
                 let is_next = from <= editor.share.first_unseen();
                 if let Some(reported) = editor.share.reported(found).filter(|_| has_room && is_next)
                 {
-                    editor.keep_latest(&editor.affordable(&reported, &choice), &mut choice);
+                    editor.keep_latest(&editor.affordable(&reported, choice), choice);
                 }
             }
         }
-        choice
     }
 
     /// Lets the missing offsets from `retained_from` on count as skipped.
@@ -292,6 +370,10 @@ impl Queue {
             false => Step::Renewed(acquiring.lock_ms),
         };
         let is_rebuilding = self.edit_reserved(look).lacks_parked_keys();
+        if self.fairness.key_rate.is_some() {
+            let served = choice.taken_of.iter().filter(|(_, count)| 0 < **count);
+            acquiring.keys.extend(served.filter_map(|(key, _)| *key));
+        }
         let taken = std::mem::take(&mut choice.taken);
         let parked = std::mem::take(&mut choice.parker).finish();
         for offset in &taken {
@@ -381,7 +463,12 @@ impl PartitionEditor<'_> {
                     choice.step_one(Step::Released, offset);
                     choice.end(Outcome::Replaced, offset);
                 }
-                None => choice.step_one(Step::Expired, offset),
+                None => {
+                    choice.step_one(Step::Expired, offset);
+                    if self.looks_for_missing() {
+                        self.share.live.missing_from.get_or_insert(offset);
+                    }
+                }
                 Some(CandidateKind::InDoubt) if self.latest_per_key => {
                     // If another scan has got further meanwhile, there may be none to end the wait.
                     if Some(self.share.first_unscanned()) <= scanned_to {

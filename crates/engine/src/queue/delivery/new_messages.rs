@@ -7,7 +7,6 @@ use pilgrimage_core::types::{Offset, Timestamp};
 
 use crate::queue::bounds::threshold;
 use crate::queue::delivery::acquire::{Acquiring, Choice};
-use crate::queue::fair::LaneRoom;
 use crate::queue::parked::Waiting;
 use crate::queue::state::agenda::{Look, Passed};
 use crate::queue::state::transition::PartitionEditor;
@@ -36,7 +35,8 @@ struct Sorter<'a> {
     /// of them is due, which takes no memory and keeps no consumer from those behind them.
     passes_from: Option<usize>,
     passed: Option<(Timestamp, Range<u64>)>,
-    lanes: LaneRoom,
+    /// In a fair queue, the keys whose lanes it has begun.
+    new_lanes: BTreeSet<Key>,
 }
 
 impl Sorter<'_> {
@@ -108,25 +108,33 @@ impl Sorter<'_> {
     /// The same for a message of a fair queue that waits only for its turn.
     fn line_up(&mut self, editor: &mut PartitionEditor<'_>, message: Waiting) -> bool {
         let Waiting { offset, key, due } = message;
-        let (agenda, taken) = (&*editor.agenda, self.choice.taken.len());
-        let fits = taken + self.kept < self.memory && self.lanes.fits(editor, key);
-        // Beyond this, it lines up behind the parked messages that are due.
-        let plenty = agenda.easy_limit().min(3 * agenda.parking_threshold());
-        if (!fits || plenty <= agenda.messages + self.kept)
-            && self.choice.parker.park_ahead(message)
-        {
-            return true;
-        }
-        if !fits {
-            editor.agenda.crowded.insert(editor.slot, key);
-            return false;
-        }
-        self.choice.step_one(Step::Kept(due, key), offset);
-        let is_taken = taken < self.room && self.choice.try_take(editor.agenda, key, offset);
+        let taken = self.choice.taken.len();
+        let can_track = taken + self.kept < self.memory;
+        let is_taken =
+            can_track && taken < self.room && self.choice.try_take(editor.agenda, key, offset);
         if !is_taken {
-            self.lanes.add(key);
+            let (agenda, parker) = (&*editor.agenda, &mut self.choice.parker);
+            let (length, waiting) = agenda
+                .turns
+                .as_ref()
+                .map_or((None, 0), |it| (it.lane_len(key), it.waiting()));
+            let begins_lane = length.unwrap_or(0) == 0 && self.new_lanes.insert(key);
+            let is_new_key = begins_lane && length.is_none();
+            let key_fits = !is_new_key || self.new_lanes.len() <= agenda.room_for_keys();
+            let tracks_few = can_track && 0 < parker.to_track;
+            if key_fits && !tracks_few && parker.park_ahead(message, is_new_key) {
+                return true;
+            }
+            let is_needed =
+                begins_lane || waiting + self.kept + parker.len() < agenda.shortest_read_ahead();
+            if !(key_fits && can_track && (tracks_few || is_needed)) {
+                editor.agenda.crowded.insert(editor.slot, key);
+                return false;
+            }
+            parker.to_track -= usize::from(tracks_few);
             self.kept += 1;
         }
+        self.choice.step_one(Step::Kept(due, key), offset);
         if editor.settings.key_ordered
             && key.is_some()
             && !(is_taken && self.acquiring.reserved.has_runs)
@@ -182,7 +190,7 @@ impl PartitionEditor<'_> {
             keys: BTreeSet::new(),
             passes_from: may_pass.then_some(passes_from),
             passed: None,
-            lanes: LaneRoom::default(),
+            new_lanes: BTreeSet::new(),
         };
         let mut next = look.offsets.start;
         for message in &found.messages {

@@ -78,9 +78,10 @@ impl Queue {
     }
 
     fn set_ready(&mut self, id: MessageId, is_ready: bool) {
-        if let Some(mut editor) = self.edit(id.slot) {
-            let key = editor.share.entry(id.offset.0).and_then(|it| it.key);
-            editor.set_ready(id.offset.0, key, is_ready);
+        if let Some(mut editor) = self.edit(id.slot)
+            && let Some(&entry) = editor.share.entry(id.offset.0)
+        {
+            editor.set_ready(id.offset.0, entry, is_ready);
             editor.settle();
         }
     }

@@ -23,6 +23,14 @@ impl Ready {
         &self.current | &self.next
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = u64> {
+        self.current.iter().chain(&self.next).copied()
+    }
+
+    pub(crate) fn contains(&self, offset: u64) -> bool {
+        self.current.contains(&offset) || self.next.contains(&offset)
+    }
+
     pub(crate) fn insert(&mut self, offset: u64) {
         match self.reserved.remove(&offset) || self.current.contains(&offset) {
             true => self.current.insert(offset),

@@ -202,6 +202,7 @@ impl Queue {
             || !self.agenda.stalled.is_empty()
             || !self.agenda.crowded.is_empty()
             || self.agenda.saturated_until().is_some()
+            || self.has_keys_without_turn()
     }
 
     /// How many more messages it can track.

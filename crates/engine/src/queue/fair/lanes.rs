@@ -1,148 +1,237 @@
-//! Decides which due messages of a fair queue are tracked, and moves a key's overflow up.
+//! The due messages of a fair queue by key, in 16 bytes each, and their order within a key.
+//!
+//! A key's retries alternate with its first deliveries, so neither waits for a backlog of the other. Retries go in
+//! rounds, as in a plain queue. First deliveries go by offset, and partitions take turns.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 
-use crate::queue::delivery::acknowledge::Draft;
-use crate::queue::parked::Waiting;
-use crate::queue::state::agenda::Agenda;
-use crate::queue::state::transition::PartitionEditor;
-use crate::queue::{Change, Key, Queue, Step};
+use crate::queue::parked::SortedSet;
+use crate::queue::{Key, MessageId, Slot};
 
-/// The room in the lanes, while one call adds messages that have not reached them yet.
-#[derive(Debug, Default)]
-pub(crate) struct LaneRoom {
-    added: BTreeMap<Key, usize>,
-    total: usize,
+/// Where a message goes in its lane.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Precedence {
+    FirstDelivery,
+    /// It joins the next round, and so cannot overtake another retry twice.
+    Retry,
+    /// It comes back from a reservation, and keeps its round.
+    ReturnedRetry,
 }
 
-impl LaneRoom {
-    /// How many more messages the key's lane takes. The keys share one capacity, but each gets at least one message.
-    fn left(&self, agenda: &Agenda, key: Key) -> usize {
-        let Some(turns) = &agenda.turns else {
-            return usize::MAX;
-        };
-        let length = turns.lane_len(key) + self.added.get(&key).unwrap_or(&0);
-        let capacity = agenda.parking_threshold().min(agenda.easy_limit() / 4);
-        let share = capacity / turns.active_keys().max(self.added.len()).max(1);
-        // The lanes of earlier keys are longer than their share.
-        let free = (2 * capacity).saturating_sub(turns.waiting() + self.total);
-        share
-            .saturating_sub(length)
-            .min(free)
-            .max(usize::from(length == 0))
-    }
-
-    /// Whether a due message can join its key's lane, instead of its overflow.
-    pub(crate) fn fits(&self, editor: &PartitionEditor<'_>, key: Key) -> bool {
-        !editor.can_overflow(key)
-            || editor.share.parked.index.overflow_len(key) == 0 && 0 < self.left(editor.agenda, key)
-    }
-
-    pub(crate) fn add(&mut self, key: Key) {
-        *self.added.entry(key).or_default() += 1;
-        self.total += 1;
-    }
-}
-
-impl PartitionEditor<'_> {
-    /// In the other modes, a key has only one message that can be delivered.
-    pub(crate) fn can_overflow(&self, key: Key) -> bool {
-        let has_key_mode = self.settings.key_ordered || self.latest_per_key;
-        self.agenda.turns.is_some() && (key.is_none() || !has_key_mode)
-    }
-
-    /// Whether a message that is being indexed belongs to its key's overflow.
-    pub(crate) fn overflows(&self, message: Waiting) -> bool {
-        message.due <= self.agenda.wall && !LaneRoom::default().fits(self, message.key)
-    }
-
-    pub(crate) fn add_overflow(&mut self, message: Waiting) {
-        self.share.parked.index.insert_overflow(message);
-        self.agenda.refill_if_empty(message.key);
-    }
-}
-
-impl Agenda {
-    /// A key with an overflow must have a message in its lane, or be listed for a refill.
-    pub(crate) fn refill_if_empty(&mut self, key: Key) {
-        if let Some(turns) = self.turns.as_mut().filter(|it| it.lane_len(key) == 0) {
-            turns.to_refill.insert(key);
+impl Precedence {
+    pub(crate) fn of(is_retry: bool, was_reserved: bool) -> Self {
+        match (is_retry, was_reserved) {
+            (false, _) => Self::FirstDelivery,
+            (true, false) => Self::Retry,
+            (true, true) => Self::ReturnedRetry,
         }
     }
+}
 
-    #[cfg(test)]
-    pub(crate) fn will_refill(&self, key: Key) -> bool {
-        (self.turns.as_ref()).is_some_and(|it| 0 < it.lane_len(key) || it.to_refill.contains(&key))
+/// A message's id in half the space. A *region* is a partition with the upper half of an offset.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Location {
+    region: u32,
+    low: u32,
+}
+
+impl Location {
+    pub(super) fn next_region(self) -> Self {
+        Self {
+            region: self.region + 1,
+            low: 0,
+        }
     }
 }
 
-impl Queue {
-    /// Lets the due messages that were just tracked reach their lanes.
-    pub(crate) fn fill_lanes(&mut self) {
-        if self.agenda.turns.is_some() {
-            self.pass(self.agenda.now, self.agenda.wall);
+/// A part of a lane.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum List {
+    First,
+    EvenRound,
+    OddRound,
+}
+
+/// The bits of a [`Location`] in an item. Those above hold its list.
+const LOCATION_BITS: u32 = 62;
+
+fn item(key: Key, list: List, at: Location) -> [u64; 2] {
+    let location = u64::from(at.region) << 32 | u64::from(at.low);
+    [
+        key.map_or(0, NonZeroU64::get),
+        (list as u64) << LOCATION_BITS | location,
+    ]
+}
+
+/// What a key knows about its lane.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(super) struct Lane {
+    pub(super) len: u32,
+    retries: u32,
+    /// One of the key's records, usually the next one. If it `is_spread`, the last first delivery.
+    pub(super) location: Location,
+    /// Whether its messages may be in several regions.
+    pub(super) is_spread: bool,
+    is_round_odd: bool,
+    was_last_a_retry: bool,
+}
+
+impl Lane {
+    /// The current round of retries, and the next.
+    fn rounds(&self) -> [List; 2] {
+        match self.is_round_odd {
+            true => [List::OddRound, List::EvenRound],
+            false => [List::EvenRound, List::OddRound],
         }
     }
+}
 
-    fn has_overflow(&self, key: Key) -> bool {
-        let mut shares = self.shares_with_parked();
-        shares.any(|(_, it)| 0 < it.parked.index.overflow_len(key))
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct Lanes {
+    items: SortedSet<[u64; 2]>,
+    len: usize,
+    /// The first id of each region, and the reverse.
+    regions: Vec<MessageId>,
+    numbers: BTreeMap<MessageId, u32>,
+}
+
+impl Lanes {
+    pub(super) fn len(&self) -> usize {
+        self.len
     }
 
-    /// Whether a refill would bring a message that can be delivered.
-    pub(crate) fn can_refill(&self) -> bool {
-        self.agenda.turns.as_ref().is_some_and(|turns| {
-            let mut keys = turns.to_refill.iter();
-            keys.any(|key| turns.limit(*key).is_none() && self.has_overflow(*key))
+    fn locate(&mut self, id: MessageId) -> Location {
+        let (first, low) = (id.slot.message(id.offset.0 >> 32 << 32), id.offset.0 as u32);
+        let region = *self.numbers.entry(first).or_insert_with(|| {
+            self.regions.push(first);
+            self.regions.len() as u32 - 1
+        });
+        Location { region, low }
+    }
+
+    pub(super) fn id(&self, at: Location) -> MessageId {
+        let first = self.regions[at.region as usize];
+        first.slot.message(first.offset.0 + u64::from(at.low))
+    }
+
+    fn list(&self, key: Key, list: List, from: Location) -> impl Iterator<Item = Location> {
+        let [hash, start] = item(key, list, Location::default());
+        let items = self.items.starting_at(item(key, list, from));
+        let items = items.take_while(move |it| *it < [hash, start + (1 << LOCATION_BITS)]);
+        items.map(move |[_, it]| Location {
+            region: ((it - start) >> 32) as u32,
+            low: it as u32,
         })
     }
 
-    /// Tracks overflow for the lanes that have room, until the queue tracks `limit` messages.
-    pub(crate) fn refill_lanes(&mut self, limit: usize) -> Option<Change> {
-        let (mut draft, mut room) = (Draft::default(), LaneRoom::default());
-        let most = limit.saturating_sub(self.agenda.messages);
-        while room.total < most
-            && let Some(key) = self.agenda.turns.as_mut()?.to_refill.pop_first()
-        {
-            let shares = self.shares_with_parked();
-            let shares = shares.filter(|(_, it)| 0 < it.parked.index.overflow_len(key));
-            let slots = Vec::from_iter(shares.map(|(slot, _)| slot));
-            // At least one, or retries could fill the lane for ever.
-            let wanted = room.left(&self.agenda, key).clamp(1, most - room.total);
-            for slot in &slots {
-                let index = &mut self.edit(*slot)?.share.parked.index;
-                for message in index.pick_overflow(key, wanted.div_ceil(slots.len())) {
-                    draft.extend([(slot.message(message.offset), Step::Kept(message.due, key))]);
-                    room.add(key);
-                }
-            }
+    /// The message must not be in the lane.
+    pub(super) fn insert(
+        &mut self,
+        key: Key,
+        lane: &mut Lane,
+        id: MessageId,
+        precedence: Precedence,
+    ) {
+        let (at, [current, next]) = (self.locate(id), lane.rounds());
+        let list = match precedence {
+            Precedence::FirstDelivery => List::First,
+            Precedence::Retry => next,
+            Precedence::ReturnedRetry => current,
+        };
+        let is_new = self.items.insert(item(key, list, at));
+        debug_assert!(is_new, "a message lines up once");
+        if lane.len == 0 {
+            (lane.location, lane.is_spread) = (at, false);
         }
-        let change = self.take(&mut draft, self.agenda.now)?;
-        self.fill_lanes();
-        // The wall clock may have gone back, so that the messages are no longer due.
-        for key in room.added.into_keys() {
-            self.agenda.refill_if_empty(key);
-        }
-        Some(change)
+        lane.is_spread |= lane.location.region != at.region;
+        lane.retries += u32::from(list != List::First);
+        lane.len += 1;
+        self.len += 1;
     }
 
-    /// Reads on in the partitions whose next message had no room, once there is enough to be worth a read.
-    pub(crate) fn end_crowding(&mut self) {
-        let can_park = self.has_room_ahead();
-        for (slot, key) in self.agenda.crowded.clone() {
-            let Some(mut editor) = self.edit(slot) else {
-                continue;
-            };
-            let length = editor
-                .agenda
-                .turns
-                .as_ref()
-                .map_or(0, |it| it.lane_len(key));
-            let room = LaneRoom::default();
-            if can_park || room.fits(&editor, key) && length <= room.left(editor.agenda, key) {
-                editor.agenda.crowded.remove(&slot);
-                editor.settle();
-            }
+    pub(super) fn remove(&mut self, key: Key, lane: &mut Lane, id: MessageId) {
+        let at = self.locate(id);
+        let mut lists = [List::First, List::EvenRound, List::OddRound].into_iter();
+        if let Some(list) = lists.find(|list| self.items.remove(item(key, *list, at))) {
+            lane.retries -= u32::from(list != List::First);
+            lane.len -= 1;
+            self.len -= 1;
         }
+    }
+
+    /// The first message of a list in a partition that `is_open`, and the one after it.
+    fn first_open(
+        &self,
+        key: Key,
+        list: List,
+        mut from: Location,
+        is_open: &dyn Fn(Slot) -> bool,
+    ) -> Option<(Location, Option<Location>)> {
+        loop {
+            let mut rest = self.list(key, list, from);
+            let at = rest.next()?;
+            if is_open(self.id(at).slot) {
+                return Some((at, rest.next()));
+            }
+            from = at.next_region();
+        }
+    }
+
+    fn next_retry(
+        &self,
+        key: Key,
+        lane: &mut Lane,
+        is_open: &dyn Fn(Slot) -> bool,
+    ) -> Option<Location> {
+        let start = (0 < lane.retries).then(Location::default)?;
+        lane.is_round_odd ^= self.list(key, lane.rounds()[0], start).next().is_none();
+        let (at, _) = lane
+            .rounds()
+            .into_iter()
+            .find_map(|list| self.first_open(key, list, start, is_open))?;
+        lane.was_last_a_retry = true;
+        Some(at)
+    }
+
+    fn next_first_delivery(
+        &self,
+        key: Key,
+        lane: &mut Lane,
+        is_open: &dyn Fn(Slot) -> bool,
+    ) -> Option<Location> {
+        let later = lane.is_spread.then(|| lane.location.next_region());
+        let mut starts = later.into_iter().chain([Location::default()]);
+        let (at, next) =
+            starts.find_map(|from| self.first_open(key, List::First, from, is_open))?;
+        lane.location = next.filter(|_| !lane.is_spread).unwrap_or(at);
+        lane.was_last_a_retry = false;
+        Some(at)
+    }
+
+    /// Chooses the key's next message among the partitions that are open. The caller must remove it.
+    pub(super) fn choose(
+        &self,
+        key: Key,
+        lane: &mut Lane,
+        is_open: &dyn Fn(Slot) -> bool,
+    ) -> Option<MessageId> {
+        let mut choices = [Self::next_retry, Self::next_first_delivery];
+        if lane.was_last_a_retry {
+            choices.reverse();
+        }
+        Some(
+            self.id(choices
+                .iter()
+                .find_map(|next| next(self, key, lane, is_open))?),
+        )
+    }
+
+    #[cfg(test)]
+    pub(super) fn of_key(&self, key: Key) -> impl Iterator<Item = MessageId> {
+        let lists = [List::First, List::EvenRound, List::OddRound].into_iter();
+        lists
+            .flat_map(move |list| self.list(key, list, Location::default()))
+            .map(|at| self.id(at))
     }
 }

@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use pilgrimage_core::types::{Offset, Partition, Timestamp};
+use pilgrimage_core::types::{Partition, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::KeyLimit;
-use crate::queue::state::partition::Stage;
-use crate::queue::{Key, Moment, Position, Queue};
+use crate::queue::state::partition::{SharePartition, Stage};
+use crate::queue::{Key, MessageId, Moment, Position, Queue};
 
 /// The unfinished messages of one key, without the delayed ones.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,40 +24,54 @@ pub struct KeyBacklog {
 }
 
 impl Queue {
-    /// The `most` keys with the most waiting messages, among those that have a tracked one or an overflow.
+    /// The `most` keys with the most waiting messages, among those that have a tracked one or a lane.
     pub fn key_backlogs(&mut self, most: usize, now: u64, wall: Timestamp) -> Vec<KeyBacklog> {
         let (now, mut keys) = (Moment(now), BTreeMap::<Key, KeyBacklog>::new());
         self.pass(now, wall);
-        for topic in self.topics.values() {
-            for (partition, share) in (0..).map(Partition).zip(&topic.shares) {
-                let mut count = |key: Key, offset, waiting, in_flight| {
-                    let backlog = keys.entry(key).or_default();
-                    let (topic, offset) = (topic.id, Offset(offset));
-                    backlog.record = key.map(|_| Position {
-                        topic,
-                        partition,
-                        offset,
-                    });
-                    backlog.waiting += waiting;
-                    backlog.in_flight += in_flight;
-                };
-                let index = &share.parked.index;
-                for (&offset, entry) in &share.open {
-                    match entry.stage {
-                        Stage::Kept { at } if wall < at => {}
-                        Stage::Paused { until, .. } if now < until => {}
-                        stage if Some(now) < stage.locked_until() => count(entry.key, offset, 0, 1),
-                        _ => count(entry.key, offset, 1, 0),
-                    }
-                    if self.settings.key_ordered && share.is_first_of_key(offset, entry.key) {
-                        let behind = index.of_key(entry.key).filter(|it| it.due <= wall);
-                        count(entry.key, offset, behind.count() as u64, 0);
-                    }
+        let mut count = |key: Key, id: MessageId, waiting: usize, in_flight| {
+            let backlog = keys.entry(key).or_default();
+            backlog.record = key.and(self.topics.get(&id.slot.0)).map(|topic| Position {
+                topic: topic.id,
+                partition: Partition(id.slot.1),
+                offset: id.offset,
+            });
+            backlog.waiting += waiting as u64;
+            backlog.in_flight += in_flight;
+        };
+        let (turns, is_ordered) = (self.agenda.turns.as_ref(), self.settings.key_ordered);
+        let due_of = |share: &SharePartition, key| {
+            share
+                .parked
+                .index
+                .of_key(key)
+                .filter(|it| it.due <= wall)
+                .count()
+        };
+        for (slot, share) in self.slots().filter_map(|it| Some((it, self.share(it)?))) {
+            for (&offset, entry) in &share.open {
+                let id = slot.message(offset);
+                match entry.stage {
+                    _ if turns.is_some() && share.live.ready.contains(offset) => {}
+                    Stage::Kept { at } if wall < at => {}
+                    Stage::Paused { until, .. } if now < until => {}
+                    stage if Some(now) < stage.locked_until() => count(entry.key, id, 0, 1),
+                    _ => count(entry.key, id, 1, 0),
                 }
-                for (key, last, length) in index.overflows() {
-                    count(key, last, length as u64, 0);
+                if is_ordered && share.is_first_of_key(offset, entry.key) {
+                    count(entry.key, id, due_of(share, entry.key), 0);
                 }
             }
+            for first in share.parked.index.lined_up(0).take_while(|_| is_ordered) {
+                count(
+                    first.key,
+                    slot.message(first.offset),
+                    due_of(share, first.key).saturating_sub(1),
+                    0,
+                );
+            }
+        }
+        for (key, id, length) in turns.iter().flat_map(|it| it.lanes()) {
+            count(key, id, length as usize, 0);
         }
         keys.retain(|_, it| 0 < it.waiting + it.in_flight);
         let mut backlogs = Vec::from_iter(keys.into_iter().map(|(key, backlog)| {

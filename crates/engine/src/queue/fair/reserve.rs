@@ -2,17 +2,23 @@
 
 use std::collections::BTreeMap;
 
+use super::turns::Rank;
 use crate::queue::delivery::reserve::{max_partitions, turns};
 use crate::queue::state::agenda::{Agenda, Look, LookKind};
-use crate::queue::{Moment, Queue, Slot, bounds};
+use crate::queue::{MessageId, Moment, Queue, Slot, bounds};
 
 impl Agenda {
     /// Until when deliveries wait because the queue remembers the rates of too many keys.
     pub(crate) fn saturated_until(&self) -> Option<Moment> {
-        self.turns.as_ref()?.saturated_until(self.limit())
+        Some(
+            self.turns
+                .as_ref()
+                .filter(|_| self.has_too_many_rates)?
+                .next_sweep(),
+        )
     }
 
-    /// Whether a tracked message waits only for a consumer.
+    /// Whether a message waits only for a consumer.
     pub(crate) fn has_deliverable(&self) -> bool {
         let has_turn = self.turns.as_ref().is_none_or(|it| it.has_line());
         !self.ready.is_empty() && has_turn && self.saturated_until().is_none()
@@ -30,6 +36,9 @@ impl Agenda {
 impl Queue {
     /// The looks for up to `max` messages, or those that read ahead. With a `max` of 0 it only reads ahead.
     pub(crate) fn fair_looks(&mut self, max: usize) -> Vec<Look> {
+        if self.awaits_keys() {
+            return Vec::new();
+        }
         if self.latest_per_key {
             let mut looks = self.looks_by_turn(max);
             self.add_scans(&mut looks);
@@ -74,26 +83,65 @@ impl Queue {
         looks.collect()
     }
 
-    fn looks_by_turn(&mut self, max: usize) -> Vec<Look> {
-        let (mut chosen, mut after) = (Vec::new(), None);
+    /// Reserves up to `max` messages in the order of their turns.
+    fn reserve_in_turn(&mut self, max: usize) -> Vec<MessageId> {
+        let (mut chosen, mut from) = (Vec::new(), Rank::default());
         let mut windows = BTreeMap::<Slot, usize>::new();
-        while chosen.len() < max && self.agenda.has_deliverable() {
+        while chosen.len() < max {
             let Agenda { turns, ready, .. } = &mut self.agenda;
             let is_open = |slot| ready.contains(&slot) && windows.get(&slot) != Some(&0);
             let next = turns
                 .as_mut()
-                .and_then(|it| it.reserve_next(&mut after, is_open));
-            let Some((id, mut editor)) = next.and_then(|id| Some((id, self.edit(id.slot)?))) else {
+                .and_then(|it| it.reserve_next(&mut from, &is_open));
+            let Some((id, editor)) = next.and_then(|id| Some((id, self.edit(id.slot)?))) else {
                 break;
             };
             *windows.entry(id.slot).or_insert(editor.window()) -= 1;
-            // Its rounds decide when parked messages get in.
-            editor.share.live.ready.first();
-            editor.share.live.ready.reserve(id.offset.0);
-            editor.share.live.undelayed.remove(&id.offset.0);
-            editor.settle();
+            editor.share.live.reserve_if_ready(id.offset.0);
             chosen.push(id);
         }
+        windows.into_keys().for_each(|slot| self.settle(slot));
+        chosen
+    }
+
+    /// A queue that cannot track another message makes room by delivering those that it tracks, within their limits.
+    fn reserve_tracked(&mut self, max: usize) -> Option<Vec<MessageId>> {
+        let mut chosen = Vec::new();
+        for slot in turns(&self.agenda.ready, self.agenda.turn_again, usize::MAX) {
+            let mut editor = self.edit(slot)?;
+            let (most, before) = (editor.window().min(max - chosen.len()), chosen.len());
+            let (share, turns) = (&mut *editor.share, editor.agenda.turns.as_mut()?);
+            // This begins a round if the last one is over.
+            share.live.ready.first();
+            for offset in share.live.ready.iter() {
+                let (key, id) = (share.open[&offset].key, slot.message(offset));
+                if chosen.len() == before + most {
+                    break;
+                } else if turns.limit(key).is_none() {
+                    turns.reserve(key, id);
+                    chosen.push(id);
+                    editor.agenda.turn_again = Slot(slot.0, slot.1 + 1);
+                }
+            }
+            chosen[before..]
+                .iter()
+                .for_each(|id| share.live.reserve_if_ready(id.offset.0));
+            editor.settle();
+        }
+        Some(chosen)
+    }
+
+    fn looks_by_turn(&mut self, max: usize) -> Vec<Look> {
+        let reserved = self.agenda.turns.as_ref().map_or(0, |it| it.reserved());
+        let mut chosen = match self
+            .agenda
+            .limit_for_due()
+            .saturating_sub(self.agenda.messages + reserved)
+        {
+            _ if !self.agenda.has_deliverable() => return Vec::new(),
+            0 => self.reserve_tracked(max).unwrap_or_default(),
+            room => self.reserve_in_turn(max.min(room)),
+        };
         // By offset for few reads, but from the message whose turn it is, because a response may not fit them all.
         let first = chosen.first().copied();
         chosen.sort_unstable_by_key(|id| (Some(*id) < first, *id));

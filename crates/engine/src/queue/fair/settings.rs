@@ -6,6 +6,7 @@ use std::time::Duration;
 use pilgrimage_core::types::InvalidSettings;
 use serde::{Deserialize, Serialize};
 
+use super::RateLog;
 use crate::queue::Queue;
 
 const LONGEST_PERIOD_MS: u32 = 3_600_000;
@@ -95,14 +96,27 @@ impl Queue {
         }
         let needs_keys = !self.knows_keys();
         self.fairness = fairness;
-        for slot in self.agenda.parked.clone() {
+        if fairness.key_rate.is_none() {
+            self.rate_log = RateLog::default();
+        }
+        let learns_keys = self.learns_keys();
+        self.withdraw_tracked();
+        for slot in Vec::from_iter(self.slots()) {
             match self.edit(slot) {
-                Some(mut editor) if needs_keys => editor.restart_index(),
-                Some(editor) if fairness.is_off() => editor.share.parked.index.release_overflow(),
+                Some(mut editor) if needs_keys => {
+                    editor.restart_index();
+                    if learns_keys {
+                        editor.share.mark_unread_keys();
+                    }
+                }
+                Some(editor) if fairness.is_off() => {
+                    editor.share.parked.index.release_lined_up();
+                    editor.share.unread_keys = None;
+                }
                 _ => {}
             }
         }
-        self.arrange();
+        self.arrange_tracked();
         true
     }
 
@@ -119,9 +133,7 @@ impl Queue {
     /// Pauses or resumes it. Returns whether the queue has changed, and must then be written as a whole.
     pub fn set_paused(&mut self, is_paused: bool) -> bool {
         if is_paused {
-            for reserved in std::mem::take(&mut self.agenda.reservations).values() {
-                self.return_all(reserved);
-            }
+            self.end_reservations();
         }
         std::mem::replace(&mut self.is_paused, is_paused) != is_paused
     }

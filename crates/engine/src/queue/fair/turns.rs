@@ -1,286 +1,370 @@
 //! Decides which key goes next, and whether its limits let it.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{Excluded, Unbounded};
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Range;
 
+use super::lanes::{Lane, Lanes, Location, Precedence};
+use super::spent::{ShortKey, Spent, shorten};
 use super::{Fairness, KeyLimit, KeyRate};
 use crate::queue::{Key, MessageId, Moment, Slot};
 
+/// A key with a message takes as much memory as this many parked messages.
+pub(crate) const KEY_WEIGHT: usize = 4;
 /// Rates are kept in nanoseconds of the monotonic clock, because a millisecond may allow many deliveries.
 const NS_PER_MS: u64 = 1_000_000;
 const BURST_NS: u64 = KeyRate::BURST.as_nanos() as u64;
 /// The most that a consumer can report as spent. Its report may be about an earlier rate, or about requests that it
 /// will never make.
 const REPORTED_BURSTS: u64 = 4;
+/// Spent rates are swept so often in an interval, but at most once in the given time.
+const SWEEPS: u64 = 16;
+const SWEEP_MS: u64 = 1_000;
 
-/// A key's place in line: the lowest goes next.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// A key's position in line: the lowest goes next. Within a round, keys go in the order of the log, which keeps reads
+/// close together.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     in_flight: u32,
-    turn: u64,
+    round: u64,
+    is_spread: bool,
+    location: Location,
     key: Key,
 }
 
 /// What a key waits for, which says where [`Turns`] lists it.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 enum Wait {
-    /// For a message, or for the end of a delivery.
+    /// For a message, or for the end of a delivery or a reservation.
     #[default]
     Unlisted,
-    Consumer {
-        in_flight: u32,
-    },
-    Rate(Moment),
-    /// It has no message, and is remembered only until its rate would allow one.
-    Expiry(Moment),
+    Consumer,
+    Rate,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 struct KeyState {
-    waiting: u32,
+    lane: Lane,
     reserved: u32,
     locked: u32,
-    /// The messages that have left its lane since that was refilled.
-    served: u32,
-    /// As in a partition, a message that falls due joins the round after this one.
+    /// The round in which it has its next turn.
     round: u64,
-    turn: u64,
     /// When its deliveries so far would end if they were evenly spaced.
     spent_until_ns: u64,
     wait: Wait,
 }
 
-/// The keys that have a due message, a delivery or a spent rate. Messages without a key share one turn, and no limit.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Turns {
+impl KeyState {
+    fn in_flight(&self) -> u32 {
+        self.locked + self.reserved
+    }
+
+    /// Its entries in the line and among the throttled keys.
+    fn listing(&self, key: Key) -> (Option<Rank>, Option<(u64, Key)>) {
+        let Lane {
+            is_spread,
+            location,
+            ..
+        } = self.lane;
+        let rank = Rank {
+            in_flight: self.in_flight(),
+            round: self.round,
+            is_spread,
+            location,
+            key,
+        };
+        (
+            (self.wait == Wait::Consumer).then_some(rank),
+            (self.wait == Wait::Rate).then_some((self.spent_until_ns, key)),
+        )
+    }
+}
+
+/// The limits at one time. Messages without a key have none.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+struct Limits {
     concurrency: u32,
     interval_ns: u64,
-    now: Moment,
-    next_turn: u64,
-    keys: BTreeMap<Key, KeyState>,
-    /// The ready messages of all partitions, by key and round.
-    lanes: BTreeSet<(Key, u64, MessageId)>,
-    reserved: BTreeSet<MessageId>,
+    now_ns: u64,
+}
+
+impl Limits {
+    /// The one check by which a key gets a slot, beside those that it has.
+    fn has_slot(self, key: Key, taken: u32) -> bool {
+        key.is_none() || taken < self.concurrency
+    }
+
+    /// When a key that has spent its rate until this time may have a delivery.
+    fn allowed_ns(self, spent_until_ns: u64) -> u64 {
+        spent_until_ns.saturating_sub(BURST_NS.saturating_sub(self.interval_ns))
+    }
+
+    fn after_a_burst_ns(self) -> u64 {
+        self.now_ns + self.interval_ns.max(BURST_NS)
+    }
+
+    /// What forbids a delivery besides the reserved ones.
+    fn reached(self, key: Key, state: &KeyState) -> Option<KeyLimit> {
+        key?;
+        let spent =
+            state.spent_until_ns.max(self.now_ns) + u64::from(state.reserved) * self.interval_ns;
+        match self.has_slot(key, state.in_flight()) {
+            true => (self.now_ns < self.allowed_ns(spent)).then_some(KeyLimit::Rate),
+            false => Some(KeyLimit::Concurrency),
+        }
+    }
+
+    fn wait(self, key: Key, state: &KeyState) -> Wait {
+        match self.reached(key, state) {
+            _ if state.lane.len == 0 => Wait::Unlisted,
+            None => Wait::Consumer,
+            Some(KeyLimit::Rate) if state.reserved == 0 => Wait::Rate,
+            Some(_) => Wait::Unlisted,
+        }
+    }
+}
+
+fn moment(ns: u64) -> Moment {
+    Moment(ns.div_ceil(NS_PER_MS))
+}
+
+fn nanos(time: Moment) -> u64 {
+    time.0.saturating_mul(NS_PER_MS)
+}
+
+fn replace<T: Ord>(all: &mut BTreeSet<T>, old: Option<T>, new: Option<T>) {
+    if old != new {
+        if let Some(old) = old {
+            all.remove(&old);
+        }
+        all.extend(new);
+    }
+}
+
+/// The keys that have a due message or a delivery. Messages without a key share one turn.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Turns {
+    limits: Limits,
+    /// The latest round that has begun. A key joins the next one, when it is new and after each turn.
+    round: u64,
+    keys: HashMap<Key, KeyState>,
+    lanes: Lanes,
+    /// These messages are in no lane.
+    reserved: BTreeMap<MessageId, Key>,
     line: BTreeSet<Rank>,
-    throttled: BTreeSet<(Moment, Key)>,
-    expiring: BTreeSet<(Moment, Key)>,
-    /// The keys whose lanes have room for their overflow, if they have any.
-    pub(super) to_refill: BTreeSet<Key>,
+    throttled: BTreeSet<(u64, Key)>,
+    spent: Spent,
+    /// Until when an earlier coordinator may have spent the rate of any key.
+    all_spent_until_ns: u64,
 }
 
 impl Turns {
-    /// Starts without messages, and keeps what keys have spent of their rate `before`.
-    pub(crate) fn new(fairness: Fairness, before: Option<Self>, now: Moment) -> Self {
-        let mut turns = Self {
+    /// Starts over with these limits, and without locks. Keys keep their lanes, and what they have spent of a rate.
+    pub(crate) fn restart(&mut self, fairness: Fairness, now: Moment) {
+        self.limits = Limits {
             concurrency: fairness.key_concurrency.map_or(u32::MAX, u32::from),
             interval_ns: fairness
                 .key_rate
                 .map_or(0, |it| it.interval().as_nanos() as u64),
-            now,
-            ..Self::default()
+            now_ns: nanos(now),
         };
         // A higher rate takes effect at once.
-        let latest = turns.now_ns() + turns.interval_ns.max(BURST_NS);
-        let before = before.filter(|_| fairness.key_rate.is_some());
-        for (key, old) in before.into_iter().flat_map(|it| it.keys) {
-            turns.update(key, |it| it.spent_until_ns = old.spent_until_ns.min(latest));
-        }
-        turns
+        let latest = fairness
+            .key_rate
+            .map_or(0, |_| self.limits.after_a_burst_ns());
+        self.spent.sweep(now, moment(latest));
+        self.all_spent_until_ns = self.all_spent_until_ns.min(latest);
+        self.update_all(|it| (it.locked, it.spent_until_ns) = (0, it.spent_until_ns.min(latest)));
     }
 
-    fn now_ns(&self) -> u64 {
-        self.now.0.saturating_mul(NS_PER_MS)
+    pub(crate) fn clear_lanes(&mut self) {
+        self.update_all(|it| (it.lane, it.reserved) = Default::default());
+        (self.lanes, self.reserved) = Default::default();
+    }
+
+    pub(super) fn spend_burst_of_all(&mut self) {
+        let until = self.limits.after_a_burst_ns();
+        self.all_spent_until_ns = until;
+        self.update_all(|it| it.spent_until_ns = until);
+    }
+
+    /// Takes over until when keys have spent their rate.
+    pub(super) fn inherit(&mut self, spent: impl Iterator<Item = (ShortKey, Moment)>) {
+        spent.for_each(|(key, until)| self.spent.insert(key, until));
+        for hash in Vec::from_iter(self.keys.keys().flatten().copied()) {
+            if let Some(until) = self.spent.take(shorten(hash)) {
+                self.update(Some(hash), |it, _| it.spent_until_ns = nanos(until));
+            }
+        }
     }
 
     fn state(&self, key: Key) -> KeyState {
-        self.keys.get(&key).copied().unwrap_or_default()
-    }
-
-    /// When its rate allows a delivery besides the reserved ones.
-    fn allowed_at(&self, state: &KeyState) -> Moment {
-        let spent = state.spent_until_ns.max(self.now_ns());
-        let next = spent + u64::from(state.reserved) * self.interval_ns;
-        let early = BURST_NS.saturating_sub(self.interval_ns);
-        Moment(next.saturating_sub(early).div_ceil(NS_PER_MS))
-    }
-
-    fn limit_in(&self, key: Key, state: &KeyState) -> Option<KeyLimit> {
-        key?;
-        match self.concurrency <= state.locked + state.reserved {
-            true => Some(KeyLimit::Concurrency),
-            false => (self.now < self.allowed_at(state)).then_some(KeyLimit::Rate),
-        }
+        self.keys.get(&key).copied().unwrap_or_else(|| {
+            let spent = key.and_then(|it| self.spent.get(shorten(it)));
+            KeyState {
+                spent_until_ns: spent.map_or(self.all_spent_until_ns, nanos),
+                ..KeyState::default()
+            }
+        })
     }
 
     /// What keeps the key from its next delivery.
     pub(crate) fn limit(&self, key: Key) -> Option<KeyLimit> {
-        self.limit_in(key, &self.state(key))
+        self.limits.reached(key, &self.state(key))
     }
 
     /// Changes a key's state, and lists it where it then belongs.
-    fn update(&mut self, key: Key, change: impl FnOnce(&mut KeyState)) {
-        self.next_turn += 1;
-        let mut state = self.keys.get(&key).copied().unwrap_or(KeyState {
-            turn: self.next_turn,
-            ..KeyState::default()
-        });
-        self.list(key, &state, false);
-        change(&mut state);
-        let in_flight = state.locked + state.reserved;
-        state.wait = match (state.waiting, self.limit_in(key, &state)) {
-            (0, _) if in_flight == 0 && state.spent_until_ns <= self.now_ns() => {
-                self.keys.remove(&key);
-                return;
+    fn update(&mut self, key: Key, change: impl FnOnce(&mut KeyState, &mut Lanes)) {
+        let mut entry = match self.keys.entry(key) {
+            Entry::Occupied(entry) => entry,
+            Entry::Vacant(entry) => {
+                let spent = key.and_then(|it| self.spent.take(shorten(it)));
+                entry.insert_entry(KeyState {
+                    round: self.round + 1,
+                    spent_until_ns: spent.map_or(self.all_spent_until_ns, nanos),
+                    ..KeyState::default()
+                })
             }
-            (0, _) if in_flight == 0 => {
-                Wait::Expiry(Moment(state.spent_until_ns.div_ceil(NS_PER_MS)))
-            }
-            (0, _) | (_, Some(KeyLimit::Concurrency)) => Wait::Unlisted,
-            (_, Some(KeyLimit::Rate)) => Wait::Rate(self.allowed_at(&state)),
-            (_, None) => Wait::Consumer { in_flight },
         };
-        self.list(key, &state, true);
-        self.keys.insert(key, state);
+        let state = entry.get_mut();
+        let before = state.listing(key);
+        change(state, &mut self.lanes);
+        state.wait = self.limits.wait(key, state);
+        let after = state.listing(key);
+        replace(&mut self.line, before.0, after.0);
+        replace(&mut self.throttled, before.1, after.1);
+        if state.lane.len == 0 && state.in_flight() == 0 {
+            let until = entry.remove().spent_until_ns;
+            if let Some(hash) = key.filter(|_| self.limits.now_ns < until) {
+                self.spent.insert(shorten(hash), moment(until));
+            }
+        }
     }
 
-    fn list(&mut self, key: Key, state: &KeyState, is_listed: bool) {
-        fn set<T: Ord>(all: &mut BTreeSet<T>, item: T, is_listed: bool) {
-            match is_listed {
-                true => all.insert(item),
-                false => all.remove(&item),
-            };
-        }
-        let turn = state.turn;
-        match state.wait {
-            Wait::Unlisted => {}
-            Wait::Consumer { in_flight } => set(
-                &mut self.line,
-                Rank {
-                    in_flight,
-                    turn,
-                    key,
-                },
-                is_listed,
-            ),
-            Wait::Rate(until) => set(&mut self.throttled, (until, key), is_listed),
-            Wait::Expiry(at) => set(&mut self.expiring, (at, key), is_listed),
+    fn update_all(&mut self, change: impl Fn(&mut KeyState)) {
+        for key in Vec::from_iter(self.keys.keys().copied()) {
+            self.update(key, |it, _| change(it));
         }
     }
 
     pub(crate) fn on_time(&mut self, now: Moment) {
-        self.now = now;
-        while let Some(&(at, key)) = self
-            .throttled
-            .first()
-            .into_iter()
-            .chain(self.expiring.first())
-            .min()
-            && at <= now
+        self.limits.now_ns = nanos(now);
+        if self.next_sweep() <= now {
+            self.spent.sweep(now, Moment::NEVER);
+        }
+        if 4 * self.keys.len() + 256 < self.keys.capacity() {
+            self.keys.shrink_to_fit();
+        }
+        while let Some(&(spent, key)) = self.throttled.first()
+            && self.limits.allowed_ns(spent) <= self.limits.now_ns
         {
-            self.update(key, |_| {});
+            self.update(key, |_, _| {});
         }
     }
 
-    /// The message can be delivered. One that comes back from a reservation `keeps_round`.
-    pub(crate) fn on_ready(&mut self, key: Key, id: MessageId, keeps_round: bool) {
-        self.on_returned(key, id);
-        let round = self.state(key).round;
-        if !(round..=round + 1).any(|round| self.lanes.contains(&(key, round, id))) {
-            self.lanes
-                .insert((key, round + u64::from(!keeps_round), id));
-            self.update(key, |it| it.waiting += 1);
-        }
-    }
-
-    /// The message is no longer reserved.
-    pub(crate) fn on_returned(&mut self, key: Key, id: MessageId) {
-        if self.reserved.remove(&id) {
-            self.update(key, |it| it.reserved -= 1);
-        }
-    }
-
-    /// The message is neither ready nor reserved any more.
-    pub(crate) fn on_unready(&mut self, key: Key, id: MessageId) {
-        self.on_returned(key, id);
-        self.leave_lane(key, id, |_| {});
-    }
-
-    fn leave_lane(&mut self, key: Key, id: MessageId, change: impl FnOnce(&mut KeyState)) {
-        let state = self.state(key);
-        let mut rounds = state.round..=state.round + 1;
-        if !rounds.any(|round| self.lanes.remove(&(key, round, id))) {
-            return;
-        }
-        let (waiting, mut served) = (state.waiting - 1, state.served + 1);
-        // The lane is half empty, or its retries have all had a turn.
-        if waiting <= served {
-            self.to_refill.insert(key);
-            served = 0;
-        }
-        self.update(key, |it| {
-            (it.waiting, it.served) = (waiting, served);
-            change(it);
+    /// The message can be delivered, and is not in its lane.
+    pub(crate) fn on_ready(&mut self, key: Key, id: MessageId, precedence: Precedence) {
+        let returned = u32::from(self.reserved.remove(&id).is_some());
+        self.update(key, |it, lanes| {
+            it.reserved -= returned;
+            lanes.insert(key, &mut it.lane, id, precedence);
         });
+    }
+
+    /// The message is neither in its lane nor reserved any more.
+    pub(crate) fn on_unready(&mut self, key: Key, id: MessageId) {
+        match self.reserved.remove(&id) {
+            Some(key) => self.update(key, |it, _| it.reserved -= 1),
+            None => self.update(key, |it, lanes| lanes.remove(key, &mut it.lane, id)),
+        }
     }
 
     pub(crate) fn on_locked(&mut self, key: Key) {
-        self.update(key, |it| it.locked += 1);
+        self.update(key, |it, _| it.locked += 1);
     }
 
     pub(crate) fn on_unlocked(&mut self, key: Key) {
-        self.update(key, |it| it.locked -= 1);
+        self.update(key, |it, _| it.locked -= 1);
     }
 
-    /// The first message of the key in a partition that `is_open`, with its round.
-    fn first_of(&self, key: Key, is_open: impl Fn(Slot) -> bool) -> Option<(u64, MessageId)> {
-        let mut from = (key, 0, Slot::default().message(0));
+    pub(crate) fn first_reserved(
+        &self,
+        slot: Slot,
+        offsets: &Range<u64>,
+    ) -> Option<(MessageId, Key)> {
+        let mut reserved = self
+            .reserved
+            .range(slot.message(offsets.start)..slot.message(offsets.end));
+        reserved.next().map(|(id, key)| (*id, *key))
+    }
+
+    /// Reserves the next message in a partition that `is_open`. The search goes on `from` the key of the last call.
+    pub(super) fn reserve_next(
+        &mut self,
+        from: &mut Rank,
+        is_open: &dyn Fn(Slot) -> bool,
+    ) -> Option<MessageId> {
+        let mut line = self.line.range(*from..);
         loop {
-            let &(_, round, id) = self.lanes.range(from..).next().filter(|it| it.0 == key)?;
-            if is_open(id.slot) {
-                return Some((round, id));
+            *from = *line.next()?;
+            let mut lane = self.keys.get(&from.key)?.lane;
+            if let Some(id) = self.lanes.choose(from.key, &mut lane, is_open) {
+                self.round = self.round.max(from.round);
+                self.reserve_from(from.key, lane, id);
+                return Some(id);
             }
-            from = (key, round, id.slot.message(u64::MAX));
+            // All the keys of a closed partition are passed at once.
+            if !from.is_spread {
+                (from.location, from.key) = (from.location.next_region(), None);
+                line = self.line.range(*from..);
+            }
         }
     }
 
-    /// Reserves the next message in a partition that `is_open`. The search goes on `after` the key of the last call.
-    pub(crate) fn reserve_next(
-        &mut self,
-        after: &mut Option<Rank>,
-        is_open: impl Fn(Slot) -> bool,
-    ) -> Option<MessageId> {
-        let mut line = self
-            .line
-            .range((after.map_or(Unbounded, Excluded), Unbounded));
-        let (rank, (_, id)) = line.find_map(|it| Some((*it, self.first_of(it.key, &is_open)?)))?;
-        let ((round, _), turn) = (self.first_of(rank.key, |_| true)?, self.next_turn + 1);
-        *after = Some(rank);
-        self.reserved.insert(id);
-        self.leave_lane(rank.key, id, |it| {
-            (it.round, it.turn) = (round, turn);
-            it.reserved += 1;
-        });
-        Some(id)
+    /// Reserves a message of the key's lane out of turn.
+    pub(super) fn reserve(&mut self, key: Key, id: MessageId) {
+        self.reserve_from(key, self.state(key).lane, id);
     }
 
-    /// Spends the key's rate on a delivery, unless a limit forbids it. `unlocked` more have begun, and are not locked yet.
+    fn reserve_from(&mut self, key: Key, lane: Lane, id: MessageId) {
+        let round = self.round + 1;
+        self.reserved.insert(id, key);
+        self.update(key, |it, lanes| {
+            (it.lane, it.round) = (lane, round);
+            it.reserved += 1;
+            lanes.remove(key, &mut it.lane, id);
+        });
+    }
+
+    /// Whether the key may have another lock. `unlocked` more were granted, and are not locked yet.
+    pub(crate) fn has_slot(&self, key: Key, unlocked: u32) -> bool {
+        self.limits.has_slot(key, self.state(key).locked + unlocked)
+    }
+
+    /// Spends the key's rate on a delivery, unless a limit forbids it. `unlocked` is as above.
     pub(crate) fn try_deliver(&mut self, key: Key, unlocked: u32) -> bool {
-        let mut state = self.state(key);
+        let (mut state, limits) = (self.state(key), self.limits);
         (state.locked, state.reserved) = (state.locked + unlocked, 0);
-        let is_allowed = self.limit_in(key, &state).is_none();
-        if is_allowed && key.is_some() && 0 < self.interval_ns {
-            let spent = state.spent_until_ns.max(self.now_ns()) + self.interval_ns;
-            self.update(key, |it| it.spent_until_ns = spent);
+        let is_allowed = limits.reached(key, &state).is_none();
+        if is_allowed && key.is_some() && 0 < limits.interval_ns {
+            let spent = state.spent_until_ns.max(limits.now_ns) + limits.interval_ns;
+            self.update(key, |it, _| it.spent_until_ns = spent);
         }
         is_allowed
     }
 
     /// Replaces what the key has spent of its rate.
     pub(super) fn set_spent(&mut self, key: Key, ms: u64) {
-        if key.is_some() && 0 < self.interval_ns {
-            let most = REPORTED_BURSTS * self.interval_ns.max(BURST_NS);
-            let spent = self.now_ns() + ms.saturating_mul(NS_PER_MS).min(most);
-            self.update(key, |it| it.spent_until_ns = spent);
+        let Limits {
+            interval_ns,
+            now_ns,
+            ..
+        } = self.limits;
+        if key.is_some() && 0 < interval_ns {
+            let most = REPORTED_BURSTS * interval_ns.max(BURST_NS);
+            self.update(key, |it, _| {
+                it.spent_until_ns = now_ns + ms.saturating_mul(NS_PER_MS).min(most)
+            });
         }
     }
 
@@ -291,20 +375,23 @@ impl Turns {
 
     /// When the rate next allows a key that waits.
     pub(crate) fn next_allowed(&self) -> Option<Moment> {
-        self.throttled.first().map(|(until, _)| *until)
+        Some(moment(self.limits.allowed_ns(self.throttled.first()?.0)))
     }
 
-    /// If `most` keys are remembered for their rate alone, when the first is forgotten. Deliveries wait for that.
-    pub(crate) fn saturated_until(&self, most: usize) -> Option<Moment> {
-        let first = self
-            .expiring
-            .first()
-            .filter(|_| most <= self.expiring.len());
-        first.map(|(at, _)| *at)
+    /// When it next forgets spent rates.
+    pub(crate) fn next_sweep(&self) -> Moment {
+        self.spent.swept_at + SWEEP_MS.max(self.limits.interval_ns / NS_PER_MS / SWEEPS)
     }
 
-    pub(crate) fn lane_len(&self, key: Key) -> usize {
-        self.state(key).waiting as usize
+    /// The messages in the key's lane; none if the key has no delivery either.
+    pub(crate) fn lane_len(&self, key: Key) -> Option<usize> {
+        Some(self.keys.get(&key)?.lane.len as usize)
+    }
+
+    /// Each key with a lane, one of its records, and the length of the lane.
+    pub(super) fn lanes(&self) -> impl Iterator<Item = (Key, MessageId, u32)> {
+        let waiting = self.keys.iter().filter(|(_, it)| 0 < it.lane.len);
+        waiting.map(|(key, it)| (*key, self.lanes.id(it.lane.location), it.lane.len))
     }
 
     /// The messages in all lanes.
@@ -312,32 +399,44 @@ impl Turns {
         self.lanes.len()
     }
 
+    pub(crate) fn reserved(&self) -> usize {
+        self.reserved.len()
+    }
+
     /// The keys that have a message.
     pub(crate) fn active_keys(&self) -> usize {
-        self.keys.len() - self.expiring.len()
+        self.keys.len()
     }
 
-    /// Its memory, counted in parked messages.
-    pub(crate) fn weight(&self) -> usize {
-        5 * self.keys.len() + 2 * self.lanes.len()
+    /// The keys that are remembered for their rate alone.
+    pub(crate) fn spent_keys(&self) -> usize {
+        self.spent.len()
     }
 
-    /// Compares it with the queue's ready and locked messages.
+    /// Compares it with the queue's due and locked messages.
     #[cfg(test)]
-    pub(crate) fn assert_matches(&self, ready: &BTreeSet<(Key, MessageId)>, locked: &[Key]) {
-        assert_eq!(*ready, self.lanes.iter().map(|it| (it.0, it.2)).collect());
+    pub(crate) fn assert_matches(&self, mut due: BTreeSet<(Key, MessageId)>, locked: &[Key]) {
+        due.retain(|(_, id)| !self.reserved.contains_key(id));
+        assert_eq!(due.len(), self.lanes.len());
         for (key, state) in &self.keys {
-            assert_eq!(
-                state.waiting as usize,
-                ready.iter().filter(|it| it.0 == *key).count()
-            );
+            assert_eq!(state.lane.len as usize, self.lanes.of_key(*key).count());
+            assert!(self.lanes.of_key(*key).all(|id| due.remove(&(*key, id))));
             assert_eq!(
                 state.locked as usize,
                 locked.iter().filter(|it| *it == key).count()
             );
+            assert_eq!(
+                state.reserved as usize,
+                self.reserved.values().filter(|it| *it == key).count()
+            );
         }
-        assert!(locked.iter().all(|key| self.keys.contains_key(key)));
-        let reserved: u32 = self.keys.values().map(|it| it.reserved).sum();
-        assert_eq!(reserved as usize, self.reserved.len());
+        assert!(due.is_empty() && locked.iter().all(|key| self.keys.contains_key(key)));
+        assert_eq!(
+            self.line,
+            self.keys
+                .iter()
+                .filter_map(|(key, it)| it.listing(*key).0)
+                .collect()
+        );
     }
 }

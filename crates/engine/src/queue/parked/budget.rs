@@ -4,6 +4,7 @@ use pilgrimage_account::{Gauge, Meter};
 use pilgrimage_core::types::memory::MemoryPlan;
 
 use crate::queue::bounds::threshold;
+use crate::queue::fair::KEY_WEIGHT;
 
 /// The memory of a parked message: 2 bytes for its offset, 28 in the index, and unused capacity.
 const MESSAGE_BYTES: usize = 32;
@@ -22,6 +23,8 @@ pub(crate) fn overdraft() -> usize {
 #[derive(Debug, Clone)]
 pub struct ParkingBudget {
     memory: Gauge,
+    /// What keys have spent of a `key_rate`, in bytes.
+    pub(crate) rates: Gauge,
     capacity: usize,
     pub(crate) threshold: usize,
     /// Whether tracked messages are charged too.
@@ -34,6 +37,7 @@ impl ParkingBudget {
         let capacity = threshold("parked_messages", 32, bytes / MESSAGE_BYTES);
         Self {
             memory: Gauge::new(capacity * MESSAGE_BYTES),
+            rates: Gauge::new(MemoryPlan::default().key_rates()),
             capacity,
             threshold: threshold("parking_threshold", 1, THRESHOLD),
             covers_tracked: false,
@@ -44,6 +48,7 @@ impl ParkingBudget {
     pub fn of(memory: MemoryPlan) -> Self {
         Self {
             covers_tracked: memory.limit().is_some(),
+            rates: Gauge::new(memory.key_rates()),
             ..Self::new(memory.parked_messages())
         }
     }
@@ -51,6 +56,11 @@ impl ParkingBudget {
     /// Its part of the node's account.
     pub fn gauge(&self) -> Gauge {
         self.memory.clone()
+    }
+
+    /// The part for spent rates.
+    pub fn rates_gauge(&self) -> Gauge {
+        self.rates.clone()
     }
 
     /// Its size in bytes.
@@ -79,6 +89,7 @@ impl ParkingBudget {
 pub struct Claim {
     pub(crate) budget: ParkingBudget,
     held: usize,
+    rate_bytes: usize,
     tracked: usize,
     /// How many of the tracked messages came within the queue's share, or with a takeover. None before the first count.
     covered: Option<usize>,
@@ -90,6 +101,7 @@ impl Claim {
         Self {
             budget: budget.clone(),
             held: 0,
+            rate_bytes: 0,
             tracked: 0,
             covered: None,
         }
@@ -109,6 +121,13 @@ impl Claim {
             let covered = self.covered.filter(|_| self.share() < Some(messages));
             self.covered = Some(covered.map_or(messages, |it| it.min(messages)));
         }
+    }
+
+    /// Holds these bytes of spent rates, and returns whether they may grow. A queue leaves a third of what it takes.
+    pub(crate) fn hold_rates(&mut self, bytes: usize) -> bool {
+        let rates = &self.budget.rates;
+        rates.exchange(std::mem::replace(&mut self.rate_bytes, bytes), bytes);
+        bytes / 3 < rates.size().saturating_sub(rates.used())
     }
 
     /// How many messages the queue may track within the budget: it leaves as much room to the others as it takes.
@@ -139,14 +158,18 @@ impl Claim {
         self.budget.left_of(capacity - reserve + freed)
     }
 
-    /// How many more messages a fair queue can read ahead. They may take the first half of the budget.
-    pub(super) fn room_ahead(&self) -> usize {
-        self.budget.left_of(self.budget.capacity / 2)
+    /// How many more messages a fair queue can read ahead, which has `ahead` already. The first half of the budget is for
+    /// any of them. Beyond it, each gets a quarter of what the others leave, so that one backlog does not end the fairness
+    /// of other queues. The last quarter is for messages that cannot stay in the log.
+    pub(super) fn room_ahead(&self, ahead: usize) -> usize {
+        let [shared, rest] =
+            [2, 3].map(|quarters| self.budget.left_of(self.budget.capacity * quarters / 4));
+        shared.max(((rest + ahead) / 4).saturating_sub(ahead))
     }
 
     /// Whether that room is worth a read.
-    pub(super) fn has_room_ahead(&self) -> bool {
-        self.budget.capacity / 256 < self.room_ahead()
+    pub(super) fn has_room_ahead(&self, ahead: usize) -> bool {
+        (self.budget.capacity / 256).min(ahead / 4).max(KEY_WEIGHT) < self.room_ahead(ahead)
     }
 
     /// Whether this many more would leave half of the budget free. The other half is for messages alone.
@@ -158,6 +181,7 @@ impl Claim {
 /// A clone holds as much again.
 impl Clone for Claim {
     fn clone(&self) -> Self {
+        self.budget.rates.exchange(0, self.rate_bytes);
         (self.budget).exchange(0, self.held + STATE_WEIGHT * self.tracked);
         Self {
             budget: self.budget.clone(),
@@ -175,6 +199,7 @@ impl PartialEq for Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
+        self.hold_rates(0);
         (self.budget).exchange(self.held + STATE_WEIGHT * self.tracked, 0);
     }
 }

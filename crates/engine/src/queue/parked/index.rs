@@ -7,7 +7,6 @@ use std::ops::Range;
 use pilgrimage_core::types::Timestamp;
 
 use super::offsets::{BLOCK, OffsetSet, block_range};
-use super::overflow::Overflow;
 use super::sorted::{SortedSet, insert_at, remove_at};
 use crate::queue::Key;
 use crate::queue::delivery::read::AT_ONCE;
@@ -24,14 +23,24 @@ pub(crate) struct Waiting {
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Entry {
     key: Key,
-    /// From the highest bit: the due time, `BLOCKED`, and the offset within its block.
+    /// From the highest bit: the due time, its [`Hold`], and the offset within its block.
     packed: u64,
 }
 
-/// An earlier message of its key is unfinished, in a queue with `key_ordered`. Or it is in the [`Overflow`].
-const BLOCKED: u64 = BLOCK;
-const DUE_SHIFT: u32 = BLOCKED.ilog2() + 1;
-/// The latest due time that fits, over 30,000 years ahead.
+/// Why the search for due messages passes an entry.
+#[derive(Debug, Clone, Copy, PartialEq)]
+#[repr(u64)]
+pub(super) enum Hold {
+    None = 0,
+    /// An earlier message of its key is unfinished, in a queue with `key_ordered`.
+    Blocked = BLOCK,
+    /// It is due, and in its lane of a fair queue.
+    LinedUp = 2 * BLOCK,
+}
+
+const HOLD_BITS: u64 = 3 * BLOCK;
+const DUE_SHIFT: u32 = HOLD_BITS.ilog2() + 1;
+/// The latest due time that fits, over 15,000 years ahead.
 pub(super) const LATEST: Timestamp = Timestamp(i64::MAX >> DUE_SHIFT);
 
 impl Entry {
@@ -39,8 +48,8 @@ impl Entry {
         Timestamp((self.packed >> DUE_SHIFT) as i64)
     }
 
-    fn is_blocked(self) -> bool {
-        self.packed & BLOCKED != 0
+    fn has(self, hold: Hold) -> bool {
+        self.packed & HOLD_BITS == hold as u64
     }
 
     fn unpack(self, block: u64) -> Waiting {
@@ -58,20 +67,29 @@ const NEVER: Timestamp = Timestamp(i64::MAX);
 struct Block {
     /// By offset.
     entries: Vec<Entry>,
-    /// No entry that is not blocked is due before this time.
+    /// No entry without a hold is due before this time.
     earliest: Timestamp,
     /// What `take_earliest` has last returned.
     taken: Option<Timestamp>,
-    blocked: usize,
+    held: usize,
 }
 
 impl Block {
-    /// When a new coordinator needs it, in a queue where only the overflow is blocked.
+    /// When a new coordinator needs it, in a queue that blocks no message.
     fn needed_at(&self) -> Timestamp {
-        if self.blocked == 0 {
+        if self.held == 0 {
             self.earliest
         } else {
             AT_ONCE
+        }
+    }
+
+    fn release(&mut self, index: usize, hold: Hold) {
+        let entry = &mut self.entries[index];
+        if entry.has(hold) {
+            entry.packed &= !HOLD_BITS;
+            self.held -= 1;
+            self.earliest = self.earliest.min(entry.due());
         }
     }
 
@@ -85,9 +103,9 @@ impl Block {
 pub(crate) struct Index {
     /// By `offset / BLOCK`. No block is empty.
     blocks: BTreeMap<u64, Block>,
-    /// Without the messages that have been in the overflow, whose queues never look keys up here.
+    /// Only in a queue with `key_ordered` or `latest_per_key`.
     by_key: SortedSet<[u32; 3]>,
-    overflow: Overflow,
+    lined_up: usize,
     len: usize,
     /// The offsets that the current search for due messages has yet to visit. Starting at the lowest each time would
     /// let retries that are parked again starve the rest.
@@ -118,87 +136,94 @@ impl Index {
         times.collect()
     }
 
-    pub(crate) fn get(&self, offset: u64) -> Option<Waiting> {
+    fn entry(&self, offset: u64) -> Option<Entry> {
         let block = self.blocks.get(&(offset / BLOCK))?;
-        Some(block.entries[block.position(offset).ok()?].unpack(offset / BLOCK))
+        Some(block.entries[block.position(offset).ok()?])
     }
 
-    pub(crate) fn insert(&mut self, message: Waiting, is_blocked: bool) {
-        if self.insert_entry(message, is_blocked)
-            && let Some(hash) = message.key
+    pub(crate) fn get(&self, offset: u64) -> Option<Waiting> {
+        Some(self.entry(offset)?.unpack(offset / BLOCK))
+    }
+
+    pub(crate) fn get_lined_up(&self, offset: u64) -> Option<Waiting> {
+        let entry = self.entry(offset).filter(|it| it.has(Hold::LinedUp))?;
+        Some(entry.unpack(offset / BLOCK))
+    }
+
+    pub(crate) fn has_lined_up(&self) -> bool {
+        0 < self.lined_up
+    }
+
+    /// The messages from `start` on that are lined up.
+    pub(crate) fn lined_up(&self, start: u64) -> impl Iterator<Item = Waiting> {
+        let blocks = self
+            .blocks
+            .range(start / BLOCK..)
+            .filter(|(_, it)| self.has_lined_up() && it.held != 0);
+        let all = blocks.flat_map(|(number, block)| {
+            block
+                .entries
+                .iter()
+                .filter(|it| it.has(Hold::LinedUp))
+                .map(|it| it.unpack(*number))
+        });
+        all.skip_while(move |it| it.offset < start)
+    }
+
+    /// Marks a message that [`pick_due`](Self::pick_due) has returned.
+    pub(crate) fn line_up(&mut self, offset: u64) {
+        if let Some(block) = self.blocks.get_mut(&(offset / BLOCK))
+            && let Ok(index) = block.position(offset)
         {
-            self.by_key.insert(key_item(hash, message.offset));
+            block.entries[index].packed |= Hold::LinedUp as u64;
+            block.held += 1;
+            self.lined_up += 1;
         }
     }
 
-    /// Inserts a message into its key's overflow, or moves it there.
-    pub(crate) fn insert_overflow(&mut self, message: Waiting) {
-        self.remove(message.offset);
-        self.insert_entry(message, true);
-        self.overflow.insert(message.key, message.offset);
-    }
-
-    pub(crate) fn overflow_len(&self, key: Key) -> usize {
-        self.overflow.len_of(key)
-    }
-
-    /// See [`Overflow::keys`].
-    pub(crate) fn overflows(&self) -> impl ExactSizeIterator<Item = (Key, u64, usize)> {
-        self.overflow.keys()
-    }
-
-    /// Up to `most` messages of the key's overflow. The caller must remove them.
-    pub(crate) fn pick_overflow(&mut self, key: Key, most: usize) -> Vec<Waiting> {
-        let offsets = self.overflow.pick(key, most).into_iter();
-        offsets.filter_map(|offset| self.get(offset)).collect()
-    }
-
-    /// Lets the whole overflow fall due.
-    pub(crate) fn release_overflow(&mut self) {
-        let overflow = std::mem::take(&mut self.overflow);
+    /// Lets all messages that are lined up fall due again.
+    pub(crate) fn release_lined_up(&mut self) {
+        self.lined_up = 0;
         for block in self.blocks.values_mut() {
-            let blocked = block.entries.iter_mut().filter(|it| it.is_blocked());
-            for entry in blocked.filter(|it| 0 < overflow.len_of(it.key)) {
-                entry.packed &= !BLOCKED;
-                block.blocked -= 1;
-                block.earliest = block.earliest.min(entry.due());
-            }
+            (0..block.entries.len()).for_each(|index| block.release(index, Hold::LinedUp));
         }
     }
 
-    /// Returns whether the message is new.
-    fn insert_entry(&mut self, message: Waiting, is_blocked: bool) -> bool {
+    /// Returns whether the message is new. [`of_key`](Self::of_key) finds it only if it is inserted `by_key`.
+    pub(super) fn insert(&mut self, message: Waiting, hold: Hold, by_key: bool) -> bool {
         let Waiting { offset, key, due } = message;
         let block = self.blocks.entry(offset / BLOCK).or_insert(Block {
             entries: Vec::new(),
             earliest: NEVER,
             taken: None,
-            blocked: 0,
+            held: 0,
         });
         let Err(index) = block.position(offset) else {
             return false;
         };
         let due = due.clamp(AT_ONCE, LATEST).0 as u64;
-        let packed = (due << DUE_SHIFT) | (u64::from(is_blocked) * BLOCKED) | (offset % BLOCK);
+        let packed = (due << DUE_SHIFT) | hold as u64 | (offset % BLOCK);
         let entry = Entry { key, packed };
         insert_at(&mut block.entries, index, entry);
-        match is_blocked {
-            true => block.blocked += 1,
-            false => block.earliest = block.earliest.min(entry.due()),
+        match hold {
+            Hold::None => block.earliest = block.earliest.min(entry.due()),
+            Hold::Blocked | Hold::LinedUp => block.held += 1,
         }
+        if let Some(hash) = key.filter(|_| by_key) {
+            self.by_key.insert(key_item(hash, offset));
+        }
+        self.lined_up += usize::from(hold == Hold::LinedUp);
         self.len += 1;
         true
     }
 
-    /// Returns the message's key.
-    pub(super) fn remove(&mut self, offset: u64) -> Option<Key> {
+    /// Returns the message's key, and whether it was lined up.
+    pub(super) fn remove(&mut self, offset: u64) -> Option<(Key, bool)> {
         let block = self.blocks.get_mut(&(offset / BLOCK))?;
         let index = block.position(offset).ok()?;
         let entry = remove_at(&mut block.entries, index);
-        if entry.is_blocked() {
-            block.blocked -= 1;
-            self.overflow.remove(entry.key, offset);
-        }
+        block.held -= usize::from(!entry.has(Hold::None));
+        self.lined_up -= usize::from(entry.has(Hold::LinedUp));
         if block.entries.is_empty() {
             self.blocks.remove(&(offset / BLOCK));
         }
@@ -206,7 +231,7 @@ impl Index {
             self.by_key.remove(key_item(hash, offset));
         }
         self.len -= 1;
-        Some(entry.key)
+        Some((entry.key, entry.has(Hold::LinedUp)))
     }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = Key> {
@@ -235,11 +260,8 @@ impl Index {
         if let Some(first) = self.first_of(key)
             && let Some(block) = self.blocks.get_mut(&(first.offset / BLOCK))
             && let Ok(index) = block.position(first.offset)
-            && block.entries[index].is_blocked()
         {
-            block.entries[index].packed &= !BLOCKED;
-            block.blocked -= 1;
-            block.earliest = block.earliest.min(first.due);
+            block.release(index, Hold::Blocked);
         }
     }
 
@@ -259,7 +281,7 @@ impl Index {
         earliest.filter(|it| *it != NEVER)
     }
 
-    /// Up to `most` messages that are due and not blocked. The caller must remove them.
+    /// Up to `most` messages that are due and have no hold. The caller must remove them or line them up.
     pub(crate) fn pick_due(&mut self, wall: Timestamp, most: usize) -> Vec<Waiting> {
         let mut picked = self.continue_sweep(wall, most);
         if picked.is_empty() && 0 < most {
@@ -280,7 +302,7 @@ impl Index {
                 continue;
             }
             block.earliest = NEVER;
-            for entry in block.entries.iter().filter(|it| !it.is_blocked()) {
+            for entry in block.entries.iter().filter(|it| it.has(Hold::None)) {
                 let message = entry.unpack(*number);
                 if message.due <= wall && picked.len() < most && sweep.contains(&message.offset) {
                     sweep.start = message.offset + 1;
@@ -299,7 +321,7 @@ impl Index {
     /// The messages from `start` on whose time has come, blocked or not.
     pub(crate) fn past_due(&self, start: u64, wall: Timestamp) -> impl Iterator<Item = Waiting> {
         let blocks = self.blocks.range(start / BLOCK..);
-        let blocks = blocks.filter(move |(_, block)| block.earliest <= wall || block.blocked != 0);
+        let blocks = blocks.filter(move |(_, block)| block.earliest <= wall || block.held != 0);
         let all =
             blocks.flat_map(|(number, block)| block.entries.iter().map(|it| it.unpack(*number)));
         all.filter(move |it| start <= it.offset && it.due <= wall)

@@ -12,7 +12,6 @@ mod index;
 mod key_history;
 mod notes;
 mod offsets;
-mod overflow;
 mod park;
 mod rebuild;
 mod sorted;
@@ -27,13 +26,14 @@ pub(super) use index::Waiting;
 pub use key_history::KeyHistory;
 pub(super) use notes::Notes;
 pub(super) use park::Parker;
+pub(super) use sorted::SortedSet;
 pub(super) use states::States;
 
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use self::index::Index;
+use self::index::{Hold, Index};
 use self::offsets::OffsetSet;
 use super::Key;
 use super::state::agenda::Agenda;
@@ -63,15 +63,15 @@ impl Parked {
         self.index.len() < self.offsets.len()
     }
 
-    /// Removes the messages in `range`, and returns their keys as far as they are known.
-    pub(super) fn remove(&mut self, range: Range<u64>) -> Vec<Key> {
-        let offsets = Vec::from_iter(self.offsets.within(range));
-        // From the end, so that little memory moves.
-        let keys = offsets.into_iter().rev().map(|offset| {
+    /// Removes the messages from `end` on.
+    pub(super) fn cut(&mut self, end: u64) {
+        for offset in Vec::from_iter(self.offsets.within(end..u64::MAX))
+            .into_iter()
+            .rev()
+        {
             self.offsets.remove(offset);
-            self.index.remove(offset).flatten()
-        });
-        keys.collect()
+            self.index.remove(offset);
+        }
     }
 }
 
@@ -111,9 +111,29 @@ impl PartitionEditor<'_> {
         }
     }
 
+    /// Takes a message out of the index and its lane, and returns its key if it was indexed.
+    pub(super) fn unindex(&mut self, offset: u64) -> Option<Key> {
+        let (key, was_lined_up) = self.share.parked.index.remove(offset)?;
+        if let Some(turns) = self.agenda.turns.as_mut().filter(|_| was_lined_up) {
+            turns.on_unready(key, self.slot.message(offset));
+        }
+        Some(key)
+    }
+
+    /// Removes the parked messages in `range`, and returns their keys as far as they are known.
+    pub(super) fn remove_parked(&mut self, range: Range<u64>) -> Vec<Key> {
+        let offsets = Vec::from_iter(self.share.parked.offsets.within(range));
+        // From the end, so that little memory moves.
+        let keys = offsets.into_iter().rev().map(|offset| {
+            self.share.parked.offsets.remove(offset);
+            self.unindex(offset).flatten()
+        });
+        keys.collect()
+    }
+
     /// Finishes the parked messages in `range`, and returns their number.
     pub(super) fn finish_parked(&mut self, range: Range<u64>) -> u64 {
-        let keys = self.share.parked.remove(range);
+        let keys = self.remove_parked(range);
         for key in &keys {
             self.unblock_parked(*key);
         }
@@ -129,12 +149,32 @@ impl PartitionEditor<'_> {
 
     /// Adds a parked message to the index. The earlier ones of its key must be there.
     pub(super) fn index_parked(&mut self, message: Waiting) {
-        if self.overflows(message) {
-            return self.add_overflow(message);
+        if self.can_line_up(message) {
+            if self
+                .share
+                .parked
+                .index
+                .insert(message, Hold::LinedUp, false)
+            {
+                self.join_lane(message, false);
+            }
+            return;
         }
-        let (share, key) = (&mut *self.share, message.key);
+        let (share, key) = (&*self.share, message.key);
         let is_blocked = self.settings.key_ordered
             && (share.tracks_key(key) || share.parked.index.first_of(key).is_some());
-        share.parked.index.insert(message, is_blocked);
+        self.index_waiting(message, is_blocked);
+    }
+
+    fn index_waiting(&mut self, message: Waiting, is_blocked: bool) {
+        let (hold, by_key) = (
+            if is_blocked {
+                Hold::Blocked
+            } else {
+                Hold::None
+            },
+            self.has_key_mode(),
+        );
+        self.share.parked.index.insert(message, hold, by_key);
     }
 }

@@ -62,13 +62,14 @@ impl PartitionEditor<'_> {
             }
             Parking::Newer(keys) => notes.newer.extend(keys),
             Parking::Indexed => notes.newer.clear(),
+            Parking::Keys(keys, read_to) => self.set_keys(keys, *read_to),
         }
         self.settle();
     }
 }
 
 impl Queue {
-    pub(super) fn change_parking(&mut self, slot: Slot, change: Parking) -> Change {
+    pub(crate) fn change_parking(&mut self, slot: Slot, change: Parking) -> Change {
         let change = Change::Parking(slot, change);
         self.apply(&change, self.agenda.now.0);
         change

@@ -6,12 +6,14 @@ use pilgrimage_core::types::Capability;
 
 use super::budget::STATE_WEIGHT;
 use super::{Claim, ParkingBudget, Waiting};
-use crate::queue::fair::Turns;
+use crate::queue::fair::{KEY_WEIGHT, Turns};
 use crate::queue::state::partition::SharePartition;
 use crate::queue::{Key, Queue, Slot};
 
 /// The most bytes that the parked messages of a queue take in its stored state, which must fit into one batch.
 const STORED_BYTES: usize = 8 * 1024 * 1024;
+/// The most that they and its spent rates take together.
+const STORED_WITH_RATES_BYTES: usize = 12 * 1024 * 1024;
 
 /// Collects the messages that one read parks.
 #[derive(Debug, Default)]
@@ -54,8 +56,15 @@ impl Parker {
     }
 
     /// The same for a due message of a fair queue.
-    pub(crate) fn park_ahead(&mut self, message: Waiting) -> bool {
-        self.len() < self.room_ahead && self.park(message)
+    pub(crate) fn park_ahead(&mut self, message: Waiting, has_new_key: bool) -> bool {
+        let Some(left) = self
+            .room_ahead
+            .checked_sub(1 + KEY_WEIGHT * usize::from(has_new_key))
+        else {
+            return false;
+        };
+        self.room_ahead = left;
+        self.park(message)
     }
 
     /// Whether a message of this key is parked, by this read or an earlier one.
@@ -102,34 +111,47 @@ impl Queue {
     pub(crate) fn update_claim(&mut self) {
         let weight = |it: &SharePartition| {
             let states = (STATE_WEIGHT - 1) * it.states.entries().len();
-            it.parked.offsets.len()
-                + states
-                + it.notes.newer.len()
-                + 2 * it.parked.index.overflows().len()
+            it.parked.offsets.len() + states + it.notes.newer.len()
         };
-        let turns = self.agenda.turns.as_ref().map_or(0, Turns::weight);
+        let keys = self.agenda.turns.as_ref().map_or(0, Turns::active_keys);
         let parked: usize = self.shares_with_parked().map(|it| weight(it.1)).sum();
         if let Some(claim) = &mut self.agenda.claim {
-            claim.hold(parked + turns);
+            claim.hold(parked + KEY_WEIGHT * keys);
             claim.track(self.agenda.messages);
+            // It leaves as much to the others as its keys take.
+            self.agenda.budgeted_keys = keys.midpoint(claim.room(false) / KEY_WEIGHT);
         }
+        self.charge_rates();
+    }
+
+    fn stored_parked_bytes(&self) -> usize {
+        let bytes =
+            |it: &SharePartition| it.parked.offsets.stored_bytes() + it.states.stored_bytes();
+        self.shares_with_parked()
+            .map(|(_, share)| bytes(share))
+            .sum()
+    }
+
+    /// Whether the stored state has room for more spent rates.
+    pub(crate) fn can_store_rates(&self) -> bool {
+        self.stored_parked_bytes() + self.rate_log.stored_bytes() < STORED_WITH_RATES_BYTES
     }
 
     /// As [`Claim::room`], while the stored state has room too.
     pub(super) fn parking_room(&self, in_place_of_tracked: bool) -> usize {
-        let shares = self.shares_with_parked();
-        let bytes =
-            |it: &SharePartition| it.parked.offsets.stored_bytes() + it.states.stored_bytes();
-        let stored: usize = shares.map(|(_, share)| bytes(share)).sum();
-        let claim = self.agenda.claim.as_ref().filter(|_| stored < STORED_BYTES);
+        let most =
+            STORED_BYTES.min(STORED_WITH_RATES_BYTES.saturating_sub(self.rate_log.stored_bytes()));
+        let claim = self
+            .agenda
+            .claim
+            .as_ref()
+            .filter(|_| self.stored_parked_bytes() < most);
         claim.map_or(0, |it| it.room(in_place_of_tracked))
     }
 
     pub(crate) fn has_room_ahead(&self) -> bool {
-        self.agenda
-            .claim
-            .as_ref()
-            .is_some_and(Claim::has_room_ahead)
+        let claim = self.agenda.claim.as_ref();
+        claim.is_some_and(|it| it.has_room_ahead(self.agenda.weight_ahead()))
             && 0 < self.parking_room(false)
     }
 
@@ -145,7 +167,7 @@ impl Queue {
         let undelayed = undelayed.saturating_sub(share.live.undelayed.len());
         Parker {
             room: self.parking_room(false),
-            room_ahead: claim.room_ahead(),
+            room_ahead: claim.room_ahead(self.agenda.weight_ahead()),
             to_track: to_track.min(claim.room_to_track()),
             to_track_undelayed: to_track.max(undelayed.min(spare)),
             ..Parker::default()

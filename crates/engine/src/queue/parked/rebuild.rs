@@ -12,14 +12,16 @@ use crate::queue::state::transition::PartitionEditor;
 use crate::queue::{Found, Outcome, Queue, Step};
 
 impl Queue {
-    /// Whether the index of a partition is incomplete, and its log can be read.
+    /// Whether what it knows of the messages of a partition is incomplete, and its log can be read.
     pub fn is_rebuilding(&self) -> bool {
         let mut shares = self.shares_with_parked();
         shares.any(|(_, it)| it.parked.lacks_index() && it.live.alone_until <= self.agenda.now)
+            || self.rereads().next().is_some()
     }
 
     /// Looks that continue the incomplete indexes. Unless they `may_overlap`, only where nobody is reading.
     pub(crate) fn index_looks(&mut self, may_overlap: bool) -> Vec<Look> {
+        let rereads = self.reread_looks(may_overlap);
         let shares = self.shares_with_parked().filter(|(_, share)| {
             let is_free = share.live.indexing == 0 && share.live.alone_until <= self.agenda.now;
             share.parked.lacks_index() && (is_free || may_overlap)
@@ -39,7 +41,7 @@ impl Queue {
                 kind: LookKind::Index,
             })
         });
-        looks.collect()
+        rereads.into_iter().chain(looks).collect()
     }
 }
 
@@ -86,6 +88,9 @@ impl PartitionEditor<'_> {
 
     /// Takes in a read that began at `from`. Parked messages that the log no longer has expire.
     pub(crate) fn extend_index(&mut self, from: u64, found: &Found, choice: &mut Choice) {
+        if self.looks_for_missing() {
+            self.expire_missing(from, found, choice);
+        }
         // The index has started over since this read was sent.
         if self.is_indexed_in_order() && self.next_to_index().is_some_and(|it| it.1 < from) {
             return;

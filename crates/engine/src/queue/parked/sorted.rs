@@ -23,7 +23,7 @@ pub(super) fn remove_at<T>(items: &mut Vec<T>, index: usize) -> T {
 }
 
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(super) struct SortedSet<T> {
+pub(crate) struct SortedSet<T> {
     /// Sorted and not empty, each under a lower bound of its items that is above all items of the chunk before.
     chunks: BTreeMap<T, Vec<T>>,
 }
@@ -35,10 +35,14 @@ impl<T: Copy + Ord + Default> SortedSet<T> {
         below.map_or_else(T::default, |(bound, _)| *bound)
     }
 
-    pub(super) fn insert(&mut self, item: T) {
-        let chunk = self.chunks.entry(self.bound_of(item)).or_default();
+    /// Returns whether the item is new.
+    pub(crate) fn insert(&mut self, item: T) -> bool {
+        let chunk = match self.chunks.range_mut(..=item).next_back() {
+            Some((_, chunk)) => chunk,
+            None => self.chunks.entry(T::default()).or_default(),
+        };
         let Err(index) = chunk.binary_search(&item) else {
-            return;
+            return false;
         };
         insert_at(chunk, index, item);
         if CHUNK < chunk.len() {
@@ -46,22 +50,43 @@ impl<T: Copy + Ord + Default> SortedSet<T> {
             chunk.shrink_to_fit();
             self.chunks.insert(upper[0], upper);
         }
+        true
     }
 
-    pub(super) fn remove(&mut self, item: T) {
-        let bound = self.bound_of(item);
-        if let Some(chunk) = self.chunks.get_mut(&bound)
-            && let Ok(index) = chunk.binary_search(&item)
-        {
-            remove_at(chunk, index);
-            if chunk.is_empty() {
-                self.chunks.remove(&bound);
-            }
+    /// Returns whether the item was there.
+    pub(crate) fn remove(&mut self, item: T) -> bool {
+        let Some((&bound, chunk)) = self.chunks.range_mut(..=item).next_back() else {
+            return false;
+        };
+        let Ok(index) = chunk.binary_search(&item) else {
+            return false;
+        };
+        remove_at(chunk, index);
+        if chunk.is_empty() {
+            self.chunks.remove(&bound);
+        }
+        true
+    }
+
+    /// Replaces or removes each item, which must keep their order.
+    pub(crate) fn filter_map(&mut self, change: impl FnMut(T) -> Option<T>) {
+        let mut items = std::mem::take(&mut self.chunks)
+            .into_values()
+            .flatten()
+            .filter_map(change);
+        while let Some(first) = items.next() {
+            let mut chunk = Vec::from_iter(
+                [first]
+                    .into_iter()
+                    .chain(items.by_ref().take(CHUNK * 3 / 4)),
+            );
+            chunk.shrink_to_fit();
+            self.chunks.insert(first, chunk);
         }
     }
 
     /// The items from `first` on.
-    pub(super) fn starting_at(&self, first: T) -> impl Iterator<Item = T> {
+    pub(crate) fn starting_at(&self, first: T) -> impl Iterator<Item = T> {
         let chunks = self.chunks.range(self.bound_of(first)..);
         chunks.flat_map(move |(_, chunk)| {
             let skipped = chunk.partition_point(|item| *item < first);

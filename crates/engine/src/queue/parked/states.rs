@@ -80,14 +80,14 @@ impl Queue {
         let mut left = batch.min(self.parking_room(true) / STATE_WEIGHT);
         let mut changes = Vec::new();
         for slot in Vec::from_iter(self.slots()) {
-            let Some(editor) = self.edit(slot) else {
+            let Some(mut editor) = self.edit(slot) else {
                 continue;
             };
             let (mut draft, mut with_state) = (Draft::default(), Ranges::default());
             for (message, form) in editor.parkable(left).into_iter().rev() {
                 // First, so that the fold does not let a later message of its key fall due.
                 let is_blocked = !editor.share.is_first_of_key(message.offset, message.key);
-                editor.share.parked.index.insert(message, is_blocked);
+                editor.index_waiting(message, is_blocked);
                 match form {
                     Form::Offset => draft.extend([(slot.message(message.offset), Step::Parked)]),
                     Form::State => with_state.insert(message.offset..message.offset + 1),
@@ -144,8 +144,10 @@ impl PartitionEditor<'_> {
         let is_first = share.is_first_of_key(offset, entry.key);
         let waits = match entry.stage {
             Stage::Kept { .. } if 0 < entry.attempt => false,
-            Stage::Kept { at } => !is_first || agenda.wall.0.saturating_add(SOON_MS as i64) < at.0,
             Stage::Leased { lock_ms: 1.., .. } | Stage::Held => false,
+            // It can wait for its turn among the parked messages as well.
+            _ if agenda.turns.is_some() && share.live.ready.contains(offset) => true,
+            Stage::Kept { at } => !is_first || agenda.wall.0.saturating_add(SOON_MS as i64) < at.0,
             _ => agenda.now + SOON_MS < self.due(entry),
         };
         let marks = [&share.replaced, &share.redriven, &share.live.replaced_ahead];
@@ -160,7 +162,7 @@ impl PartitionEditor<'_> {
     }
 
     /// What the index holds of a message. One that waits by the monotonic clock is woken by its timer.
-    pub(super) fn waiting(&self, offset: u64, entry: &Entry) -> Waiting {
+    pub(crate) fn waiting(&self, offset: u64, entry: &Entry) -> Waiting {
         let due = match entry.stage {
             Stage::Kept { at } => at,
             _ if self.due(entry) <= self.agenda.now => AT_ONCE,
@@ -192,7 +194,7 @@ impl PartitionEditor<'_> {
         }
         let states = self.share.states.remove(offsets);
         for &(offset, entry) in &states {
-            self.share.parked.remove(offset..offset + 1);
+            self.remove_parked(offset..offset + 1);
             if self.latest_per_key && entry.key.is_some() {
                 // The same change may have stored its replacement.
                 let latest = self.share.latest().entry(entry.key).or_insert(offset);

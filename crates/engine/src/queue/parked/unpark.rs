@@ -5,7 +5,7 @@ use pilgrimage_core::types::Timestamp;
 use crate::queue::bounds::threshold;
 use crate::queue::delivery::acknowledge::Draft;
 use crate::queue::delivery::reserve::turns;
-use crate::queue::fair::LaneRoom;
+use crate::queue::state::agenda::Agenda;
 use crate::queue::{Change, Moment, Queue, Slot, Step};
 
 /// The most messages that one call unparks.
@@ -36,18 +36,24 @@ impl Queue {
         );
         // Above what `Parker` lets new messages take, so that those cannot keep the parked ones out.
         let usual = limit.min(5 * parks_from);
-        // Even a full queue delivers what falls due.
-        let idle = limit + limit.min(max_batch());
+        let easy = self.agenda.easy_limit().min(2 * parks_from);
         let run = match self.settings.key_ordered {
             true => threshold("unpark_run", 1, RUN),
             false => 1,
         };
-        let mut changes = Vec::from_iter(self.refill_lanes(idle));
-        changes.extend(self.unpark_due(wall, run, usual, idle));
+        let mut changes = Vec::from_iter(self.store_deliveries(&[]));
+        if self.agenda.turns.is_none() {
+            changes.extend(self.unpark_due(wall, run, usual, self.agenda.limit_for_due()));
+        } else {
+            // Only tracked messages form runs.
+            if self.settings.key_ordered {
+                changes.extend(self.unpark_due(wall, run, easy, easy));
+            }
+            self.line_up_due();
+        }
         for horizon in HORIZONS_MS {
-            let limit = self.agenda.easy_limit().min(2 * parks_from);
             let until = Timestamp(wall.0.saturating_add(horizon));
-            changes.extend(self.unpark_due(until, 1, limit, limit));
+            changes.extend(self.unpark_due(until, 1, easy, easy));
         }
         changes.extend(self.note_indexes());
         self.update_claim();
@@ -82,26 +88,17 @@ impl Queue {
         let slots = turns(&self.agenda.parked, self.agenda.turn_parked, usize::MAX);
         let batch = (max_batch() / slots.len().max(1)).max(threshold("unpark_run", 1, RUN));
         let (mut draft, mut tracked) = (Draft::default(), self.agenda.messages);
-        let is_limited = self.agenda.turns.is_some() && !self.agenda.has_deliverable();
-        let mut lanes = LaneRoom::default();
         for slot in slots {
-            let Some(mut editor) = self.edit(slot) else {
+            let Some(editor) = self.edit(slot) else {
                 continue;
             };
             let ready = &mut editor.share.live.ready;
-            let limit = match ready.take_new_round() || ready.is_empty() || is_limited {
+            let limit = match ready.take_new_round() || ready.is_empty() {
                 true => idle_limit,
                 false => limit,
             };
             let most = limit.saturating_sub(tracked).min(batch).div_ceil(run);
             for first in editor.share.parked.index.pick_due(until, most) {
-                if editor.can_overflow(first.key) && first.due <= editor.agenda.wall {
-                    if !lanes.fits(&editor, first.key) {
-                        editor.add_overflow(first);
-                        continue;
-                    }
-                    lanes.add(first.key);
-                }
                 let index = &editor.share.parked.index;
                 let followers = index.of_key(first.key).take(run).skip(1);
                 let followers = followers.take_while(|it| it.due <= until);
@@ -118,11 +115,12 @@ impl Queue {
         Some(change)
     }
 
-    /// Whether [`unpark`](Self::unpark) may find a message for a partition that has none ready.
+    /// Whether [`unpark`](Self::unpark) may find a message for a lane, or for a partition that has none ready.
     pub(crate) fn has_due_parked(&self, wall: Timestamp) -> bool {
         self.shares_with_parked().any(|(_, share)| {
             let earliest = || share.parked.index.earliest();
-            share.live.ready.is_empty() && earliest().is_some_and(|due| due <= wall)
+            (share.live.ready.is_empty() || self.agenda.turns.is_some())
+                && earliest().is_some_and(|due| due <= wall)
         })
     }
 
@@ -146,6 +144,14 @@ impl Queue {
         let tracked = self.next_tick().map(|due| Moment(due).since(now));
         let turn = self.agenda.next_turn().map(|at| at.since(now));
         parked.into_iter().chain(tracked).chain(turn).min()
+    }
+}
+
+impl Agenda {
+    /// Up to how many messages it tracks those that are due: even a full queue delivers them.
+    pub(crate) fn limit_for_due(&self) -> usize {
+        let limit = self.limit();
+        limit + limit.min(max_batch())
     }
 }
 

@@ -52,6 +52,11 @@ pub(crate) struct Agenda {
     pub(crate) stalled: BTreeMap<Slot, Key>,
     /// In a fair queue, whose turn it is.
     pub(crate) turns: Option<Turns>,
+    /// For how many keys the node's budget has room, and whether it has none for more spent rates.
+    pub(crate) budgeted_keys: usize,
+    pub(crate) has_too_many_rates: bool,
+    /// Where it has to read a stretch again.
+    pub(crate) rereads: BTreeSet<Slot>,
     pub(crate) read_ahead: ReadAhead,
     /// Where reading ahead has not caught up.
     pub(crate) backlogs: BTreeSet<Slot>,

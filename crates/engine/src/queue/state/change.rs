@@ -7,7 +7,7 @@ use pilgrimage_core::types::{Offset, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
 use crate::queue::bytes::StoredStep;
-use crate::queue::{Key, Outcome, Position, Prepared, Ranges, Settings, Slot};
+use crate::queue::{Deliveries, Key, Outcome, Position, Prepared, Ranges, Settings, Slot};
 
 /// One durable transition. A queue is the fold of its changes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -31,6 +31,8 @@ pub enum Change {
     Settled(u128, bool),
     /// What became of the parked messages of a partition. From cluster level 6.
     Parking(Slot, Parking),
+    /// Keys have spent their rate. From cluster level 8.
+    Delivered(Deliveries),
 }
 
 /// A change of parked messages that is no [`Step`] of the released format.
@@ -45,6 +47,9 @@ pub enum Parking {
     Newer(BTreeMap<NonZeroU64, u64>),
     /// The index is complete, and all those messages are finished.
     Indexed,
+    /// The messages at these offsets, tracked ones too, have these keys. All keys below the second offset are now known.
+    /// From cluster level 8.
+    Keys(BTreeMap<u64, NonZeroU64>, Option<u64>),
 }
 
 /// What becomes of messages, by partition.

@@ -32,24 +32,21 @@ impl Queue {
         assert!(undecided.eq(self.prepared.keys()));
     }
 
-    /// The turns count every ready and locked message, and each overflow will move up.
+    /// The turns count every message that is ready, lined up or locked.
     fn assert_turns(&self) {
         let mut ready = BTreeSet::new();
         for slot in self.slots() {
             let share = self.share(slot).unwrap();
             let offsets = share.live.ready.offsets().into_iter();
             ready.extend(offsets.map(|it| (share.open[&it].key, slot.message(it))));
-            for (key, ..) in share.parked.index.overflows() {
-                assert!(
-                    self.agenda.will_refill(key),
-                    "the overflow of {key:?} is stuck"
-                );
-            }
+            let lined_up = share.parked.index.lined_up(0);
+            ready.extend(lined_up.map(|it| (it.key, slot.message(it.offset))));
+            assert!(self.agenda.turns.is_some() || !share.parked.index.has_lined_up());
         }
         let locked = self.agenda.leases.iter();
         let locked = locked.map(|(_, id)| self.share(id.slot).unwrap().open[&id.offset.0].key);
         if let Some(turns) = &self.agenda.turns {
-            turns.assert_matches(&ready, &Vec::from_iter(locked));
+            turns.assert_matches(ready, &Vec::from_iter(locked));
         }
     }
 }

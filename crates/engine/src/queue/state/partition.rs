@@ -78,6 +78,9 @@ pub(crate) struct SharePartition {
     /// In the order of their offsets, which is also that of their generations. From cluster level 7.
     #[serde(rename = "y", default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) replays: Vec<Replay>,
+    /// Where messages from before the queue was fair may lack their keys. It is not empty. From cluster level 8.
+    #[serde(rename = "k", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unread_keys: Option<Range<u64>>,
     #[serde(skip)]
     pub(crate) live: Live,
 }
@@ -122,6 +125,17 @@ pub(crate) struct Live {
     /// How many messages to look at beyond those wanted: the last look found that many that have to
     /// wait.
     pub(crate) ahead: u32,
+    /// In a fair queue, from where the log may lack further messages.
+    pub(crate) missing_from: Option<u64>,
+}
+
+impl Live {
+    pub(crate) fn reserve_if_ready(&mut self, offset: u64) {
+        if self.ready.contains(offset) {
+            self.ready.reserve(offset);
+            self.undelayed.remove(&offset);
+        }
+    }
 }
 
 /// A message that is not finished.
@@ -236,6 +250,7 @@ impl SharePartition {
             notes: Notes::default(),
             outcomes: None,
             replays: Vec::new(),
+            unread_keys: None,
             live: Live::default(),
         }
     }
@@ -263,6 +278,7 @@ impl SharePartition {
             notes: self.notes.clone(),
             outcomes: self.outcomes.clone(),
             replays: self.replays.clone(),
+            unread_keys: self.unread_keys.clone(),
             live: Live::default(),
         }
     }
@@ -298,7 +314,12 @@ impl SharePartition {
         self.redriven.split_off(&end);
         self.ends.split_off(&end);
         self.cancelled.cut(end);
-        self.parked.remove(end..u64::MAX);
+        self.parked.cut(end);
+        self.unread_keys = self
+            .unread_keys
+            .take()
+            .filter(|it| it.start < end)
+            .map(|it| it.start..it.end.min(end));
         self.states.remove(end..u64::MAX);
         self.notes.cut(end);
         self.cut_replays(end);

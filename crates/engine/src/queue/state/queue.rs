@@ -9,7 +9,7 @@ use crate::queue::bounds::{self, threshold};
 use crate::queue::delivery::acknowledge::Draft;
 use crate::queue::endings::detached::Detached;
 use crate::queue::endings::outcomes::Outcomes;
-use crate::queue::fair::{Fairness, Turns};
+use crate::queue::fair::{Fairness, RateLog};
 use crate::queue::parked::Notes;
 use crate::queue::state::agenda::{Agenda, Look};
 use crate::queue::state::change::Moves;
@@ -64,6 +64,9 @@ pub struct Queue {
     pub(crate) fairness: Fairness,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_paused: bool,
+    /// From cluster level 8.
+    #[serde(default, skip_serializing_if = "RateLog::is_empty")]
+    pub(crate) rate_log: RateLog,
     #[serde(skip)]
     pub(crate) agenda: Agenda,
 }
@@ -106,6 +109,7 @@ impl Queue {
             stores_reasons: false,
             fairness: Fairness::default(),
             is_paused: false,
+            rate_log: RateLog::default(),
             agenda: Agenda::default(),
         };
         queue.follow(topics, starts, 0);
@@ -123,6 +127,7 @@ impl Queue {
             topics: topics.collect(),
             prepared: self.prepared.clone(),
             detached: self.detached.clone(),
+            rate_log: self.rate_log.clone(),
             agenda: Agenda::default(),
             ..*self
         }
@@ -265,7 +270,7 @@ impl Queue {
             && (self.agenda.has_deliverable()
                 || !self.agenda.fresh.is_empty()
                 || self.has_due_parked(wall)
-                || self.can_refill())
+                || self.rereads().next().is_some())
     }
 
     /// Takes in a change: the fold. One that does not fit the state is passed over.
@@ -281,11 +286,16 @@ impl Queue {
                 }
                 return;
             }
+            Change::Delivered(deliveries) => return self.log_deliveries(deliveries),
             Change::Configured(settings) => {
+                if self.agenda.turns.is_some() {
+                    self.withdraw_tracked();
+                }
                 self.settings = settings.clone();
                 if settings.dead_letter.is_none() {
                     self.drop_dying();
                 }
+                return self.arrange_tracked();
             }
             Change::Followed(id, starts) => {
                 self.add(*id, starts);
@@ -399,6 +409,7 @@ impl Queue {
         // Each death may be followed by that of the next message of its key.
         let mut changes = Vec::from_iter(std::iter::from_fn(|| self.end_exhausted(now, wall)));
         changes.extend(self.store_progress(now, wall));
+        self.charge_rates();
         changes
     }
 
@@ -446,7 +457,9 @@ impl Queue {
             .map(|it| it.0.max(agenda.defers_until));
         let alone = agenda.left_alone.first().map(|(until, _)| *until);
         let progress = self.next_progress();
-        [timer, scheduled, reserved, overdue, alone, progress]
+        let spent = agenda.turns.as_ref().filter(|it| 0 < it.spent_keys());
+        let sweep = spent.map(|it| it.next_sweep());
+        [timer, scheduled, reserved, overdue, alone, progress, sweep]
             .into_iter()
             .flatten()
             .min()
@@ -583,10 +596,26 @@ impl Queue {
 
     /// Makes the volatile part anew. Reservations end.
     pub(crate) fn arrange(&mut self) {
+        if let Some(turns) = &mut self.agenda.turns {
+            turns.clear_lanes();
+        }
+        self.arrange_tracked();
+        if self.agenda.turns.is_some() {
+            self.restore_lanes();
+            self.update_claim();
+        }
+    }
+
+    /// The same, except that parked messages, which may be millions, stay in their lanes. The tracked ones must have left.
+    pub(crate) fn arrange_tracked(&mut self) {
         let next_reservation = self.agenda.next_reservation;
-        let turns = Turns::new(self.fairness, self.agenda.turns.take(), self.agenda.now);
+        let turns = (!self.fairness.is_off()).then(|| {
+            let mut turns = self.agenda.turns.take().unwrap_or_default();
+            turns.restart(self.fairness, self.agenda.now);
+            turns
+        });
         self.agenda = Agenda {
-            turns: (!self.fairness.is_off()).then_some(turns),
+            turns,
             next_reservation,
             undecided: std::mem::take(&mut self.agenda.undecided),
             claim: self.agenda.claim.take(),

@@ -50,6 +50,7 @@ impl Queue {
             }
         }
         self.arrange();
+        self.resume_rates(wall);
         for slot in self.agenda.parked.clone() {
             if let Some(mut editor) = self.edit(slot) {
                 editor.index_states();

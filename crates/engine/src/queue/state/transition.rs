@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use crate::queue::delivery::read::AT_ONCE;
+use crate::queue::fair::Precedence;
 use crate::queue::state::agenda::{Agenda, Behind, Look, LookKind};
 use crate::queue::state::partition::{Dying, Entry, Live, SharePartition, Stage};
 use crate::queue::{Cause, Key, Moment, Outcome, Settings, Slot, Step};
@@ -87,7 +88,7 @@ impl PartitionEditor<'_> {
     /// Takes offsets out of those that are unseen or parked.
     fn take_in(&mut self, offsets: Range<u64>) {
         self.share.see(offsets.clone());
-        self.share.parked.remove(offsets);
+        self.remove_parked(offsets);
     }
 
     fn keep(&mut self, offset: u64, key: Key, stage: Stage) {
@@ -261,16 +262,23 @@ impl PartitionEditor<'_> {
         }
     }
 
-    pub(crate) fn set_ready(&mut self, offset: u64, key: Key, is_ready: bool) {
-        let keeps_round = self.share.live.ready.is_reserved(offset);
-        match is_ready {
-            true => self.share.live.ready.insert(offset),
-            false => self.share.live.ready.remove(offset),
+    pub(crate) fn set_ready(&mut self, offset: u64, entry: Entry, is_ready: bool) {
+        let (ready, id) = (&mut self.share.live.ready, self.slot.message(offset));
+        if let Some(turns) = &mut self.agenda.turns {
+            let (was_ready, was_reserved) = (ready.contains(offset), ready.is_reserved(offset));
+            if is_ready && !was_ready {
+                turns.on_ready(
+                    entry.key,
+                    id,
+                    Precedence::of(entry.was_leased(), was_reserved),
+                );
+            } else if !is_ready && (was_ready || was_reserved) {
+                turns.on_unready(entry.key, id);
+            }
         }
-        match &mut self.agenda.turns {
-            Some(turns) if is_ready => turns.on_ready(key, self.slot.message(offset), keeps_round),
-            Some(turns) => turns.on_unready(key, self.slot.message(offset)),
-            None => {}
+        match is_ready {
+            true => ready.insert(offset),
+            false => ready.remove(offset),
         }
     }
 
@@ -290,7 +298,7 @@ impl PartitionEditor<'_> {
         {
             self.count_unlocked(entry.key);
         }
-        self.set_ready(offset, entry.key, false);
+        self.set_ready(offset, *entry, false);
         self.share.live.undelayed.remove(&offset);
         self.share.live.in_doubt.remove(&offset);
         self.agenda.exhausted.remove(&id);
@@ -326,7 +334,7 @@ impl PartitionEditor<'_> {
             };
             self.agenda.behind.insert(place, behind);
         } else if is_first {
-            self.set_ready(offset, entry.key, true);
+            self.set_ready(offset, entry, true);
             if entry.stage == (Stage::Kept { at: AT_ONCE }) {
                 self.share.live.undelayed.insert(offset);
             }
@@ -349,8 +357,12 @@ impl PartitionEditor<'_> {
         self.agenda.left_alone.insert((until, self.slot));
     }
 
+    pub(crate) fn has_key_mode(&self) -> bool {
+        self.settings.key_ordered || self.latest_per_key
+    }
+
     pub(crate) fn uses_keys(&self) -> bool {
-        self.settings.key_ordered || self.latest_per_key || self.agenda.turns.is_some()
+        self.has_key_mode() || self.agenda.turns.is_some()
     }
 
     /// Notes whether the partition has something to hand out.
@@ -363,7 +375,9 @@ impl PartitionEditor<'_> {
         let is_scanned = live.is_scanning && 0 < live.looking;
         let cannot_scan =
             self.latest_per_key && (self.awaits_index() || self.share.awaits_comparison());
-        let ready = room && !is_scanned && !cannot_scan && !live.ready.is_empty();
+        let has_due = !live.ready.is_empty() || self.share.parked.index.has_lined_up();
+        let ready = room && !is_scanned && !cannot_scan && has_due;
+        let rereads = self.share.unread_keys.is_some() || live.missing_from.is_some();
         let is_stopped = self.awaits_index()
             || self.agenda.stalled.contains_key(&self.slot)
             || self.agenda.crowded.contains_key(&self.slot);
@@ -373,6 +387,7 @@ impl PartitionEditor<'_> {
             (&mut self.agenda.ready, ready),
             (&mut self.agenda.fresh, fresh),
             (&mut self.agenda.dying, dying),
+            (&mut self.agenda.rereads, rereads),
             (&mut self.agenda.parked, !self.share.parked.is_empty()),
         ] {
             if belongs {
@@ -397,9 +412,6 @@ impl PartitionEditor<'_> {
         for (offset, entry) in self.share.states.entries().clone() {
             self.attach_parked(offset, &entry);
         }
-        for (key, ..) in self.share.parked.index.overflows() {
-            self.agenda.refill_if_empty(key);
-        }
         self.agenda.messages += self.share.dying.len();
         let dying = self.share.dying.values();
         self.agenda.reasons += dying.map(|dying| dying.cause.len()).sum::<usize>();
@@ -410,11 +422,9 @@ impl PartitionEditor<'_> {
     pub(crate) fn give_back(&mut self, look: &Look) {
         match look.kind {
             LookKind::Tracked => {
+                self.return_turns(&look.offsets);
                 let open = self.share.open.range(look.offsets.clone());
                 for (offset, entry) in Vec::from_iter(open.map(|(at, entry)| (*at, *entry))) {
-                    if let Some(turns) = &mut self.agenda.turns {
-                        turns.on_returned(entry.key, self.slot.message(offset));
-                    }
                     if !self.share.live.in_doubt.contains(&offset) {
                         self.attach(offset, &entry);
                     }

@@ -18,6 +18,18 @@ pub(super) fn limits(concurrency: u32, rate: u32) -> Fairness {
     }
 }
 
+/// The same with one delivery in a period.
+pub(super) fn one_in(concurrency: u32, period_ms: u32) -> Fairness {
+    let deliveries = NonZeroU32::MIN;
+    Fairness {
+        key_rate: Some(KeyRate {
+            deliveries,
+            period_ms,
+        }),
+        ..limits(concurrency, 0)
+    }
+}
+
 fn set(bed: &mut Bed, fairness: Fairness) {
     bed.queue.set_fairness(fairness);
     bed.shadow = bed.queue.stored();
@@ -153,4 +165,193 @@ fn a_consumer_can_give_back_a_keys_rate_and_spend_more_of_it() {
     assert_eq!(bed.taken(5), []);
     bed.pass(1);
     assert_eq!(keys(&mut bed, 5), [1]);
+}
+
+fn fail_over(bed: &mut Bed, budget: &ParkingBudget) {
+    bed.fail_over();
+    bed.queue.allow_parking(budget, LEVEL);
+}
+
+/// Takes up to `max` messages, and does the same with each.
+fn work(bed: &mut Bed, max: usize, action: &Action) -> Vec<Lease> {
+    let leases = bed.take(max);
+    let requests = Vec::from_iter(leases.iter().map(|it| (it.token, action.clone())));
+    let (_, changes) = bed.queue.acknowledge(&requests, bed.now, bed.wall);
+    bed.write(changes);
+    leases
+}
+
+#[test]
+fn equal_keys_go_in_rounds_and_each_round_in_the_order_of_the_log() {
+    let mut bed = fair(limits(0, 0), &budget(1_000, 2));
+    [1, 1, 1, 2, 3, 3, 2, 2]
+        .into_iter()
+        .for_each(|key| write(&mut bed, P0, key, 1));
+    let offsets = [(); 8].map(|()| work(&mut bed, 1, &Action::Accept)[0].offset.0);
+    assert_eq!(offsets, [0, 3, 4, 1, 5, 6, 2, 7]);
+}
+
+#[test]
+fn retries_alternate_with_the_backlog_of_their_key() {
+    let mut bed = fair(limits(0, 0), &budget(1_000, 10));
+    write(&mut bed, P0, 1, 100);
+    work(&mut bed, 2, &release(None));
+    bed.run_for(1_000);
+    assert_eq!(
+        [(); 4].map(|()| bed.taken(1)[0]),
+        [(0, 2), (2, 1), (1, 2), (3, 1)]
+    );
+}
+
+#[test]
+fn a_quiet_key_passes_more_retries_than_the_queue_tracks() {
+    shrink([("queue_messages", 20)]);
+    let mut bed = fair(limits(0, 0), &budget(10_000, 4));
+    write(&mut bed, P0, 1, 400);
+    for _ in 0..20 {
+        assert_eq!(work(&mut bed, 10, &release(Some(60_000))).len(), 10);
+        bed.run_for(1_000);
+    }
+    set(&mut bed, limits(1, 0));
+    assert_eq!(keys(&mut bed, 9), [1]);
+    write(&mut bed, P0, 2, 1);
+    assert_eq!(work(&mut bed, 9, &Action::Accept)[0].offset.0, 400);
+    bed.run_for(60_000);
+    write(&mut bed, P0, 3, 1);
+    assert_eq!(keys(&mut bed, 9), [1, 3]);
+}
+
+#[test]
+fn a_queue_stays_fair_beside_another_that_is_full() {
+    let budget = budget(4_000, 4);
+    let [mut full, mut other] = [(); 2].map(|()| fair(limits(1, 0), &budget));
+    write(&mut full, P0, 1, 5_000);
+    assert_eq!((keys(&mut full, 9), full.queue.is_full()), (vec![1], true));
+    write(&mut other, P0, 1, 200);
+    write(&mut other, P0, 2, 1);
+    assert_eq!(keys(&mut other, 9), [1, 2]);
+}
+
+#[test]
+fn limits_hold_for_the_locks_and_retries_from_before_them() {
+    for fails_over in [false, true] {
+        let budget = budget(1_000, 100);
+        let mut bed = fair(Fairness::default(), &budget);
+        write(&mut bed, P0, 1, 20);
+        write(&mut bed, P0, 2, 20);
+        bed.take(2);
+        work(&mut bed, 30, &release(Some(0)));
+        set(&mut bed, limits(3, 0));
+        if fails_over {
+            fail_over(&mut bed, &budget);
+        }
+        assert_eq!(
+            [(); 2].map(|()| keys(&mut bed, 50)),
+            [vec![1, 2, 2, 2], vec![]]
+        );
+    }
+}
+
+#[test]
+fn a_message_that_an_older_version_tracked_gets_its_key_when_it_is_read() {
+    let budget = budget(1_000, 100);
+    let mut bed = fair(Fairness::default(), &budget);
+    bed.queue.allow_parking(&budget, 7);
+    write(&mut bed, P0, 1, 20);
+    work(&mut bed, 20, &release(Some(0)));
+    set(&mut bed, limits(2, 0));
+    fail_over(&mut bed, &budget);
+    assert_eq!([(); 2].map(|()| keys(&mut bed, 5)), [vec![1, 1], vec![]]);
+}
+
+#[test]
+fn an_expired_lock_is_renewed_only_into_a_free_slot() {
+    let mut bed = fair(limits(1, 0), &budget(1_000, 100));
+    write(&mut bed, P0, 1, 3);
+    let renew = Action::Renew { lock_ms: 30_000 };
+    let first = (bed.take(1)[0].token, renew.clone());
+    bed.pass(30_000);
+    let both = [first, (bed.take(1)[0].token, renew)];
+    assert!(!bed.queue.renew_in_memory(&both, bed.now, bed.wall));
+    assert_eq!(bed.queue.refused(&both, bed.wall), 1);
+    assert_eq!(
+        bed.queue.acknowledge(&both, bed.now, bed.wall).0,
+        [Err(LockLost), Ok(())]
+    );
+    bed.pass(30_000);
+    assert_eq!(
+        bed.queue.acknowledge(&both, bed.now, bed.wall).0,
+        [Ok(()), Err(LockLost)]
+    );
+}
+
+#[test]
+fn a_spent_rate_outlasts_a_failover() {
+    for (period_ms, passed) in [(3_600_000, 600_000), (500, 0)] {
+        let budget = budget(1_000, 100);
+        let mut bed = fair(one_in(0, period_ms), &budget);
+        write(&mut bed, P0, 1, 1);
+        work(&mut bed, 1, &Action::Accept);
+        bed.pass(passed);
+        fail_over(&mut bed, &budget);
+        write(&mut bed, P0, 1, 1);
+        bed.pass(u64::from(period_ms) - passed - 1);
+        assert_eq!(bed.taken(1), []);
+        bed.pass(1);
+        assert_eq!(bed.taken(1), [(1, 1)]);
+    }
+}
+
+#[test]
+fn spent_rates_have_a_budget_of_their_own_and_only_the_queue_that_fills_it_waits() {
+    // A thousandth of what a node with 256 MiB has.
+    let plan = pilgrimage_core::types::memory::MemoryPlan::new(Some(256 << 20)).unwrap();
+    let mut budget = budget(1_200, 10);
+    budget.rates = pilgrimage_account::Gauge::new(plan.key_rates() / 1_000);
+    let [mut bed, mut other] = [(); 2].map(|()| fair(one_in(0, 3_600_000), &budget));
+    let serve = |bed: &mut Bed| -> usize {
+        (1..=2_000).for_each(|key| write(bed, P0, key, 1));
+        (0..60).map(|_| work(bed, 50, &Action::Accept).len()).sum()
+    };
+    assert!((1_100..1_400).contains(&serve(&mut bed)) && bed.queue.is_full());
+    assert!(250 <= serve(&mut other));
+    bed.run_for(3_900_000);
+    assert_eq!(bed.take(50).len(), 50);
+}
+
+#[test]
+fn removed_messages_need_no_turn_each() {
+    let mut bed = fair(limits(1, 0), &budget(10_000, 100));
+    (0..600).for_each(|it| write(&mut bed, P0, 1 + it % 2, 1));
+    let first = bed.take(2)[0].token;
+    bed.logs[0]
+        .messages
+        .retain(|offset, _| offset % 2 == 1 || *offset == 598);
+    bed.say(first, Action::Accept).unwrap();
+    bed.written.clear();
+    assert_eq!(bed.taken(9), [(598, 1)]);
+    assert!(bed.written.len() < 10, "{:?}", bed.written);
+}
+
+#[test]
+fn learnt_keys_and_spent_rates_keep_their_stored_form() {
+    let mut bed = fair(Fairness::default(), &budget(1_000, 100));
+    write(&mut bed, P0, 5, 1);
+    work(&mut bed, 1, &release(Some(0)));
+    set(&mut bed, one_in(0, 60_000));
+    assert_eq!(
+        durable(&bed.queue)["topics"]["0"]["shares"][0]["k"],
+        json!({"start": 0, "end": 1})
+    );
+    bed.take(1);
+    let written = Vec::from_iter(bed.written.iter().map(|it| json!(it)));
+    assert!(
+        written.contains(&json!({"parking": [[0, 0], {"keys": [{"0": 5}, 1]}]})),
+        "{written:?}"
+    );
+    assert_eq!(
+        written.last(),
+        Some(&json!({"delivered": [NOON, "BQAAAAAA"]}))
+    );
+    assert_eq!(durable(&bed.queue)["rate_log"], json!([[NOON, "BQAAAAAA"]]));
 }

@@ -43,7 +43,7 @@ const P0: Partition = Partition(0);
 const P1: Partition = Partition(1);
 const YEAR_MS: i64 = 365 * 24 * 3_600_000;
 /// The cluster level.
-const LEVEL: u32 = 7;
+const LEVEL: u32 = 8;
 /// What the wall clock says unless a test is about it.
 const NOON: Timestamp = Timestamp(1_700_000_000_000);
 

@@ -78,10 +78,6 @@ impl Clock for ClusterClock {
 }
 
 impl ClusterClock {
-    pub(super) fn now(&self) -> Timestamp {
-        Clock::now(self)
-    }
-
     pub(super) fn new(storage: PathBuf) -> Self {
         Self {
             storage,

@@ -221,6 +221,7 @@ impl History {
             match change {
                 Change::Parking(_, Parking::WithState(_)) => self.saw("parked with its state"),
                 Change::Parking(_, Parking::Earliest(_)) => self.saw("noted a due time"),
+                Change::Parking(_, Parking::Keys(..)) => self.saw("learnt a key"),
                 Change::Parking(_, Parking::Newer(_)) => self.saw("noted a newer record"),
                 _ => {}
             }

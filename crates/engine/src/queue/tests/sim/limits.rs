@@ -1,4 +1,4 @@
-//! Checks the limits for each key by the keys in the logs, whatever the queue has counted.
+//! Checks the turns and the limits for each key by the keys in the logs, whatever the queue has counted.
 
 use super::*;
 
@@ -7,7 +7,8 @@ type Place = (u32, u64);
 #[derive(Default)]
 pub(super) struct Limits {
     keys: BTreeMap<Place, u64>,
-    /// The messages that were tracked without a key when the queue became fair.
+    starts: BTreeMap<u32, u64>,
+    /// Below level 8, the messages that were tracked without a key when the queue became fair.
     unlimited: BTreeSet<Place>,
     /// When each key last got a delivery from this coordinator, and how long it must wait after that.
     delivered: BTreeMap<u64, (u64, u64)>,
@@ -27,7 +28,7 @@ impl Limits {
         for (_, wait) in self.delivered.values_mut() {
             *wait = interval_ms(fairness).min(*wait);
         }
-        if !queue.knows_keys() {
+        if !queue.knows_keys() && queue.agenda.level < LEVEL {
             let tracked = self.keys.keys().filter(|place| {
                 let share = queue.share(Slot(0, place.0));
                 share
@@ -43,7 +44,10 @@ impl Limits {
     }
 
     fn locked(&self, queue: &Queue, key: u64, now: u64) -> impl Iterator<Item = &Place> {
-        let of_key = self.keys.iter().filter(move |(_, it)| **it == key);
+        let of_key = self
+            .keys
+            .iter()
+            .filter(move |(place, it)| **it == key && self.key_of(queue, place).is_some());
         of_key.map(|(place, _)| place).filter(move |place| {
             let entry = queue
                 .share(Slot(0, place.0))
@@ -91,6 +95,73 @@ impl Limits {
             }
         }
         Ok(())
+    }
+
+    /// Whether the message has an expired lock, and its key no free slot. None if either answer is right, because the
+    /// queue may not know all keys.
+    pub(super) fn has_lost_slot(&self, queue: &Queue, token: Token, now: u64) -> Option<bool> {
+        let entry = queue
+            .share(token.slot)
+            .and_then(|it| it.entry(token.offset));
+        let is_expired = entry
+            .and_then(|it| it.stage.locked_until())
+            .is_some_and(|it| it.0 <= now);
+        let Some(most) = queue.fairness().key_concurrency.filter(|_| is_expired) else {
+            return Some(false);
+        };
+        let key = self.key_of(queue, &(token.slot.1, token.offset));
+        let is_lost =
+            key.is_some_and(|key| most.get() as usize <= self.locked(queue, key, now).count());
+        (self.unlimited.is_empty() && (is_lost || queue.agenda.rereads.is_empty()))
+            .then_some(is_lost)
+    }
+
+    pub(super) fn on_trim(&mut self, partition: u32, start: u64) {
+        self.starts.insert(partition, start);
+    }
+
+    /// The key of a message, unless the log has lost it before the queue could learn it.
+    fn key_of(&self, queue: &Queue, place: &Place) -> Option<u64> {
+        let entry = || {
+            queue
+                .share(Slot(0, place.0))
+                .and_then(|it| it.entry(place.1))
+        };
+        let is_lost = Some(&place.1) < self.starts.get(&place.0)
+            && entry().is_some_and(|it| it.key.is_none());
+        self.keys.get(place).copied().filter(|_| !is_lost)
+    }
+
+    /// Checks that no key with fewer messages in flight was passed over for `chosen`, among all that the queue has read.
+    pub(super) fn check_turn(
+        &self,
+        queue: &Queue,
+        logs: &[Log],
+        chosen: Place,
+        now: u64,
+        wall: Timestamp,
+    ) -> Result<(), String> {
+        let in_flight =
+            |place: &Place| Some(self.locked(queue, self.key_of(queue, place)?, now).count());
+        let limited = self.reached(queue, now);
+        let waits = |&(partition, offset): &Place| {
+            let share = queue.share(Slot(0, partition))?;
+            let is_new = share
+                .entry(offset)
+                .map_or(share.parked.offsets.contains(offset), |it| !it.was_leased());
+            let is_due = logs[partition as usize].messages.get(&offset)?.due() <= wall;
+            Some(is_new && is_due && share.live.leased < queue.settings.max_in_flight as usize)
+        };
+        let mut others = self
+            .keys
+            .keys()
+            .filter(|it| !limited.contains(it) && waits(it) == Some(true));
+        match others.find(|it| in_flight(it) < in_flight(&chosen)) {
+            Some(passed) if self.unlimited.is_empty() => {
+                Err(format!("{chosen:?} has taken the turn of {passed:?}"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The messages whose keys have reached a limit.

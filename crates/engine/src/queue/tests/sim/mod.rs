@@ -106,6 +106,14 @@ const PATHS: [&str; 34] = [
     "waited for their time or key",
 ];
 
+/// The same for the runs with a crowded fair queue. The others may reach these too.
+const FAIR_PATHS: [&str; 4] = [
+    "learnt a key",
+    "lost its slot",
+    "took turns",
+    "took turns while full",
+];
+
 /// Random numbers from a seed (SplitMix64).
 #[derive(Debug, Clone)]
 pub(super) struct Rng(pub(super) u64);
@@ -161,9 +169,28 @@ fn every_message_is_accepted_or_dead_whatever_happens() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+    seen.retain(|path, _| !FAIR_PATHS.contains(path));
     assert_eq!(
         seen.keys().copied().collect::<Vec<&str>>(),
         PATHS,
+        "{seen:?}"
+    );
+}
+
+#[test]
+fn a_fair_queue_with_full_tables_keeps_its_turns_and_limits() {
+    let (mut seen, mut failures) = (BTreeSet::new(), Vec::new());
+    let all = 0..number("PILGRIMAGE_SIM_RUNS").unwrap_or(200);
+    for seed in number("PILGRIMAGE_SIM_SEED").map_or(all, |it| it..it + 1) {
+        match std::panic::catch_unwind(|| World::new(seed, None).crowded().run()) {
+            Ok(Ok(paths)) => seen.extend(paths.into_keys()),
+            broken => failures.push(format!("PILGRIMAGE_SIM_SEED={seed}: {broken:?}")),
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    let is_complete = FAIR_PATHS.iter().all(|it| seen.contains(it));
+    assert!(
+        is_complete || number("PILGRIMAGE_SIM_SEED").is_some(),
         "{seen:?}"
     );
 }

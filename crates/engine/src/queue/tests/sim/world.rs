@@ -7,7 +7,7 @@ use super::*;
 /// Steps with trouble, before all is left to come to an end.
 const STEPS: usize = 400;
 /// The thresholds that a run may shrink, each with its smallest value.
-const THRESHOLDS: [(&str, u64); 16] = [
+const THRESHOLDS: [(&str, u64); 18] = [
     ("queue_messages", 8),
     ("scan_messages", 2),
     ("reserved_partitions", 1),
@@ -24,6 +24,8 @@ const THRESHOLDS: [(&str, u64); 16] = [
     ("crossed_records", 1),
     ("noted_keys", 1),
     ("queue_overdraft", 8),
+    ("spent_keys", 2),
+    ("line_up_batch", 1),
 ];
 
 /// A reservation, what its reads have found, and where the logs ended then.
@@ -100,7 +102,7 @@ impl World {
             budget.covers_tracked = rng.percent(40);
             budget
         });
-        let level = [5, 6, LEVEL, LEVEL, LEVEL, LEVEL][rng.below(6) as usize];
+        let level = [5, 6, 7, LEVEL, LEVEL, LEVEL][rng.below(6) as usize];
         let has_runs = !is_plain && settings.key_ordered && !latest_per_key && rng.percent(50);
         // The messages then lie in two blocks of parked offsets.
         let first = if !is_plain && rng.percent(50) {
@@ -131,7 +133,7 @@ impl World {
             .with_latest_per_key(latest_per_key)
             .with_outcomes(level);
         queue.set_filtered(router.is_some());
-        let changes_limits = mutant.is_none() && level == LEVEL && rng.percent(50);
+        let changes_limits = mutant.is_none() && 7 <= level && rng.percent(50);
         Self {
             changes_limits,
             limits: Limits::default(),
@@ -161,6 +163,15 @@ impl World {
             router,
             excluded: BTreeSet::new(),
         }
+    }
+
+    /// Makes the queue fair most of the time, with tables that a few messages fill.
+    pub(super) fn crowded(mut self) -> Self {
+        shrink(THRESHOLDS.map(|(name, least)| (name, least + self.rng.below(3))));
+        let mut budget = parking::budget([32, 100, 200][self.rng.below(3) as usize], 1);
+        budget.covers_tracked = self.rng.percent(50);
+        (self.parking, self.level, self.changes_limits) = (Some(budget), LEVEL, true);
+        self
     }
 
     fn is(&self, mutant: Mutant) -> bool {
@@ -227,6 +238,7 @@ impl World {
         let most = if self.settings.key_ordered { 2 } else { 3 };
         let (concurrency, rate) = (self.rng.below(most) as u32, self.rng.below(3) as u32);
         let fairness = match self.rng.percent(80) {
+            true if self.rng.percent(20) => fair::one_in(concurrency, 3_000),
             true => fair::limits(concurrency, rate),
             false => Fairness::default(),
         };
@@ -237,6 +249,9 @@ impl World {
     fn store_limits(&mut self, fairness: Fairness, is_paused: bool) -> Result<(), String> {
         while !self.uncommitted.is_empty() {
             self.commit()?;
+        }
+        if let Some(budget) = &self.parking {
+            self.queue.allow_parking(budget, self.level);
         }
         self.limits.on_change(&self.queue, fairness);
         self.queue.set_fairness(fairness);
@@ -293,6 +308,7 @@ impl World {
         let partition = self.rng.below(self.logs.len() as u64) as u32;
         let log = &mut self.logs[partition as usize];
         log.trim(log.start + self.rng.below(1 + log.end - log.start) / 2);
+        self.limits.on_trim(partition, log.start);
         self.history.trimmed(partition, log.start);
     }
 
@@ -403,11 +419,17 @@ impl World {
                 idle = 0;
             }
             if let Some(reservation) = self.queue.reserve(5, self.now(), self.wall()) {
+                self.check_turn(&reservation)?;
                 let reads = reservation.reads.iter();
                 let found = reads.map(|it| Some(self.logs[it.partition.0 as usize].read(it)));
                 let found = found.collect();
                 self.take((reservation, found, self.ends()))?;
                 idle = 0;
+            } else if self.queue.agenda.turns.is_some()
+                && self.queue.has_due_parked(self.wall())
+                && !self.queue.is_full()
+            {
+                // Further messages are about to line up.
             } else if idle < 3 {
                 // A router needs a round to start over.
                 idle += 1;
@@ -438,6 +460,30 @@ impl World {
             }
         }
         Err("a consumer never rests".into())
+    }
+
+    /// A fair queue chooses by turn among all the messages that have lined up, however full it is.
+    fn check_turn(&mut self, reservation: &Reservation) -> Result<(), String> {
+        let (queue, wall) = (&self.queue, self.wall());
+        let first = &queue.agenda.reservations[&reservation.id].looks[0];
+        let is_by_turn = queue.agenda.turns.is_some()
+            && first.is_tracked()
+            && queue.agenda.messages < queue.agenda.limit_for_due();
+        if !is_by_turn || self.settings.key_ordered || queue.has_due_parked(wall) {
+            return Ok(());
+        }
+        self.history.saw(if queue.is_full() {
+            "took turns while full"
+        } else {
+            "took turns"
+        });
+        self.limits.check_turn(
+            queue,
+            &self.logs,
+            (first.slot.1, first.offsets.start),
+            self.now(),
+            wall,
+        )
     }
 
     fn cancel(&mut self) -> Result<(), String> {
@@ -508,7 +554,7 @@ impl World {
         if self.is(Mutant::UnwrittenLeases) {
             changes.clear();
         }
-        if self.is(Mutant::NoNewerKeys) && self.level == LEVEL {
+        if self.is(Mutant::NoNewerKeys) && 7 <= self.level {
             for slot in Vec::from_iter(self.queue.slots()) {
                 let forgotten = Change::Parking(slot, Parking::Indexed);
                 self.queue.apply(&forgotten, now);
@@ -574,10 +620,23 @@ impl World {
             }
         }
         let (now, wall) = (self.now(), self.wall());
+        let has_lost_slot = self.limits.has_lost_slot(&self.queue, token, now);
         let (answers, changes) = self
             .queue
             .acknowledge(&[(shown, action.clone())], now, wall);
         let (answer, at) = (answers[0], self.time);
+        if let Action::Renew { lock_ms: 1.. } = action {
+            match (has_lost_slot, answer) {
+                (Some(true), Ok(())) => {
+                    return Err(format!("{token:?} was renewed without a slot"));
+                }
+                (Some(true) | None, Err(_)) => {
+                    self.history.saw("lost its slot");
+                    return self.write(changes, Event::Nothing);
+                }
+                _ => {}
+            }
+        }
         self.write(
             changes,
             Event::Said {
@@ -684,7 +743,12 @@ impl World {
         for change in &changes {
             let has_reason =
                 steps(std::slice::from_ref(change)).any(|it| matches!(it, Step::Ended(_)));
-            if self.level < 6 && matches!(change, Change::Parking(..))
+            let keeps_limits = matches!(
+                change,
+                Change::Delivered(_) | Change::Parking(_, Parking::Keys(..))
+            );
+            if self.level < 8 && keeps_limits
+                || self.level < 6 && matches!(change, Change::Parking(..))
                 || self.level < 7 && has_reason
             {
                 return Err(format!("{change:?} at level {}", self.level));
