@@ -1,9 +1,10 @@
 //! Fair queues and subscriptions, their limits for each key, and paused queues.
 
+use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::support::api::Api;
-use crate::support::caller::Caller;
+use crate::support::caller::{Caller, Reply};
 use crate::support::receiver::{Receiver, status};
 use crate::support::shell::Shell;
 use crate::support::{Node, wait_until};
@@ -188,4 +189,119 @@ async fn a_subscriptions_retries_use_the_rate_and_the_records_that_it_gives_up_d
     assert_eq!(["old", "a"].map(|key| requests(&receiver, key)), [0, 1]);
     api.put(HOOK, json!({"key_rate": "none"})).await;
     wait_until("the retry", || async { 1 < requests(&receiver, "a") }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bad_records_leave_the_slot_of_their_key_to_others_between_attempts() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    api.caller.topic("jobs", &[]).await;
+    let records = ["bad", "bad", "good", "good"].map(|it| json!({"key": "a", "value": it}));
+    api.post("/v1/topics/jobs/records", json!(records)).await;
+    let receiver = Receiver::start(|it| status(if it.text() == "bad" { 502 } else { 204 }));
+    let hook = json!({"topics": ["jobs"], "url": receiver.url, "max_backoff": "1ms", "key_concurrency": 1});
+    api.put(HOOK, hook).await;
+    wait_until("the good records", || async {
+        requests(&receiver, "good") == 2
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_waits_while_another_record_has_the_slot_of_its_key() {
+    let node = Node::start().await;
+    let api = with_backlog(&node, "a").await;
+    api.post(
+        "/v1/topics/jobs/records",
+        json!([{"key": "a", "value": "hangs"}]),
+    )
+    .await;
+    let receiver = Receiver::start(|it| match it.text() {
+        "hangs" => None,
+        "a" => status(502),
+        _ => status(400),
+    });
+    let hook = json!({
+        "topics": ["jobs"], "url": receiver.url, "backoff": "200ms", "max_backoff": "500ms", "timeout": "15m", "key_concurrency": 1,
+    });
+    api.put(HOOK, hook).await;
+    wait_until("the second record", || async {
+        requests(&receiver, "hangs") == 1
+    })
+    .await;
+    let before = requests(&receiver, "a");
+    write(&api, "b").await;
+    wait_until("the retries of another key", || async {
+        4 <= requests(&receiver, "b")
+    })
+    .await;
+    assert_eq!(requests(&receiver, "a"), before);
+}
+
+#[tokio::test]
+async fn a_pause_or_resume_that_names_a_key_is_refused_and_other_bodies_are_ignored() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    let receiver = Receiver::start(|_| status(204));
+    api.put(QUEUE, json!({"fair": true})).await;
+    api.put(HOOK, json!({"topics": ["jobs"], "url": receiver.url}))
+        .await;
+    for (path, field) in [(QUEUE, "paused"), (HOOK, "state")] {
+        for action in ["pause", "resume"] {
+            let (route, before) = (format!("{path}/{action}"), api.get(path).await);
+            let post =
+                |body: &'static str| Reply::to(api.caller.request(Method::POST, &route).body(body));
+            for body in [
+                r#"{"key":"a"}"#,
+                r#"{"keys":["a"]}"#,
+                r#"{"key_base64":"YQ=="}"#,
+                "key=a",
+            ] {
+                post(body).await.failed(400, "single key");
+            }
+            assert_eq!(api.get(path).await[field], before[field]);
+            for body in ["", "null", r#"{"reason":"key=a","key":null}"#] {
+                assert_ne!(post(body).await.expect(200).json()[field], before[field]);
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_dry_run_refuses_the_same_changes_of_a_busy_queue_as_a_put() {
+    let node = Node::start().await;
+    let api = with_backlog(&node, "ab").await;
+    api.put(QUEUE, json!({"key_concurrency": 2})).await;
+    assert_eq!(acquire(&api.caller, 2, "0s").await, "ab");
+    for (patch, field) in [
+        (json!({"key_ordered": true}), Some("key_concurrency")),
+        (json!({"key_concurrency": 1}), None),
+        (json!({"key_ordered": true}), Some("key_ordered")),
+        (
+            json!({"key_ordered": true, "latest_per_key": true}),
+            Some("latest_per_key"),
+        ),
+        (json!({"key_rate": "1/2h"}), Some("key_rate")),
+    ] {
+        let step = json!({"action": "put", "kind": "queue", "name": "jobs", "settings": patch});
+        let tried = api.post("/v1/dry-run", json!({"step": step})).await;
+        assert_eq!(tried["refusal"]["field"].as_str(), field);
+        let done = api.caller.put(QUEUE, patch).await.json();
+        assert_eq!(tried["refusal"]["detail"], done["detail"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_without_a_slot_is_still_replaced_by_a_newer_one() {
+    let node = Node::start().await;
+    let api = with_backlog(&node, "a").await;
+    let receiver = Receiver::start(|_| status(502));
+    let hook = json!({"topics": ["jobs"], "url": receiver.url, "max_backoff": "1ms", "key_concurrency": 1, "latest_per_key": true});
+    api.put(HOOK, hook).await;
+    receiver.wait("/", 2).await;
+    let newer = json!([{"key": "a", "value": "new"}]);
+    api.post("/v1/topics/jobs/records", newer).await;
+    let keys = json!([{"key": "a", "waiting": 0, "in_flight": 1}]);
+    wait_until("the newer one", || async { 1 < requests(&receiver, "new") }).await;
+    api.shows(HOOK_KEYS, "/keys", keys).await;
 }

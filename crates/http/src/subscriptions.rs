@@ -12,6 +12,7 @@ use utoipa::IntoParams;
 use super::auth::caller::Caller;
 use super::codec::{query, settings};
 use super::conn::response_budget::Desk;
+use super::consume::all_keys::AllKeys;
 use super::consume::groups::{PageParams, start};
 use super::consume::queues::{REDRIVEN, ROOM, RedriveResponse, counts_of, redrive_response};
 use super::consume::reminders::ReminderTopics;
@@ -271,6 +272,8 @@ pub(super) async fn delete_subscription(
 }
 
 /// Stops deliveries. A paused subscription keeps its position, and retention keeps its undelivered records for a week.
+///
+/// It applies to all keys, so a body that names a key is refused.
 #[utoipa::path(post, path = "/v1/subscriptions/{name}/pause", tag = "Subscriptions",
     params(("name" = String, Path, description = "Name of the subscription")),
     responses(
@@ -281,6 +284,7 @@ pub(super) async fn pause_subscription(
     app: AdmittedApp,
     Name(name): Name,
     caller: Caller,
+    _: AllKeys,
 ) -> Result<axum::Json<Subscription>, ApiError> {
     let status = app
         .subscriptions
@@ -290,6 +294,8 @@ pub(super) async fn pause_subscription(
 }
 
 /// Resumes deliveries. An endpoint that is being probed is tried at once.
+///
+/// It applies to all keys, so a body that names a key is refused.
 #[utoipa::path(post, path = "/v1/subscriptions/{name}/resume", tag = "Subscriptions",
     params(("name" = String, Path, description = "Name of the subscription")),
     responses(
@@ -301,6 +307,7 @@ pub(super) async fn resume_subscription(
     app: AdmittedApp,
     Name(name): Name,
     caller: Caller,
+    _: AllKeys,
 ) -> Result<axum::Json<Subscription>, ApiError> {
     let status = app
         .subscriptions

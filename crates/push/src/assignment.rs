@@ -14,6 +14,7 @@ use pilgrimage_messaging::GroupError;
 use pilgrimage_messaging::auth::Owner;
 use pilgrimage_messaging::coordinators::runner_of;
 use pilgrimage_messaging::gate::{Ending, Gate};
+use pilgrimage_messaging::queues::QueueConfig;
 use pilgrimage_metadata::{Catalog, View};
 
 /// A subscription that this node is to run.
@@ -186,14 +187,13 @@ impl Subscriptions {
         definition: &Definition,
     ) -> Result<(), GroupError> {
         let start = definition.start_at(self.node.now());
+        let config = QueueConfig {
+            settings: definition.queue_settings(),
+            latest_per_key: definition.settings.latest_per_key,
+            fairness: definition.settings.fairness,
+        };
         self.queues
-            .ensure_queue(
-                &definition.queue,
-                definition.queue_settings(),
-                start,
-                definition.settings.latest_per_key,
-                definition.settings.fairness,
-            )
+            .ensure_queue(&definition.queue, config, start)
             .await
     }
 

@@ -1,4 +1,6 @@
-//! A longer `MessageRetentionPeriod` brings back no message that has outlived the shorter one.
+//! A longer `MessageRetentionPeriod` brings back no message that has outlived the shorter one, and `keep_unfinished` overrides both.
+
+use std::path::Path;
 
 use reqwest::Method;
 use serde_json::json;
@@ -9,30 +11,31 @@ use crate::support::cluster::Cluster;
 use crate::support::fake_clock::FakeClock;
 use crate::support::{Node, command, wait_until};
 
+async fn start(dir: &Path, clock: &FakeClock, offset: &str) -> (Node, Caller) {
+    clock.set(offset);
+    let mut start = command(dir);
+    start.envs(clock.environment(false)).arg("start");
+    let node = Node::start_as(start, &dir.join("data"), "127.0.0.1:0").await;
+    let http = Caller::anonymous(&node);
+    (node, http)
+}
+
 #[tokio::test]
 async fn an_expired_message_stays_expired_when_the_retention_grows() {
     let (dir, key) = (tempfile::tempdir().unwrap(), AccessKey::default());
     let clock = FakeClock::of(dir.path(), "node");
-    let start = async |offset| {
-        clock.set(offset);
-        let mut start = command(dir.path());
-        start.envs(clock.environment(false)).arg("start");
-        let node = Node::start_as(start, &dir.path().join("data"), "127.0.0.1:0").await;
-        let http = Caller::anonymous(&node);
-        (node, http)
-    };
     let call = async |http: &Caller, name, body| key.call(http, name, body).await.expect(200);
     let message = |body| json!({"QueueUrl": "q", "MessageBody": body});
     let retention = |seconds: u32| {
         let attributes = json!({"MessageRetentionPeriod": seconds.to_string()});
         json!({"QueueUrl": "q", "Attributes": attributes})
     };
-    let (mut node, http) = start("+0").await;
+    let (mut node, http) = start(dir.path(), &clock, "+0").await;
     call(&http, "CreateQueue", json!({"QueueName": "q"})).await;
     call(&http, "SendMessage", message("old")).await;
     node.kill();
 
-    let (_node, http) = start("+3m").await;
+    let (_node, http) = start(dir.path(), &clock, "+3m").await;
     call(&http, "SendMessage", message("new")).await;
     wait_until("the old message has expired", || async {
         // After a late start, deletion by age is on hold.
@@ -73,4 +76,48 @@ async fn a_longer_retention_is_refused_while_the_expired_messages_cannot_be_foun
         code == "no_leader" || code == "node_unreachable"
     })
     .await;
+}
+
+#[tokio::test]
+async fn keep_unfinished_keeps_the_messages_of_a_pause_beyond_the_retention_period() {
+    let (dir, key) = (tempfile::tempdir().unwrap(), AccessKey::default());
+    let call = async |http: &Caller, name, body| key.call(http, name, body).await.expect(200);
+    let retain = async |http: &Caller, queue: &str, seconds: &str| {
+        let request = json!({"QueueUrl": queue, "Attributes": {"MessageRetentionPeriod": seconds}});
+        call(http, "SetQueueAttributes", request).await;
+    };
+    let clock = FakeClock::of(dir.path(), "node");
+    let (mut node, http) = start(dir.path(), &clock, "+0").await;
+    for queue in ["kept", "plain"] {
+        call(&http, "CreateQueue", json!({"QueueName": queue})).await;
+        call(
+            &http,
+            "SendMessage",
+            json!({"QueueUrl": queue, "MessageBody": "old"}),
+        )
+        .await;
+        http.post(&format!("/v1/queues/{queue}/pause"), json!({}))
+            .await
+            .success();
+    }
+    http.put("/v1/queues/kept", json!({"keep_unfinished": true}))
+        .await
+        .success();
+    node.kill();
+
+    let (_node, http) = start(dir.path(), &clock, "+3m").await;
+    wait_until("the other queue's message has expired", || async {
+        Reply::to(http.request(Method::POST, "/v1/cluster/resume-retention")).await;
+        for queue in ["plain", "kept"] {
+            retain(&http, queue, "60").await;
+            retain(&http, queue, "61").await;
+        }
+        http.get("/v1/queues/plain").await.json()["counts"]["expired"] == 1
+    })
+    .await;
+    http.post("/v1/queues/kept/resume", json!({}))
+        .await
+        .success();
+    let received = call(&http, "ReceiveMessage", json!({"QueueUrl": "kept"})).await;
+    assert_eq!(received.each("Messages", "Body"), ["old"]);
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use pilgrimage::api::v1::{QueueConfigPatch, RegistryConfig, SchemaDefinition};
+use pilgrimage::api::v1::{RegistryConfig, SchemaDefinition};
 use pilgrimage::client::{Client, ClientError};
 use pilgrimage::types::{Secret, TopicName};
 use serde::Serialize;
@@ -282,14 +282,9 @@ pub(super) async fn send(client: &Client, step: &Step) -> Result<Option<Secret>,
             }
         }
         Kind::Queue => {
-            // Only the parts of this type can be deserialized.
-            let (mut patch, mut settings) = (QueueConfigPatch::default(), step.body.clone());
-            patch.latest_per_key = typed(&settings.remove("latest_per_key").into())?;
-            patch.fair = typed(&settings.remove("fair").into())?;
-            patch.key_concurrency = typed(&settings.remove("key_concurrency").into())?;
-            patch.key_rate = typed(&settings.remove("key_rate").into())?;
-            patch.settings = typed(&settings.into())?;
-            client.put_queue_config(&name.parse()?, &patch).await?;
+            client
+                .put_queue_config(&name.parse()?, &typed(&body)?)
+                .await?;
         }
         Kind::Subscription => {
             let (name, patch) = (name.parse()?, typed(&body)?);

@@ -4,6 +4,7 @@ use std::marker::PhantomData;
 
 use serde::de::{self, Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
 use super::Record;
@@ -406,6 +407,43 @@ pub struct QueueConfigPatch {
     /// Maximum deliveries of one key in a period of up to an hour, such as `100/1m`; by default `none`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_rate: Option<String>,
+}
+
+impl QueueConfigPatch {
+    /// Removes and parses the fields that [`QueuePatch`] lacks. The error names the invalid one.
+    #[doc(hidden)]
+    pub fn take_from(fields: &mut Map<String, Value>) -> Result<Self, String> {
+        fn take<T: de::DeserializeOwned>(
+            fields: &mut Map<String, Value>,
+            name: &str,
+            expected: &str,
+        ) -> Result<Option<T>, String> {
+            let parsed = serde_json::from_value(fields.remove(name).unwrap_or_default());
+            parsed.map_err(|_| format!("{name} must be {expected}"))
+        }
+
+        Ok(Self {
+            settings: QueuePatch::default(),
+            latest_per_key: take(fields, "latest_per_key", "true or false")?,
+            fair: take(fields, "fair", "true or false")?,
+            key_concurrency: take(
+                fields,
+                "key_concurrency",
+                "a whole number from 0 to 4294967295",
+            )?,
+            key_rate: take(fields, "key_rate", "a text such as 100/1m, or none")?,
+        })
+    }
+}
+
+// A derived implementation would ignore unknown fields, because `settings` is flattened.
+impl<'de> Deserialize<'de> for QueueConfigPatch {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let mut fields = Map::deserialize(from)?;
+        let mut patch = Self::take_from(&mut fields).map_err(D::Error::custom)?;
+        patch.settings = serde_json::from_value(fields.into()).map_err(D::Error::custom)?;
+        Ok(patch)
+    }
 }
 
 /// A queue with the fields that [`Queue`] cannot gain.

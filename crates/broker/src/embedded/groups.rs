@@ -107,7 +107,7 @@ impl Broker {
     ) -> Result<bool, GroupError> {
         self.features
             .queues
-            .put_queue(queue, settings, start, None)
+            .put_queue(queue, settings.into(), start)
             .await
             .map_err(Into::into)
     }
@@ -124,7 +124,11 @@ impl Broker {
         start: From,
     ) -> Result<bool, GroupError> {
         let (queues, topics) = (&self.features.queues, settings.topics.clone());
-        let is_new = queues.put_queue(queue, settings, start, Some(true)).await?;
+        let change = crate::QueueChange {
+            latest_per_key: Some(true),
+            ..settings.into()
+        };
+        let is_new = queues.put_queue(queue, change, start).await?;
         for topic in &topics {
             let required = queues.reminder_topics.require_one_key_form(topic).await;
             required.map_err(crate::GroupError::from)?;

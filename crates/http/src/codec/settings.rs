@@ -186,9 +186,8 @@ impl<T: Patch> FromRequest<Arc<App>> for Settings<T> {
     }
 }
 
-/// The settings of a queue. Flattening [`QueuePatch`] would lose the errors that name its fields.
+/// The settings of a queue, which may be a description that is sent back.
 pub(crate) fn queue_patch(body: &[u8]) -> Result<QueueConfigPatch, ApiError> {
-    let mut all = QueueConfigPatch::default();
     let mut fields = match parse_json(body, MAX_DEPTH) {
         Ok(Value::Object(fields)) => fields,
         _ => Fields::new(),
@@ -200,29 +199,12 @@ pub(crate) fn queue_patch(body: &[u8]) -> Result<QueueConfigPatch, ApiError> {
         ));
     }
     let given = fields.len();
-    all.latest_per_key = take(&mut fields, "latest_per_key", "true or false")?;
-    all.fair = take(&mut fields, "fair", "true or false")?;
-    all.key_concurrency = take(
-        &mut fields,
-        "key_concurrency",
-        "a whole number from 0 to 4294967295",
-    )?;
-    all.key_rate = take(&mut fields, "key_rate", "a text such as 100/1m, or none")?;
+    let mut all = QueueConfigPatch::take_from(&mut fields).map_err(ApiError::invalid)?;
     all.settings = match fields.len() == given {
         true => patch(body)?,
         false => patch(Value::Object(fields).to_string().as_bytes())?,
     };
     Ok(all)
-}
-
-/// Removes an optional field, and parses it.
-fn take<T: DeserializeOwned>(
-    fields: &mut Fields,
-    name: &str,
-    expected: &str,
-) -> Result<Option<T>, ApiError> {
-    let parsed = serde_json::from_value(fields.remove(name).unwrap_or_default());
-    parsed.map_err(|_| ApiError::invalid(format!("{name} must be {expected}")))
 }
 
 /// The settings of a subscription, and whether the body is a description. Any other body may hold only settings,

@@ -2,6 +2,7 @@
 
 use axum::response::Response;
 
+use super::all_keys::AllKeys;
 use super::messages::Consumer;
 use super::queues::{ROOM, details, json_response};
 use crate::AdmittedApp;
@@ -65,6 +66,8 @@ async fn set_paused(
 }
 
 /// Pauses a queue, which then looks empty to its consumers. Writes and acknowledgements continue.
+///
+/// It applies to all keys, so a body that names a key is refused.
 #[utoipa::path(post, path = "/v1/queues/{group}/pause", tag = "Queues",
     params(("group" = String, Path, description = "Name of the queue")),
     responses((status = 200, body = Queue)))]
@@ -72,11 +75,14 @@ pub(crate) async fn pause_queue(
     app: AdmittedApp,
     Group(queue): Group,
     caller: Caller,
+    _: AllKeys,
 ) -> Result<axum::Json<QueueDetails>, ApiError> {
     set_paused(&app, &caller, &queue, true).await
 }
 
 /// Resumes a paused queue, and wakes its waiting consumers.
+///
+/// It applies to all keys, so a body that names a key is refused.
 #[utoipa::path(post, path = "/v1/queues/{group}/resume", tag = "Queues",
     params(("group" = String, Path, description = "Name of the queue")),
     responses((status = 200, body = Queue)))]
@@ -84,6 +90,7 @@ pub(crate) async fn resume_queue(
     app: AdmittedApp,
     Group(queue): Group,
     caller: Caller,
+    _: AllKeys,
 ) -> Result<axum::Json<QueueDetails>, ApiError> {
     set_paused(&app, &caller, &queue, false).await
 }

@@ -37,7 +37,7 @@ use pilgrimage_api::v1::{
     ResetRequest, ResetResult,
 };
 use pilgrimage_broker::{
-    Acquire, Authenticated, FairnessPatch, GroupError, ListedQueue, Message, QueueDescription,
+    Acquire, Authenticated, GroupError, ListedQueue, Message, QueueChange, QueueDescription,
     TopicError,
 };
 use pilgrimage_core::auth::{Operation, Resource};
@@ -111,18 +111,9 @@ pub(crate) async fn put_queue(
     request: Request,
 ) -> Result<(StatusCode, Described), ApiError> {
     let body = json_body(request, &app.shared).await?;
-    let QueueConfigPatch {
-        settings: patch,
-        latest_per_key,
-        fair,
-        key_concurrency,
-        key_rate,
-        ..
-    } = settings::queue_patch(body.as_deref().unwrap_or(b"{}"))?;
-    let fairness = FairnessPatch::new(fair, key_concurrency, key_rate);
+    let patch = settings::queue_patch(body.as_deref().unwrap_or(b"{}"))?;
     for _ in 0..PUT_ATTEMPTS {
-        let status = match try_put(&app, &queue, &caller, &patch, latest_per_key, &fairness).await?
-        {
+        let status = match try_put(&app, &queue, &caller, &patch).await? {
             Some(true) => StatusCode::CREATED,
             Some(false) => StatusCode::OK,
             None => continue,
@@ -138,32 +129,30 @@ pub(crate) async fn put_queue(
 /// How often a patch is applied to settings that another request then changes first.
 const PUT_ATTEMPTS: usize = 16;
 
-/// The present settings and those that a patch leads to, if the caller may make that change.
-pub(crate) async fn authorized_settings(
+/// The present settings and the change that a patch asks for, if the caller may make it.
+pub(crate) async fn authorized_change(
     app: &AdmittedApp,
     queue: &GroupName,
     caller: &Caller,
-    patch: &QueuePatch,
-    latest_per_key: Option<bool>,
-) -> Result<(Option<Settings>, Settings, ReminderTopics), ApiError> {
-    let (stored, was_latest) = match app.queues.queue_settings(queue).await {
-        Ok(settings) => {
+    patch: &QueueConfigPatch,
+) -> Result<(Option<Settings>, QueueChange, ReminderTopics), ApiError> {
+    let (stored, was_latest) = match app.queues.config_state(queue).await? {
+        Some(state) => {
             caller
                 .require(Operation::Alter, Resource::Group(queue.clone()))
                 .await?;
-            (Some(settings), app.queues.queue_details(queue).await?.0)
+            (Some(state.config.settings), state.config.latest_per_key)
         }
-        Err(error) if error.code() == Code::GroupNotFound => (None, false),
-        Err(error) => return Err(error.into()),
+        None => (None, false),
     };
     let before = stored.clone().map_or_else(|| defaults(queue), Ok)?;
     let known = was_latest.then(|| before.topics.clone());
     let limit = before.max_deliveries;
-    let mut settings = patched(before, patch)?;
+    let mut settings = patched(before, &patch.settings)?;
     // A queue of SQS has no dead-letter topic only because it has no limit. A limit alone must not drop messages.
     if settings.max_deliveries != limit
         && limit == pilgrimage_core::types::limits::QUEUE_DELIVERIES_UNLIMITED
-        && patch.dead_letter.is_none()
+        && patch.settings.dead_letter.is_none()
         && settings.dead_letter.is_none()
         && TopicName::try_from(queue.as_str()).is_ok_and(|it| app.topics.sqs().has_profile(&it))
     {
@@ -173,8 +162,8 @@ pub(crate) async fn authorized_settings(
         user.authorize_queue(&settings).await?;
     }
     let topics = settings.topics.clone();
-    let reminders = ReminderTopics::authorize(caller, known, topics, latest_per_key).await?;
-    Ok((stored, settings, reminders))
+    let reminders = ReminderTopics::authorize(caller, known, topics, patch.latest_per_key).await?;
+    Ok((stored, QueueChange::requested(settings, patch), reminders))
 }
 
 /// Applies a patch to the present settings, and returns whether the queue is new. None if they changed meanwhile.
@@ -182,21 +171,11 @@ async fn try_put(
     app: &AdmittedApp,
     queue: &GroupName,
     caller: &Caller,
-    patch: &QueuePatch,
-    latest_per_key: Option<bool>,
-    fairness: &FairnessPatch,
+    patch: &QueueConfigPatch,
 ) -> Result<Option<bool>, ApiError> {
-    let (stored, settings, reminders) =
-        authorized_settings(app, queue, caller, patch, latest_per_key).await?;
-    let start = start(patch.start.as_deref(), app)?;
-    let put = app.queues.put_queue_over(
-        queue,
-        stored,
-        settings,
-        start,
-        latest_per_key,
-        fairness.clone(),
-    );
+    let (stored, change, reminders) = authorized_change(app, queue, caller, patch).await?;
+    let start = start(patch.settings.start.as_deref(), app)?;
+    let put = app.queues.put_queue_over(queue, stored, change, start);
     let is_new = put.await?;
     if is_new.is_some() {
         reminders.mark(app, caller).await?;

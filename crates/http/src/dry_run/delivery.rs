@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use super::{Trial, Tried};
 use crate::codec::settings;
 use crate::consume::groups::start;
-use crate::consume::queues::authorized_settings;
+use crate::consume::queues::authorized_change;
 use crate::consume::reminders::ReminderTopics;
 use crate::error::{ApiError, in_field};
 use crate::extract::{group_name, parse};
 use pilgrimage_api::v1::SubscriptionPatch;
+use pilgrimage_broker::GroupError;
 use pilgrimage_broker::subscriptions::PutSubscription;
-use pilgrimage_broker::{FairnessPatch, GroupError};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{GroupName, TopicName};
 
@@ -43,17 +43,12 @@ impl Trial {
 
     pub(super) async fn put_queue(&mut self, name: &str, body: &[u8]) -> Tried {
         let queue = self.queue(Operation::Create, name).await?;
-        let all = settings::queue_patch(body)?;
-        let (app, patch, latest) = (&self.app, &all.settings, all.latest_per_key);
-        let (_, wanted, _) = authorized_settings(app, &queue, &self.caller, patch, latest).await?;
-        let from = start(patch.start.as_deref(), app).map_err(in_field("start"))?;
-        let fairness = FairnessPatch::new(all.fair, all.key_concurrency, all.key_rate.clone());
-        let checked = app
-            .queues
-            .check_put(&queue, &wanted, from, latest, &fairness)
-            .await;
+        let (app, patch) = (&self.app, settings::queue_patch(body)?);
+        let (_, change, _) = authorized_change(app, &queue, &self.caller, &patch).await?;
+        let from = start(patch.settings.start.as_deref(), app).map_err(in_field("start"))?;
+        let checked = app.queues.check_put(&queue, &change, from).await;
         checked.map_err(queue_refusal)?;
-        self.use_topics(&wanted.topics).await
+        self.use_topics(&change.settings.topics).await
     }
 
     pub(super) async fn delete_queue(&self, name: &str) -> Tried {

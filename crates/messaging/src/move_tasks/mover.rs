@@ -279,8 +279,10 @@ impl<'a> Mover<'a> {
         let Some(oldest) = own.map(|it| it.record.timestamp).min() else {
             return Ok(());
         };
-        let sqs = tasks.topics.sqs();
-        let expiry = sqs.confirmed_expiry(task.topic, oldest).await;
+        let expiry = tasks
+            .queues
+            .confirmed_expiry(&task.source.0, task.topic, oldest)
+            .await;
         let is_expired = |it: &Message| is_own(it) && Some(it.record.timestamp) < expiry;
         let expired = Vec::from_iter(
             self.held

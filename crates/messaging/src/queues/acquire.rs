@@ -207,7 +207,7 @@ impl Deliveries {
                 (Err(GroupError::Denied(Denial::NoQueue(_))), Some((settings, start))) => {
                     let request = Configure {
                         only_make: true,
-                        ..Configure::new(queue, settings.clone(), None)
+                        ..Configure::new(queue, settings.clone().into())
                     };
                     Box::pin(self.queues.configure(request, *start)).await?;
                     continue;

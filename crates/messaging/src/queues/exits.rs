@@ -1,21 +1,18 @@
 //! The changes that take messages from a queue: each waits for uncopied letters, and is counted (PROTOCOL Q13, Q14).
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::{Configure, Queues, find, keep, store_whole};
+use crate::GroupError;
 use crate::coordinators::error::Denial;
 use crate::coordinators::{Question, question};
 use crate::topics::letters::{CopyWait, drain};
-use crate::topics::sqs::ExpireBacklog;
-use crate::{FetchError, GroupError};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName, Partition, Timestamp, TopicName};
+use pilgrimage_core::types::{Capability, GroupName};
 use pilgrimage_engine::queue::{Exits, Extent, Position, Settings, Uncopied};
 use pilgrimage_node::coordinator::{Desk, Subject};
-use pilgrimage_node::node::{RouteError, TopicError};
 
 pub(super) fn check_copied(
     desk: &mut Desk<'_>,
@@ -112,7 +109,7 @@ question!(ForceDelete, "/queue/force-delete", (), |asked, desk| {
 
 /// Finishes the messages below these positions as expired. From cluster level 6.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct ExpireBelow(GroupName, Vec<Position>);
+pub(crate) struct ExpireBelow(pub(super) GroupName, pub(super) Vec<Position>);
 
 question!(ExpireBelow, "/queue/expire-below", (), |asked, desk| {
     let now = desk.now;
@@ -171,11 +168,11 @@ impl Queues {
         if !request.only_make
             && let Ok(current) = self.queue_settings(&queue[0]).await
         {
-            for removed in &current.topics - &request.settings.topics {
+            for removed in &current.topics - &request.change.settings.topics {
                 self.topics.report_bounds(&removed, &queue).await;
             }
         }
-        let (topics, is_plain) = (request.settings.topics.clone(), request.only_make);
+        let (topics, is_plain) = (request.change.settings.topics.clone(), request.only_make);
         let is_new = self.after_letters(&queue[0], request).await?;
         if is_new.is_some() && !is_plain && self.queue_details(&queue[0]).await.is_ok_and(|it| it.0)
         {
@@ -259,74 +256,6 @@ impl Queues {
             Box::pin(self.topics.sqs().clear(queue.as_str())).await?;
         }
         deleted
-    }
-
-    /// The call by which a topic's SQS queue finishes its expired messages before the retention grows.
-    pub(crate) fn backlog_expiry(self: &Arc<Self>) -> ExpireBacklog {
-        let queues = Arc::downgrade(self);
-        Box::new(move |topic, time| {
-            let queues = queues.upgrade();
-            Box::pin(async move {
-                let queues = queues.ok_or(TopicError::Closing)?;
-                let queue = topic.as_str().parse()?;
-                match queues.expire_older(&queue, &topic, time).await {
-                    Ok(()) | Err(GroupError::Denied(Denial::NoQueue(_) | Denial::IsGroup(_))) => {
-                        Ok(())
-                    }
-                    Err(error) => Err(queues.refusal_of_extension(&queue, error).await),
-                }
-            })
-        })
-    }
-
-    /// The retryable error for a longer retention, if its queue could not finish the expired messages.
-    async fn refusal_of_extension(&self, queue: &GroupName, error: GroupError) -> TopicError {
-        let reason = match error {
-            GroupError::Topic(error) => return error,
-            GroupError::Route(error) | GroupError::Fetch(FetchError::Route(error)) => {
-                return error.into();
-            }
-            error => format!(
-                "queue {queue} must drop its expired messages before its retention grows: {error}"
-            ),
-        };
-        let Ok((groups, at)) = self.coordinators.coordinator_of(queue).await else {
-            return TopicError::Metadata(reason);
-        };
-        let partition = groups.name_of(at);
-        TopicError::Route(
-            match groups.place(at).ok().and_then(|it| it.record.leader) {
-                Some(leader) => RouteError::Unreachable {
-                    partition,
-                    node: self.node.name_of(leader),
-                    reason,
-                },
-                None => RouteError::NoLeader { partition },
-            },
-        )
-    }
-
-    /// Finishes the messages of a topic that are older than `time` as expired. Below level 6 it does nothing.
-    async fn expire_older(
-        &self,
-        queue: &GroupName,
-        topic: &TopicName,
-        time: Timestamp,
-    ) -> Result<(), GroupError> {
-        if !self.node.allows(Capability::ExpiredBacklogs) {
-            return Ok(());
-        }
-        let (found, mut positions) = (self.node.existing_topic(topic).await?, Vec::new());
-        for partition in (0..found.entry.settings.partitions).map(Partition) {
-            let from = crate::From::Timestamp(time);
-            positions.push(Position {
-                topic: found.entry.id,
-                partition,
-                offset: self.reader.resolve(topic, partition, from).await?,
-            });
-        }
-        let request = ExpireBelow(queue.clone(), positions);
-        self.coordinators.consult(queue, request).await
     }
 
     /// How messages have left the queue, and its uncopied letters. None below level 5.

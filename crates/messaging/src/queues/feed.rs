@@ -12,15 +12,14 @@ use futures_util::future::OptionFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::fair::FairnessPatch;
 use super::routing::Route;
-use super::{Configure, Message, Queues, Reserve, Take};
+use super::{Configure, Message, QueueConfig, Queues, Reserve, Take};
 use crate::budget::Share;
 use crate::read::any_changed;
 use crate::{From, GroupError, TopicError};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Code, GroupName, Offset, Partition, TopicId};
-use pilgrimage_engine::queue::{Fairness, Position, Settings};
+use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, TopicId};
+use pilgrimage_engine::queue::Position;
 
 /// The longest sleep. A queue that is never asked stops holding back retention.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
@@ -185,25 +184,16 @@ impl Queues {
     pub async fn ensure_queue(
         &self,
         queue: &GroupName,
-        settings: Settings,
+        config: QueueConfig,
         start: From,
-        latest_per_key: bool,
-        fairness: Fairness,
     ) -> Result<(), GroupError> {
-        let known = match self.queue_settings(queue).await {
-            Ok(current) => {
-                if current == settings
-                    && self.message_reader.state(queue).await?.fairness == fairness
-                {
-                    return Ok(());
-                }
-                current.topics
-            }
-            Err(error) if error.code() == Code::GroupNotFound => BTreeSet::new(),
-            Err(error) => return Err(error),
+        let known = match self.config_state(queue).await? {
+            Some(current) if current.config == config => return Ok(()),
+            Some(current) => current.config.settings.topics,
+            None => BTreeSet::new(),
         };
         let mut starts = Vec::new();
-        for name in &settings.topics {
+        for name in &config.settings.topics {
             if known.contains(name) {
                 continue;
             }
@@ -221,8 +211,7 @@ impl Queues {
         }
         let configure = Configure {
             starts,
-            fairness: FairnessPatch::replacing(fairness),
-            ..Configure::new(queue, settings, latest_per_key.then_some(true))
+            ..Configure::new(queue, config.into())
         };
         self.apply_settings(configure).await.map(drop)
     }

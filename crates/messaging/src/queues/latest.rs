@@ -34,7 +34,7 @@ question!(
 /// What the released description of a queue has no fields for.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct State {
-    latest_per_key: bool,
+    pub(super) latest_per_key: bool,
     pub(super) is_full: bool,
     pub is_scanning: bool,
     /// Older versions count it as scanning.

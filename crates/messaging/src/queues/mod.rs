@@ -5,9 +5,10 @@ pub(super) mod acknowledge;
 mod acquire;
 pub(super) mod background_scans;
 pub(super) mod backlog;
+mod config;
+mod configure;
 pub(super) mod detached;
 mod disconnects;
-mod dry_run;
 mod due_summaries;
 pub(super) mod exchange;
 pub(super) mod exits;
@@ -31,10 +32,13 @@ mod reminder_topics;
 pub(super) mod replay;
 pub(super) mod retention_floor;
 pub mod routing;
+mod sqs_expiry;
 mod unreadable_delays;
 mod waiters;
 
 pub use acquire::{Acquire, Deliveries, Message, Receiver};
+pub use config::{ConfigState, QueueChange, QueueConfig};
+pub(super) use configure::{Configure, SwapSettings};
 pub use exchange::Exchanged;
 pub use fair::{FairnessPatch, QueueControls};
 pub use full::FullQueues;
@@ -50,16 +54,16 @@ use serde::{Deserialize, Serialize};
 use self::backlog::{Backlog, Backlogs};
 use self::read_cache::ReadCache;
 use self::read_failures::ReadFailures;
+use super::GroupError;
 use super::coordinators::error::Denial;
 use super::coordinators::{Question, question};
-use super::{From, GroupError};
 use crate::coordinators::Coordinators;
 use crate::read::Reader;
 use crate::topics::Topics;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning::{self, RarePath};
 use pilgrimage_core::types::{
-    Capability, GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName, limits,
+    Capability, GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName,
 };
 use pilgrimage_engine::queue::{
     Action, Change, Found, KeyHistory, Lease, LockLost, Parking, Position, Queue, ReadKind,
@@ -90,123 +94,6 @@ pub(super) fn store_whole(desk: &mut Desk<'_>, name: &GroupName) -> Result<(), D
     desk.write(Subject::Group(name.clone()), Entry::Whole(whole));
     Ok(())
 }
-
-/// A queue is made, or told to do something else.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Configure {
-    pub(super) queue: GroupName,
-    pub(super) settings: Settings,
-    /// Where it begins in topics that are new to it.
-    starts: Vec<Position>,
-    /// Whether a queue that is there stays as it is.
-    only_make: bool,
-    /// From cluster level 4; none keeps what the queue has.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    latest_per_key: Option<bool>,
-    /// Older versions ignore it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    expected: Option<Expected>,
-    /// From cluster level 7. The coordinator applies it, so that it undoes no concurrent change.
-    #[serde(default, skip_serializing_if = "FairnessPatch::is_empty")]
-    fairness: FairnessPatch,
-}
-
-/// What a change of settings was derived from, and what the queue must therefore still be.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-enum Expected {
-    Missing,
-    Settings(Settings),
-}
-
-impl Expected {
-    fn of(settings: Option<Settings>) -> Self {
-        settings.map_or(Self::Missing, Self::Settings)
-    }
-}
-
-impl Configure {
-    fn new(queue: &GroupName, settings: Settings, latest_per_key: Option<bool>) -> Self {
-        Self {
-            queue: queue.clone(),
-            settings,
-            starts: Vec::new(),
-            only_make: false,
-            latest_per_key,
-            expected: None,
-            fairness: FairnessPatch::default(),
-        }
-    }
-}
-
-// The response is whether the queue is new, or none if it is not as expected.
-question!(
-    Configure,
-    "/queue/configure",
-    Option<bool>,
-    |asked, desk| {
-        let subject = Subject::Group(asked.queue.clone());
-        let current = find(desk, &asked.queue)
-            .ok()
-            .map(|it| it.settings().clone());
-        if asked.expected.is_some_and(|it| it != Expected::of(current)) {
-            return Ok(None);
-        }
-        let before = find(desk, &asked.queue).map(|it| it.fairness());
-        let key_ordered = asked.settings.key_ordered && !asked.only_make;
-        let fairness = asked
-            .fairness
-            .apply(before.unwrap_or_default(), key_ordered);
-        let fairness = fairness.map_err(|invalid| Denial::Queue(invalid.into()))?;
-        let (topics, now) = (desk.topics.clone(), desk.now);
-        if desk.held(&subject).is_none() {
-            // An earlier queue of this name has had other tokens: it began at another time.
-            let generation = desk.wall.0.unsigned_abs();
-            let mut queue = Queue::new(generation, asked.settings, &topics, &asked.starts)?
-                .with_latest_per_key(asked.latest_per_key == Some(true))
-                .with_outcomes(desk.level);
-            queue.set_fairness(fairness);
-            queue.resume(now, desk.wall);
-            desk.put(subject, Held::Queue(released::wrap(queue)));
-            return Ok(Some(true));
-        }
-        let queue = find(desk, &asked.queue)?;
-        if asked.only_make {
-            return Ok(Some(false));
-        }
-        let (mut settings, is_busy) = (asked.settings, queue.has_work_in_progress());
-        let enables_latest = asked.latest_per_key == Some(!queue.is_latest_per_key());
-        if enables_latest && (is_busy || queue.is_latest_per_key()) {
-            return Err(Denial::LatestPerKey(
-                "cannot be turned off, and can be turned on only while no message is unfinished"
-                    .into(),
-            ));
-        }
-        let enables_order = settings.key_ordered && !queue.settings().key_ordered && !is_busy;
-        // The other settings go first, because they may be refused.
-        settings.key_ordered &= !enables_order;
-        exits::reconfigure(desk, asked.queue.clone(), settings, &asked.starts)?;
-        if enables_order || enables_latest {
-            let queue = find(desk, &asked.queue)?;
-            queue.enable_key_modes(enables_order, enables_latest);
-            store_whole(desk, &asked.queue)?;
-        }
-        fair::store(desk, &asked.queue, fairness)?;
-        Ok(Some(false))
-    }
-);
-
-/// Changes the first settings to the second, and returns whether the queue had the first. From cluster level 4.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct SwapSettings(GroupName, Settings, Settings);
-
-question!(SwapSettings, "/queue/swap-settings", bool, |asked, desk| {
-    let queue = find(desk, &asked.0)?;
-    if *queue.settings() != asked.1 {
-        return Ok(false);
-    }
-    exits::reconfigure(desk, asked.0, asked.2, &[])?;
-    Ok(true)
-});
 
 fn refuse(setting: &'static str, why: &str) -> Denial {
     let (setting, why) = (setting.into(), why.into());
@@ -578,150 +465,6 @@ impl Queues {
             reminder_topics,
             full: FullQueues::default(),
         })
-    }
-
-    /// Makes a queue, or changes the settings of one that is there.
-    pub async fn put_queue(
-        &self,
-        queue: &GroupName,
-        settings: Settings,
-        start: From,
-        latest_per_key: Option<bool>,
-    ) -> Result<bool, GroupError> {
-        let request = Configure::new(queue, settings, latest_per_key);
-        Ok(self.put(request, start).await? == Some(true))
-    }
-
-    /// As [`put_queue`](Self::put_queue), for settings that were derived from `before`, or from a missing queue. If another
-    /// change came in between, it changes nothing and returns none.
-    pub async fn put_queue_over(
-        &self,
-        queue: &GroupName,
-        before: Option<Settings>,
-        settings: Settings,
-        start: From,
-        latest_per_key: Option<bool>,
-        fairness: FairnessPatch,
-    ) -> Result<Option<bool>, GroupError> {
-        self.check_fairness(&fairness).await?;
-        let request = Configure {
-            fairness,
-            expected: Some(Expected::of(before)),
-            ..Configure::new(queue, settings, latest_per_key)
-        };
-        self.put(request, start).await
-    }
-
-    async fn put(&self, request: Configure, start: From) -> Result<Option<bool>, GroupError> {
-        let queue = request.queue.clone();
-        if request.latest_per_key == Some(true)
-            && !self.node.allows_by_now(Capability::LatestPerKey).await
-        {
-            return Err(GroupError::Denied(Denial::LatestPerKey(
-                "needs cluster level 4: run `pilgrimage cluster finalize`".into(),
-            )));
-        }
-        let has_own_topic = request
-            .settings
-            .topics
-            .iter()
-            .any(|it| it.as_str() == queue.as_str());
-        let is_new = self.configure(request, start).await?;
-        if is_new.is_some() && !has_own_topic {
-            Box::pin(self.topics.sqs().clear(queue.as_str())).await?;
-        }
-        Ok(is_new)
-    }
-
-    /// Changes the settings unless they are no longer `expected`, and returns whether it did. From cluster level 4.
-    pub async fn swap_settings(
-        &self,
-        queue: &GroupName,
-        expected: Settings,
-        new: Settings,
-    ) -> Result<bool, GroupError> {
-        self.after_letters(queue, SwapSettings(queue.clone(), expected, new))
-            .await
-    }
-
-    /// Checks the request, creates the missing topics, and sends it to the coordinator. New topics begin at `start`.
-    async fn configure(
-        &self,
-        mut request: Configure,
-        start: From,
-    ) -> Result<Option<bool>, GroupError> {
-        let Configure {
-            ref queue,
-            ref settings,
-            only_make,
-            latest_per_key,
-            ..
-        } = request;
-        // Before a topic is made for them.
-        let sound = settings.check().and_then(|()| Settings::check_name(queue));
-        let sound = sound.map_err(Refusal::Settings);
-        sound.map_err(|refusal| GroupError::Denied(refusal.into()))?;
-        if settings.max_deliveries == limits::QUEUE_DELIVERIES_UNLIMITED
-            && !self.topics.sqs().is_available().await
-        {
-            let (setting, why) = (
-                "max_deliveries".into(),
-                "can be unlimited only from cluster level 4".into(),
-            );
-            return Err(GroupError::Denied(Denial::Queue(
-                InvalidSettings { setting, why }.into(),
-            )));
-        }
-        if !only_make {
-            self.check_topic_change(queue, &settings.topics, start)
-                .await?;
-        }
-        let names = Vec::from_iter(&settings.topics);
-        let missing = self.topics.plan_missing(&names).await?;
-        if let (From::Offset(asked @ Offset(1..)), Some(topic)) = (start, missing.values().next()) {
-            let (partition, end) = (topic.name_of(Partition(0)), Offset::ZERO);
-            return Err(GroupError::Fetch(crate::FetchError::OutOfRange {
-                partition,
-                asked,
-                end,
-            }));
-        }
-        let mut starts = Vec::new();
-        for name in names {
-            if start == From::Earliest || missing.contains_key(name) {
-                continue;
-            }
-            let topic = self.node.existing_topic(name).await?;
-            for partition in (0..topic.partitions.len() as u32).map(Partition) {
-                starts.push(Position {
-                    topic: topic.entry.id,
-                    partition,
-                    offset: self.reader.resolve(name, partition, start).await?,
-                });
-            }
-        }
-        if !only_make {
-            self.check_reminder_settings(queue, settings, start, latest_per_key)
-                .await?;
-        }
-        request.starts = starts;
-        // The coordinator may refuse the settings, so it gets them before a topic is created, and then again to
-        // follow the new topics.
-        let mut first = None;
-        if !only_make && !missing.is_empty() {
-            first = self.apply_settings(request.clone()).await?;
-            if first.is_none() {
-                return Ok(None);
-            }
-            // The second request must not undo a change that has built on the first.
-            request.expected = Some(Expected::Settings(request.settings.clone()));
-            request.fairness = FairnessPatch::default();
-        }
-        for name in missing.keys() {
-            self.topics.topic_for_produce(name).await?;
-        }
-        let last = self.apply_settings(request).await?;
-        Ok(first.or(last))
     }
 
     /// What the coordinator of a queue knows about it.

@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Queues, find};
+use super::{ConfigState, QueueConfig, Queues, find};
 use crate::GroupError;
 use crate::coordinators::question;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName};
+use pilgrimage_core::types::{Capability, Code, GroupName};
 use pilgrimage_engine::queue::Settings;
 
 /// From cluster level 7.
@@ -29,7 +29,49 @@ question!(
     }
 );
 
+/// From cluster level 8.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ReadConfig(GroupName);
+
+question!(
+    ReadConfig,
+    "/queue/read-config",
+    ConfigState,
+    |asked, desk| Ok(ConfigState::of(find(desk, &asked.0)?))
+);
+
 impl Queues {
+    /// The committed configuration of a queue, if that exists.
+    #[boxed]
+    pub async fn config_state(&self, queue: &GroupName) -> Result<Option<ConfigState>, GroupError> {
+        let state = if self.node.allows(Capability::LastingLimits) && self.coordinators.has_groups()
+        {
+            self.coordinators
+                .consult(queue, ReadConfig(queue.clone()))
+                .await
+        } else {
+            self.described_config_state(queue).await
+        };
+        match state {
+            Err(error) if error.code() == Code::GroupNotFound => Ok(None),
+            state => state.map(Some),
+        }
+    }
+
+    /// An older coordinator does not say whether a queue is busy, so its counts must tell.
+    async fn described_config_state(&self, queue: &GroupName) -> Result<ConfigState, GroupError> {
+        let (settings, standings) = self.coordinated_state(queue).await?;
+        let state = self.message_reader.state(queue).await?;
+        Ok(ConfigState {
+            config: QueueConfig {
+                settings,
+                latest_per_key: state.latest_per_key,
+                fairness: state.fairness,
+            },
+            is_busy: standings.iter().any(|it| it.counts.known() != 0),
+        })
+    }
+
     /// The committed settings of a queue.
     pub async fn queue_settings(&self, queue: &GroupName) -> Result<Settings, GroupError> {
         self.read_settings(queue, true).await

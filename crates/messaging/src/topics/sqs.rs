@@ -160,15 +160,8 @@ impl SqsStore<'_> {
         Some(self.0.clock().cutoff()?.ago(retention_ms))
     }
 
-    /// The time before which the messages of this topic's queue have expired, if that includes one from `oldest`.
-    /// Another node may just have raised the retention, so nothing expires unless the quorum confirms it.
-    pub async fn confirmed_expiry(self, topic: TopicId, oldest: Timestamp) -> Option<Timestamp> {
-        self.expiry(topic, oldest)?;
-        let (_, is_confirmed) = self.0.confirmed_catalog().await;
-        self.expiry(topic, oldest).filter(|_| is_confirmed)
-    }
-
-    fn expiry(self, topic: TopicId, oldest: Timestamp) -> Option<Timestamp> {
+    /// The time before which the messages of this topic's queue have outlived its retention, if that includes one from `oldest`.
+    pub(crate) fn expiry(self, topic: TopicId, oldest: Timestamp) -> Option<Timestamp> {
         #[derive(Deserialize)]
         struct Profile {
             owns_topic: bool,

@@ -124,6 +124,8 @@ pub(super) struct Runner {
     key_gate: KeyGate<(Turn, (Delivery, History))>,
     /// Until when the keys of these messages have used up their rates. The next acknowledgement tells the queue.
     spent_rates: Vec<(Token, Duration)>,
+    /// Messages between two attempts. The next acknowledgement frees their slots in the queue.
+    idle: Vec<Token>,
     /// Released messages whose failures are known to be their own.
     blamed: BTreeSet<Token>,
     /// When the lock of each message that waits or is in flight ends.
@@ -201,6 +203,7 @@ impl Runner {
             key_order: KeyOrder::default(),
             key_gate: KeyGate::new(settings.fairness),
             spent_rates: Vec::new(),
+            idle: Vec::new(),
             blamed: BTreeSet::new(),
             locks: BTreeMap::new(),
             held_bytes: 0,
@@ -412,13 +415,19 @@ impl Runner {
                 .filter(|(_, end)| **end < now + RENEW_BELOW);
             self.actions
                 .extend(ending.map(|(token, _)| (*token, Action::Renew { lock_ms })));
+            self.free_renewed_slots();
         }
-        if self.actions.is_empty() && self.excluded.is_empty() && self.spent_rates.is_empty() {
+        if self.actions.is_empty()
+            && self.excluded.is_empty()
+            && self.spent_rates.is_empty()
+            && self.idle.is_empty()
+        {
             return;
         }
         self.acknowledging_since = Some(now);
         let actions = std::mem::take(&mut self.actions);
         let excluded = std::mem::take(&mut self.excluded);
+        let idle = std::mem::take(&mut self.idle);
         let spent = self.take_spent_rates(now - self.started);
         let (subscriptions, queue) = (self.subscriptions.clone(), self.definition.queue.clone());
         self.work.push(Box::pin(async move {
@@ -428,6 +437,10 @@ impl Runner {
             }
             let results =
                 update_queue(&subscriptions.deliveries, &queue, &actions, &excluded).await;
+            if !idle.is_empty() && results.is_ok() {
+                // If this fails, it is repeated after the next renewal.
+                let _ = subscriptions.queues.free_slots(&queue, idle).await;
+            }
             Event::Acknowledged(actions, excluded, now, results)
         }));
     }
@@ -462,7 +475,8 @@ impl Runner {
                 self.end_waiting(|it| it.is_gone().then_some(GONE));
             }
             Event::Acknowledged(actions, excluded, began, Ok(results)) => {
-                self.may_have_more |= !excluded.is_empty();
+                self.may_have_more |=
+                    !excluded.is_empty() || (self.frees_slots() && self.has_waiting());
                 (self.acknowledging_since, self.is_failing) = (None, false);
                 for ((token, action), result) in actions.into_iter().zip(results) {
                     let is_renewal = matches!(action, Action::Renew { .. });
@@ -511,6 +525,9 @@ impl Runner {
         }
         let elapsed = now - self.started;
         let verdict = self.pacing.finish(elapsed, sent, outcome, retry_after);
+        if matches!(verdict, Verdict::Hold { .. }) {
+            self.free_slots(&delivery);
+        }
         let is_up = attempt.status.is_some() && !self.pacing.is_probing();
         let took = Duration::from_millis(attempt.duration_ms);
         self.conduct.finish(sent.at(), took, is_up);

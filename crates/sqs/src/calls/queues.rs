@@ -189,7 +189,7 @@ impl Call<'_> {
         self.store_profile(topic, &wanted, attributes).await?;
         self.change_tags(topic, &tags, &[]).await?;
         queues
-            .put_queue(&name.queue, wanted.settings, From::Earliest, None)
+            .put_queue(&name.queue, wanted.settings.into(), From::Earliest)
             .await?;
         self.apply_redrive_policy(name, attributes).await?;
         self.url(name)

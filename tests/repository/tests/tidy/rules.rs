@@ -77,6 +77,7 @@ pub(super) const PURE: &[&str] = &[
     "crates/sources/src/signature.rs",
     "crates/account/src/ledger.rs",
     "crates/account/src/objects.rs",
+    "crates/messaging/src/queues/config.rs",
     "crates/messaging/src/queues/fair/patch.rs",
     "crates/messaging/src/queues/routing/table.rs",
     "crates/messaging/src/read/keys/format.rs",

@@ -85,8 +85,8 @@ impl Queue {
             .slots()
             .take_while(|_| self.latest_per_key)
             .filter(|slot| {
-                let live = self.share(*slot).map(|share| &share.live);
-                !only_in_flight || live.is_some_and(|live| 0 < live.leased || live.is_scanning)
+                let share = self.share(*slot);
+                !only_in_flight || share.is_some_and(|it| it.live.is_scanning || self.has_locks(it))
             });
         let mut looks = self.scans(slots.collect(), Vec::new());
         looks.extend(self.index_looks(true));

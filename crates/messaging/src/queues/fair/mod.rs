@@ -17,7 +17,7 @@ use pilgrimage_core::types::{Capability, GroupName};
 use pilgrimage_engine::queue::{Fairness, Refusal, Token};
 use pilgrimage_node::coordinator::Desk;
 
-const SETTINGS: &str = "fair, key_concurrency and key_rate";
+pub(super) const SETTINGS: &str = "fair, key_concurrency and key_rate";
 
 /// Gives a queue a fairness that is already checked.
 pub(super) fn store(
@@ -92,8 +92,17 @@ question!(SetSpentRates, "/queue/spent-rates", (), |asked, desk| {
     Ok(())
 });
 
+/// From cluster level 8.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct FreeSlots(GroupName, Vec<Token>);
+
+question!(FreeSlots, "/queue/free-slots", (), |asked, desk| {
+    find(desk, &asked.0)?.free_slots(&asked.1);
+    Ok(())
+});
+
 impl Queues {
-    async fn require_fair_queues(&self, what: &str) -> Result<(), GroupError> {
+    pub(super) async fn require_fair_queues(&self, what: &str) -> Result<(), GroupError> {
         if self.node.allows_by_now(Capability::FairQueues).await {
             return Ok(());
         }
@@ -101,15 +110,6 @@ impl Queues {
             "{} is needed for {what}: run `pilgrimage cluster finalize`",
             Capability::FairQueues.level()
         ))))
-    }
-
-    /// Refuses a patch that no queue could take. One that turns nothing on needs no cluster level.
-    pub(super) async fn check_fairness(&self, patch: &FairnessPatch) -> Result<(), GroupError> {
-        match patch.apply(Fairness::default(), false) {
-            Ok(fairness) if fairness.is_off() => Ok(()),
-            Ok(_) => self.require_fair_queues(SETTINGS).await,
-            Err(invalid) => Err(GroupError::Denied(Refusal::Settings(invalid).into())),
-        }
     }
 
     /// Changes the fairness and the limits of an existing queue.
@@ -155,6 +155,23 @@ impl Queues {
             missing,
             more: false,
         }
+    }
+
+    /// Tells a subscription's queue that these messages need no slots of their keys until their locks are renewed.
+    /// Below level 8 it does nothing.
+    #[boxed]
+    pub async fn free_slots(
+        &self,
+        queue: &GroupName,
+        tokens: Vec<Token>,
+    ) -> Result<(), GroupError> {
+        if self.node.allows(Capability::LastingLimits) {
+            let request = FreeSlots(queue.clone(), tokens);
+            self.coordinators
+                .consult_ahead(queue, request, true)
+                .await?;
+        }
+        Ok(())
     }
 
     /// Tells a subscription's queue for how many more milliseconds the key of each message has used up its `key_rate`.

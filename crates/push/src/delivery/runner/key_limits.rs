@@ -12,6 +12,15 @@ use pilgrimage_engine::queue::Token;
 /// The keys that are remembered besides two for each message, which that message's memory covers.
 const SPARE_KEYS: usize = 32;
 
+/// The records of a waiting delivery that have a key, and have had a request.
+fn idle_tokens(delivery: &Delivery) -> impl Iterator<Item = Token> {
+    let tried = delivery
+        .messages
+        .iter()
+        .filter(|it| it.was_sent && it.key.is_some());
+    tried.map(|it| it.message.token)
+}
+
 impl Runner {
     /// Lines up the deliveries that their keys' limits allow again.
     pub(super) fn unblock_keys(&mut self, elapsed: Duration) {
@@ -69,6 +78,32 @@ impl Runner {
                 true
             });
             self.key_gate.forget_idle(&waiting);
+        }
+    }
+
+    /// Whether other records of a key may take the slot of one that waits for its next attempt.
+    pub(super) fn frees_slots(&self) -> bool {
+        let settings = &self.definition.settings;
+        settings.fairness.key_concurrency.is_some() && !settings.key_ordered
+    }
+
+    /// Lets the queue hand out other records of a held delivery's keys. A release would do that too, but uses an attempt.
+    pub(super) fn free_slots(&mut self, held: &Delivery) {
+        if self.frees_slots() {
+            self.idle.extend(idle_tokens(held));
+        }
+    }
+
+    /// The same for all records between attempts, because a renewed lock takes its slot again.
+    pub(super) fn free_renewed_slots(&mut self) {
+        if self.frees_slots() {
+            self.idle.clear();
+            let mut note = |delivery: &Delivery| {
+                self.idle.extend(idle_tokens(delivery));
+                true
+            };
+            self.lineup.retain(|(delivery, _)| note(delivery));
+            self.key_gate.retain(|(_, (delivery, _))| note(delivery));
         }
     }
 

@@ -1,0 +1,306 @@
+//! Creates queues and changes their configuration, or checks such a change in a dry run.
+
+use serde::{Deserialize, Serialize};
+
+use super::{ConfigState, QueueChange, QueueConfig, Queues, exits, fair, find, store_whole};
+use crate::coordinators::error::Denial;
+use crate::coordinators::question;
+use crate::{From, GroupError};
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, limits};
+use pilgrimage_engine::queue::{Position, Queue, Refusal, Settings, released};
+use pilgrimage_node::coordinator::{Desk, Held, Subject};
+
+/// Creates or changes a queue.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Configure {
+    pub(crate) queue: GroupName,
+    #[serde(flatten)]
+    pub(crate) change: QueueChange,
+    /// Where it begins in topics that are new to it.
+    pub(super) starts: Vec<Position>,
+    /// Whether an existing queue stays as it is.
+    pub(super) only_make: bool,
+    /// Older versions ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) expected: Option<Expected>,
+}
+
+/// What a change of settings was derived from, and what the queue must therefore still be.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) enum Expected {
+    Missing,
+    Settings(Settings),
+}
+
+impl Expected {
+    fn of(settings: Option<Settings>) -> Self {
+        settings.map_or(Self::Missing, Self::Settings)
+    }
+}
+
+impl Configure {
+    pub(super) fn new(queue: &GroupName, change: QueueChange) -> Self {
+        Self {
+            queue: queue.clone(),
+            change,
+            starts: Vec::new(),
+            only_make: false,
+            expected: None,
+        }
+    }
+
+    fn create(self, desk: &mut Desk<'_>) -> Result<(), Denial> {
+        let QueueConfig {
+            settings,
+            latest_per_key,
+            fairness,
+        } = self.change.apply(&ConfigState::default())?;
+        // An earlier queue of this name has had other tokens: it began at another time.
+        let (generation, topics) = (desk.wall.0.unsigned_abs(), desk.topics.clone());
+        let mut queue = Queue::new(generation, settings, &topics, &self.starts)?
+            .with_latest_per_key(latest_per_key)
+            .with_outcomes(desk.level);
+        queue.set_fairness(fairness);
+        queue.resume(desk.now, desk.wall);
+        desk.put(
+            Subject::Group(self.queue),
+            Held::Queue(released::wrap(queue)),
+        );
+        Ok(())
+    }
+
+    fn update(self, desk: &mut Desk<'_>) -> Result<(), Denial> {
+        let state = ConfigState::of(find(desk, &self.queue)?);
+        if self.only_make {
+            return Ok(());
+        }
+        let QueueConfig {
+            mut settings,
+            latest_per_key,
+            fairness,
+        } = self.change.apply(&state)?;
+        let enables_latest = latest_per_key && !state.config.latest_per_key;
+        let enables_order = settings.key_ordered && !state.config.settings.key_ordered;
+        // The other settings go first, because they may have to wait for dead letters.
+        settings.key_ordered &= !enables_order;
+        exits::reconfigure(desk, self.queue.clone(), settings, &self.starts)?;
+        if enables_order || enables_latest {
+            find(desk, &self.queue)?.enable_key_modes(enables_order, enables_latest);
+            store_whole(desk, &self.queue)?;
+        }
+        fair::store(desk, &self.queue, fairness)
+    }
+}
+
+// The response is whether the queue is new, or none if it is not as expected.
+question!(
+    Configure,
+    "/queue/configure",
+    Option<bool>,
+    |asked, desk| {
+        let current = find(desk, &asked.queue)
+            .ok()
+            .map(|it| it.settings().clone());
+        if asked
+            .expected
+            .as_ref()
+            .is_some_and(|it| *it != Expected::of(current))
+        {
+            return Ok(None);
+        }
+        let is_new = desk.held(&Subject::Group(asked.queue.clone())).is_none();
+        match is_new {
+            true => asked.create(desk)?,
+            false => asked.update(desk)?,
+        }
+        Ok(Some(is_new))
+    }
+);
+
+/// Changes the first settings to the second, and returns whether the queue had the first. From cluster level 4.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct SwapSettings(GroupName, Settings, Settings);
+
+question!(SwapSettings, "/queue/swap-settings", bool, |asked, desk| {
+    let queue = find(desk, &asked.0)?;
+    if *queue.settings() != asked.1 {
+        return Ok(false);
+    }
+    exits::reconfigure(desk, asked.0, asked.2, &[])?;
+    Ok(true)
+});
+
+impl Queues {
+    /// Creates or changes a queue, and returns whether it is new.
+    pub async fn put_queue(
+        &self,
+        queue: &GroupName,
+        change: QueueChange,
+        start: From,
+    ) -> Result<bool, GroupError> {
+        Ok(self.put(Configure::new(queue, change), start).await? == Some(true))
+    }
+
+    /// As [`put_queue`](Self::put_queue), for settings that were derived from `before`, or from a missing queue. If another
+    /// change came in between, it changes nothing and returns none.
+    pub async fn put_queue_over(
+        &self,
+        queue: &GroupName,
+        before: Option<Settings>,
+        change: QueueChange,
+        start: From,
+    ) -> Result<Option<bool>, GroupError> {
+        let request = Configure {
+            expected: Some(Expected::of(before)),
+            ..Configure::new(queue, change)
+        };
+        self.put(request, start).await
+    }
+
+    /// Refuses what [`put_queue`](Self::put_queue) would refuse now, apart from missing topics and uncopied letters.
+    #[boxed]
+    pub async fn check_put(
+        &self,
+        queue: &GroupName,
+        change: &QueueChange,
+        start: From,
+    ) -> Result<(), GroupError> {
+        self.check_request(&Configure::new(queue, change.clone()), start)
+            .await?;
+        let state = self.config_state(queue).await?.unwrap_or_default();
+        change.apply(&state).map(drop).map_err(GroupError::Denied)
+    }
+
+    /// Refuses what no queue could take, and what the cluster's level or the topics forbid.
+    async fn check_request(&self, request: &Configure, start: From) -> Result<(), GroupError> {
+        let (queue, change) = (&request.queue, &request.change);
+        let config = change
+            .apply(&ConfigState::default())
+            .map_err(GroupError::Denied)?;
+        Settings::check_name(queue)
+            .map_err(|invalid| GroupError::Denied(Refusal::Settings(invalid).into()))?;
+        self.check_level(&config).await?;
+        if !request.only_make {
+            self.check_topic_change(queue, &change.settings.topics, start)
+                .await?;
+            self.check_reminder_settings(queue, &change.settings, start, change.latest_per_key)
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn check_level(&self, config: &QueueConfig) -> Result<(), GroupError> {
+        if !config.fairness.is_off() {
+            self.require_fair_queues(fair::SETTINGS).await?;
+        }
+        if config.latest_per_key && !self.node.allows_by_now(Capability::LatestPerKey).await {
+            let why = "needs cluster level 4: run `pilgrimage cluster finalize`";
+            return Err(GroupError::Denied(Denial::LatestPerKey(why.into())));
+        }
+        if config.settings.max_deliveries == limits::QUEUE_DELIVERIES_UNLIMITED
+            && !self.topics.sqs().is_available().await
+        {
+            let why = "can be unlimited only from cluster level 4";
+            return Err(GroupError::Denied(super::refuse("max_deliveries", why)));
+        }
+        Ok(())
+    }
+
+    async fn put(&self, request: Configure, start: From) -> Result<Option<bool>, GroupError> {
+        let queue = request.queue.clone();
+        let has_own_topic = request
+            .change
+            .settings
+            .topics
+            .iter()
+            .any(|it| it.as_str() == queue.as_str());
+        let is_new = self.configure(request, start).await?;
+        if is_new.is_some() && !has_own_topic {
+            Box::pin(self.topics.sqs().clear(queue.as_str())).await?;
+        }
+        Ok(is_new)
+    }
+
+    /// Changes the settings unless they are no longer `expected`, and returns whether it did. From cluster level 4.
+    pub async fn swap_settings(
+        &self,
+        queue: &GroupName,
+        expected: Settings,
+        new: Settings,
+    ) -> Result<bool, GroupError> {
+        self.after_letters(queue, SwapSettings(queue.clone(), expected, new))
+            .await
+    }
+
+    /// Checks the request, creates the missing topics, and sends it to the coordinator. New topics begin at `start`.
+    pub(super) async fn configure(
+        &self,
+        mut request: Configure,
+        start: From,
+    ) -> Result<Option<bool>, GroupError> {
+        self.check_request(&request, start).await?;
+        let names = Vec::from_iter(&request.change.settings.topics);
+        let missing = self.topics.plan_missing(&names).await?;
+        if let (From::Offset(asked @ Offset(1..)), Some(topic)) = (start, missing.values().next()) {
+            let (partition, end) = (topic.name_of(Partition(0)), Offset::ZERO);
+            return Err(GroupError::Fetch(crate::FetchError::OutOfRange {
+                partition,
+                asked,
+                end,
+            }));
+        }
+        let mut starts = Vec::new();
+        for name in names {
+            if start == From::Earliest || missing.contains_key(name) {
+                continue;
+            }
+            let topic = self.node.existing_topic(name).await?;
+            for partition in (0..topic.partitions.len() as u32).map(Partition) {
+                starts.push(Position {
+                    topic: topic.entry.id,
+                    partition,
+                    offset: self.reader.resolve(name, partition, start).await?,
+                });
+            }
+        }
+        request.starts = starts;
+        // The coordinator may refuse the settings, so it gets them before a topic is created, and then again to
+        // follow the new topics.
+        let mut first = None;
+        if !request.only_make && !missing.is_empty() {
+            first = self.apply_settings(request.clone()).await?;
+            if first.is_none() {
+                return Ok(None);
+            }
+            // The second request must not undo a change that has built on the first.
+            request.expected = Some(Expected::Settings(request.change.settings.clone()));
+            request.change = request.change.settings.clone().into();
+        }
+        for name in missing.keys() {
+            self.topics.topic_for_produce(name).await?;
+        }
+        let last = self.apply_settings(request).await?;
+        Ok(first.or(last))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_request_has_the_fields_that_older_nodes_exchange() {
+        let first = json!({"queue": "jobs", "settings": Settings::default(), "starts": [], "only_make": false});
+        let mut later = first.clone();
+        later["latest_per_key"] = json!(true);
+        later["expected"] = json!("Missing");
+        later["fairness"] = json!({"fair": null, "key_concurrency": 2, "key_rate": "1/s"});
+        for sent in [first, later] {
+            let request: Configure = serde_json::from_str(&sent.to_string()).unwrap();
+            assert_eq!(json!(request), sent);
+        }
+    }
+}
