@@ -161,6 +161,8 @@ impl Messaging {
         tasks.spawn("queue-needs", needs);
         let scans = background_scans::run(Arc::downgrade(&self.queues));
         tasks.spawn("queue-scans", scans);
+        let sweeps = self.reader.split_batches.clone().keep_swept();
+        tasks.spawn("split-batches", sweeps);
         tasks.spawn("key-indexes", self.reader.key_indexes.clone().keep_swept());
     }
 }

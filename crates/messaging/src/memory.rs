@@ -53,6 +53,7 @@ impl Messaging {
         self.schemas.drop_cache();
         self.budgets.converted.clear();
         self.reader.key_indexes.clear();
+        self.reader.split_batches.clear();
         self.queues.backlogs.drop_cache();
         self.node.drop_caches();
     }

@@ -18,6 +18,7 @@ use crate::read::keys::fetch::FetchKey;
 use crate::read::keys::hidden::FindHidden;
 use crate::read::peer::{Bounds, Fetch, Resolve};
 use crate::read::remote_watch;
+use crate::read::sparse::FetchSparse;
 use crate::topics::{Describe, Trim, letters};
 use crate::transactions::requests::{Decide, Finish, Judge};
 use crate::transactions::two_phase;
@@ -112,6 +113,7 @@ pub async fn serve(messaging: &Messaging, path: &str, bytes: Bytes) -> Served {
     } = messaging;
     Some(match path {
         Fetch::PATH => on(bytes, |ask, _| reader.serve_fetch(ask)).await,
+        FetchSparse::PATH => on(bytes, |ask, _| reader.serve_fetch_sparse(ask)).await,
         Resolve::PATH => on(bytes, |ask, _| reader.serve_resolve(ask)).await,
         FetchKey::PATH => on(bytes, |ask, key| reader.serve_fetch_key(ask, key)).await,
         FindKey::PATH => on(bytes, |ask, key| reader.serve_find_key(ask, key)).await,

@@ -30,7 +30,7 @@ const MARKER_BYTES: u64 = 16 * 1024 * 1024;
 /// Names one file for as long as the process lives. A rewritten segment gets a new id, so an open
 /// descriptor is never taken for that of its successor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct FileId(u64);
+pub(super) struct FileId(pub(super) u64);
 
 #[derive(Clone)]
 struct IndexWeight;

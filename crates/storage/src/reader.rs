@@ -227,6 +227,14 @@ impl LogReader {
         Offset(self.shared.log_end.load(Ordering::Acquire))
     }
 
+    /// Identifies the segment that has `offset`, within this process. Compaction and repair give it a new id.
+    #[doc(hidden)]
+    pub fn segment_id(&self, offset: Offset) -> Option<u64> {
+        let segments = self.shared.segments.load();
+        let next = segments.partition_point(|segment| segment.base <= offset);
+        Some(segments.get(next.checked_sub(1)?)?.id.0)
+    }
+
     /// Sizes now.
     pub fn stats(&self) -> LogStats {
         let segments = self.shared.segments.load();

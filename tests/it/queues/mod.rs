@@ -11,5 +11,6 @@ mod parked;
 mod redrive;
 mod restarts;
 mod settings;
+mod sparse_reads;
 pub mod timers;
 mod waiters;

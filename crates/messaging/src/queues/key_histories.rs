@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::look::Records;
+use super::found_records::Records;
 use super::{MessageReader, Take};
 use crate::read::keys::all::SearchBounds;
 use pilgrimage_core::tasks::boxed;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::{StreamExt, stream};
 
+use super::found_records::Records;
 use super::message_reader::{AT_ONCE, MessageReader, TAKE_BYTES};
 use super::{Take, foreign_copies};
 use crate::FetchError;
@@ -14,7 +15,7 @@ use pilgrimage_core::record::{
 };
 use pilgrimage_core::tuning::{self, RarePath, threshold};
 use pilgrimage_core::types::{
-    GroupName, Offset, Partition, Timestamp, TopicId, TopicName, TopicPartition,
+    Capability, GroupName, Offset, Timestamp, TopicId, TopicName, TopicPartition,
 };
 use pilgrimage_engine::queue::{Candidate, CandidateKind, Found, Read, ReadKind};
 
@@ -25,6 +26,8 @@ const SMALL_MESSAGE: usize = 1024;
 /// Reads this close together may share a batch, so up to `RUN_READS` of them are one *run*, read in one pass.
 const RUN_GAP: u64 = 4_096;
 const RUN_READS: usize = 256;
+/// Reads of up to so many messages are one run at any distance, which saves a request or a thread hop for each.
+const SHORT_READ: u32 = 8;
 
 /// What the read of a run has found.
 struct RunFound {
@@ -50,7 +53,6 @@ impl MessageReader {
     /// Fills in what the reads of the reservation find, and returns their records.
     pub(super) async fn look(&self, take: &mut Take) -> Records {
         let (queue, reads) = (&take.queue, &take.reservation.reads[..]);
-        let names = self.node.names(reads.iter().map(|read| read.topic));
         let (budget, held) = (&self.reader.budget, &AtomicUsize::new(0));
         let max_bytes = budget.bound(threshold("take_bytes", 65536, TAKE_BYTES));
         // A read's share is several times its bytes, and must hold its decoded headers too.
@@ -58,11 +60,16 @@ impl MessageReader {
             true => record.size().max(header_memory(record) / READ_COPIES),
             false => record.size(),
         };
+        // A run ends at its first failure, which must not hold up distant messages again and again.
+        let joins_distant = 1 < reads.len()
+            && self.node.allows(Capability::SparseReads)
+            && !self.failures.has_recent(self.node.now());
         let runs = Vec::from_iter(
             reads
-                .chunk_by(is_near)
+                .chunk_by(|read, next| is_one_run(read, next, joins_distant))
                 .flat_map(|run| run.chunks(threshold("run_reads", 1, RUN_READS))),
         );
+        let names = self.node.names(runs.iter().map(|run| run[0].topic));
         let each = (max_bytes / runs.len().max(1)).max(1);
         let looks = runs.iter().map(|run| {
             let name = names.get(&run[0].topic);
@@ -93,7 +100,11 @@ impl MessageReader {
             .buffered(budget.concurrency(max_bytes, AT_ONCE))
             .collect()
             .await;
-        let (mut found, mut records, mut with_hidden) = (Vec::new(), Records::new(), Vec::new());
+        let (mut found, mut records, mut with_hidden) = (
+            Vec::with_capacity(reads.len()),
+            Records::default(),
+            Vec::new(),
+        );
         let report = |error| self.failures.report(queue, &error, self.node.now());
         for (look, run) in looks.into_iter().zip(runs) {
             let count = found.len() + run.len();
@@ -116,8 +127,7 @@ impl MessageReader {
                 take.key_tails.resize(found.len(), Vec::new());
                 take.key_tails.push(look.key_tails);
             }
-            let stored = look.records.into_iter();
-            records.extend(stored.map(|it| ((run[0].topic, run[0].partition, it.offset), it)));
+            records.add(run[0].topic, run[0].partition, look.records);
             match run {
                 [_] => found.push(Some(look.found)),
                 _ => found.extend(run.iter().map(|read| Some(part_of(&look.found, read)))),
@@ -250,7 +260,7 @@ impl MessageReader {
         let mut want = small.clamp(FIRST_BYTES, READ_BYTES);
         while let Some(wanted) = next_wanted(run, at) {
             at = wanted;
-            let fetching = self.fetch_for_queue(topic, read, at, want.min(max_bytes));
+            let fetching = self.fetch_for_queue(topic, run, at, want.min(max_bytes));
             want = if is_sparse { FIRST_BYTES } else { READ_BYTES };
             let (mut batches, high_watermark) = match fetching.await {
                 // A queue that does not know the end of a log sends concurrent consumers beyond it.
@@ -370,8 +380,6 @@ impl MessageReader {
     }
 }
 
-pub(super) type Records = BTreeMap<(TopicId, Partition, Offset), StoredRecord>;
-
 /// When a message is due, if its headers say so.
 pub(super) fn deliver_at(record: &RecordRef<'_>) -> Option<Timestamp> {
     let headers = record.headers();
@@ -395,18 +403,19 @@ fn finds_replacements(read: &Read) -> bool {
     matches!(read.kind, ReadKind::Scan | ReadKind::ShortScan(_))
 }
 
-fn end_of(read: &Read) -> Offset {
+pub(super) fn end_of(read: &Read) -> Offset {
     Offset(read.from.0.saturating_add(read.max_messages().into()))
 }
 
-fn is_near(read: &Read, next: &Read) -> bool {
+fn is_one_run(read: &Read, next: &Read, joins_distant: bool) -> bool {
+    let ignores_gap = joins_distant && read.max_messages().max(next.max_messages()) <= SHORT_READ;
     (read.topic, read.partition) == (next.topic, next.partition)
         && !(read.is_scan() || next.is_scan())
         && next
             .from
             .0
             .checked_sub(end_of(read).0)
-            .is_some_and(|gap| gap < threshold("run_gap", 1, RUN_GAP))
+            .is_some_and(|gap| ignores_gap || gap < threshold("run_gap", 1, RUN_GAP))
 }
 
 /// The first offset from `at` on that a run wants. A single read goes on until it has enough messages.

@@ -74,7 +74,8 @@ impl MessageReader {
             Err(GroupError::Denied(Denial::Queue(Refusal::ReservationOver))) => Vec::new(),
             taken => taken?.0,
         };
-        let names = self.node.names(leases.iter().map(|lease| lease.topic));
+        let topics = leases.chunk_by(|one, next| one.topic == next.topic);
+        let names = self.node.names(topics.map(|leases| leases[0].topic));
         let messages = leases.into_iter().filter_map(|lease| {
             let place = (lease.topic, lease.partition, lease.offset);
             Some(Message {

@@ -15,6 +15,7 @@ pub(super) mod exits;
 pub(super) mod fair;
 pub mod feed;
 pub(super) mod foreign_copies;
+mod found_records;
 mod full;
 mod key_histories;
 pub(super) mod late_deletes;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::MessageReader;
-use super::look::Records;
+use super::found_records::Records;
 use super::reminder_topics::grown_at;
 use crate::FetchError;
 use crate::read::keys::{Search, partitions_of};

@@ -15,6 +15,11 @@ pub(super) struct ReadFailures {
 }
 
 impl ReadFailures {
+    /// Whether a read has failed in this interval or the one before.
+    pub(super) fn has_recent(&self, now: Timestamp) -> bool {
+        now.0 / LOG_INTERVAL_MS <= self.logged_interval.load(Ordering::Relaxed) + 1
+    }
+
     pub(super) fn report(&self, queue: &GroupName, error: &FetchError, now: Timestamp) {
         metrics::counter!(QUEUE_READ_FAILURES).increment(1);
         let interval = now.0 / LOG_INTERVAL_MS;

@@ -8,6 +8,7 @@ pub(super) mod peer;
 pub(super) mod positions;
 mod records;
 pub(super) mod remote_watch;
+pub(super) mod sparse;
 mod trimmed;
 
 pub use by_key::{KeyWait, NextRead};
@@ -29,6 +30,7 @@ use self::keys::KeyIndexes;
 use self::peer::{Bounds, Fetch, FetchedAt, Resolve};
 use self::positions::Positions;
 use self::remote_watch::Watches;
+use self::sparse::SplitBatches;
 use self::trimmed::CatchUps;
 use super::FetchError;
 use super::topics::SETTLING;
@@ -81,6 +83,7 @@ pub struct Reader {
     watches: Watches,
     positions: Positions,
     pub(crate) key_indexes: Arc<KeyIndexes>,
+    pub(crate) split_batches: Arc<SplitBatches>,
     key_tables: KeyTables,
     catch_ups: CatchUps,
     pub(crate) budget: ReadBudget,
@@ -102,6 +105,7 @@ impl Reader {
             watches,
             positions: Positions::default(),
             key_indexes: KeyIndexes::new(node, budgets),
+            split_batches: SplitBatches::new(node, budgets),
             key_tables: KeyTables::new(&budgets.key_readers),
             catch_ups: CatchUps::default(),
             budget: budget.clone(),
@@ -293,23 +297,25 @@ impl Reader {
                 },
                 &[],
                 |handle| async move {
-                    Ok(match self.fetch_here(&handle, from, max_bytes).await? {
-                        Err(error) => (Err(error), Bytes::new()),
-                        Ok(fetched) => (Ok(FetchedAt::from(&fetched)), fetched.batches),
-                    })
+                    let fetched = self.fetch_here(&handle, from, max_bytes).await?;
+                    Ok(FetchedAt::with_batches(fetched))
                 },
             )
             .await?;
-        let found = fetched?;
+        Ok(self.received(fetched?, batches))
+    }
+
+    /// What the leader has returned, counted as being in memory.
+    fn received(&self, found: FetchedAt, batches: Bytes) -> Fetched {
         self.budget.observe_read(&batches);
-        Ok(Fetched {
+        Fetched {
             batches,
             next: FetchPosition {
                 offset: found.next,
                 epoch: found.epoch,
             },
             high_watermark: found.high_watermark,
-        })
+        }
     }
 
     /// As [`fetch`](Self::fetch), of a partition that is led here.

@@ -36,6 +36,18 @@ pub(crate) struct FetchedAt {
     pub(crate) high_watermark: Offset,
 }
 
+impl FetchedAt {
+    /// The two parts of a response.
+    pub(super) fn with_batches(
+        fetched: Result<Fetched, FetchError>,
+    ) -> (Result<Self, FetchError>, Bytes) {
+        match fetched {
+            Ok(fetched) => (Ok(Self::from(&fetched)), fetched.batches),
+            Err(error) => (Err(error), Bytes::new()),
+        }
+    }
+}
+
 impl std::convert::From<&Fetched> for FetchedAt {
     fn from(fetched: &Fetched) -> Self {
         Self {

@@ -87,7 +87,7 @@ impl ColdStore {
     }
 
     /// None once the topic is deleted.
-    fn pointer(&self, dir: Dir) -> Option<Pointer> {
+    pub(super) fn pointer(&self, dir: Dir) -> Option<Pointer> {
         let view = self.view.borrow().clone();
         view.topic_by_id(dir.topic)?;
         Some(view.catalog.pointer(dir.topic, dir.partition))

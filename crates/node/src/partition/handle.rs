@@ -412,6 +412,22 @@ impl PartitionHandle {
         }
     }
 
+    /// Runs several short blocking reads of the records from `from` on, with one thread hop at most.
+    #[doc(hidden)]
+    pub async fn read_with<T: Send + 'static>(
+        &self,
+        from: Offset,
+        reads: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let reading = async move {
+            match self.shared.hot.load(Ordering::Relaxed) <= from.0 {
+                true => Some(reads()),
+                false => bulk::spawn(reads).await.ok(),
+            }
+        };
+        read_disk(reading).await
+    }
+
     async fn read_local(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ReadError> {
         if let Some(batches) = self.shared.recent.read(self.reader(), from, max_bytes) {
             return Ok(batches);

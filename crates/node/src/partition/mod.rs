@@ -33,6 +33,7 @@ mod task;
 mod tests;
 mod trim;
 mod uncommitted;
+mod version;
 
 pub use append::{Enqueued, Reservation};
 pub use cold::{ColdError, ColdStore};
@@ -50,6 +51,7 @@ pub use sought::{ALLOWS, ASKS, FORBIDS};
 pub(crate) use task::spawn_with;
 pub use task::{Hosted, spawn};
 pub(crate) use trim::StartEntry;
+pub use version::RecordsVersion;
 
 use serde::{Deserialize, Serialize};
 

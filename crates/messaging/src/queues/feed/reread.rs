@@ -43,7 +43,8 @@ impl MessageReader {
             from: first.offset,
             kind: ReadKind::Messages(run.len() as u32),
         };
-        let fetching = self.fetch_for_queue(&topic.entry.name, &read, first.offset, READ_BYTES);
+        let reads = [read];
+        let fetching = self.fetch_for_queue(&topic.entry.name, &reads, first.offset, READ_BYTES);
         match fetching.await {
             // A new leader may not show the record yet.
             Ok((_, end)) if end <= first.offset => return None,
