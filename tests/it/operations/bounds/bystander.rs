@@ -60,9 +60,13 @@ impl Bystander {
     /// Leaves the oldest entry in each of the node's tables.
     pub(super) async fn begin(site: &Site) -> Self {
         let user = User::create(&site.node, &site.admin, "bystander").await;
-        for topic in ["orders", "jobs", "events"] {
+        for topic in ["orders", "jobs", "mails", "events"] {
             user.http.topic(topic, &[]).await;
         }
+        user.http
+            .put("/v1/queues/mails", json!({"key_rate": "1/1h"}))
+            .await
+            .success();
         let early = Writes::new(&user, "early").await;
         early.send(&user).await;
         let idle_producer = Transactional::init(user.kafka().await, "idle", 600_000)
@@ -94,7 +98,12 @@ impl Bystander {
 
     pub(super) async fn go_on(mut self, site: &Site) {
         self.write_and_retry().await;
-        tokio::join!(self.read(site), self.work_a_job(), self.get_a_webhook());
+        tokio::join!(
+            self.read(site),
+            self.work_a_job(),
+            self.take_turns(),
+            self.get_a_webhook()
+        );
         self.user.http.topic("another", &[]).await;
     }
 
@@ -159,6 +168,16 @@ impl Bystander {
         // The rejections are retries, which succeed only while the queue knows how those messages ended.
         let verdicts = json!({"accept": tokens, "reject": self.rejected});
         assert_eq!(user.acknowledge("jobs", verdicts).await, 0);
+    }
+
+    /// Its rate allows one mail for each key, so the second delivery is that of the quiet key.
+    async fn take_turns(&self) {
+        for (key, count) in [("busy", 40), ("quiet", 1)] {
+            self.user
+                .write("mails", count, json!({"key": key, "value": 1}))
+                .await;
+        }
+        self.user.acquire("mails", 2).await;
     }
 
     async fn get_a_webhook(&self) {

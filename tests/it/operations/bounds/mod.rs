@@ -5,6 +5,7 @@
 
 mod bystander;
 mod deliveries;
+mod fairness;
 mod reading;
 mod site;
 mod tables;
@@ -88,6 +89,8 @@ const ROWS: &[Row] = rows! {
     objects = 2048 * KIB, tables::topics, Reported;
     // The last sixteenth is for deliveries.
     waiting_messages = 64 * KIB, tables::delayed_messages, UsedPercent(93);
+    waiting_messages = 64 * KIB, fairness::backlog_of_one_key, Reported;
+    key_rates = 8 * KIB, fairness::one_job_for_each_key, Reported;
     outcomes = 4 * KIB, tables::rejected_messages, Reported;
     transactional_ids = 256 * KIB, tables::transactional_ids, Reported;
     deduplication by deduplication_bytes = 64 * KIB, tables::keys_in_many_partitions, Reported;
