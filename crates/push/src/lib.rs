@@ -54,6 +54,7 @@ use pilgrimage_core::auth::AuthError;
 use pilgrimage_core::types::{Code, InvalidName};
 use pilgrimage_messaging::Reader;
 use pilgrimage_messaging::auth::Access;
+use pilgrimage_messaging::budget::Lanes;
 use pilgrimage_messaging::consumers::Consumers;
 use pilgrimage_messaging::coordinators::Coordinators;
 use pilgrimage_messaging::dead_letters::DeadLetters;
@@ -83,7 +84,7 @@ pub struct Subscriptions {
     /// Serialises this node's changes, so that they do not conflict with each other.
     editing: Semaphore,
     /// Bounds the memory of the background passes over dead letters.
-    settling: Semaphore,
+    settling: Lanes,
     activities: ArcSwap<Activities>,
     /// Set while this node runs subscriptions.
     router: ArcSwapOption<Router>,
@@ -118,7 +119,7 @@ impl Subscriptions {
             history: Arc::new(History::new(node, messaging)),
             open_requests: OpenRequests::default(),
             editing: Semaphore::new(1),
-            settling: Semaphore::new(2),
+            settling: Lanes::new(2, &messaging.budgets.reads),
             activities: ArcSwap::default(),
             router: ArcSwapOption::empty(),
             started: Instant::now(),

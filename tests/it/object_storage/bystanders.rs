@@ -1,15 +1,16 @@
-//! Reads that wait for the object store, on their own node or through another, hold up no reads of the disk.
+//! Reads that wait for the object store, on their own node or through another, hold up no work that needs only the disk.
 
 use std::cell::Cell;
 
 use futures_util::future::join_all;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::api::{first_poll, read_path, value};
+use super::api::{first_poll, read_path, records, value};
 use super::site::{Member, Site};
+use crate::sqs::AccessKey;
 use crate::support::api::list;
 use crate::support::kafka::{self, Connection, kafka_address};
-use crate::support::{eventually, require};
+use crate::support::{PATIENCE, eventually, require};
 
 const LIMIT: &str = "--memory-limit 192MiB";
 /// The waiting reads of each kind. They outnumber every set of permits.
@@ -141,4 +142,101 @@ async fn a_hanging_store_holds_up_no_read_of_another_topic_under_a_memory_limit(
 async fn a_leader_that_is_slow_for_one_topic_holds_up_no_read_of_another() {
     // Kafka's clients fetch from the leader themselves.
     bystanders_go_on(2, LIMIT, &[Plain, ByKey, Poll, Acquire, Consume]).await;
+}
+
+/// Creates a queue on the topic, and returns the request that rejects its first message.
+async fn rejection(node: &Member, queue: &str, topic: &str) -> (String, Value) {
+    let path = format!("/v1/queues/{queue}");
+    let settings = json!({"topics": [topic], "dead_letter": format!("{topic}.dead-letters")});
+    node.put(&path, settings).await;
+    let acquire = json!({"max": 1, "lock": "1h", "wait": "30s"});
+    let acquired = node.post(&format!("{path}/acquire"), acquire).await;
+    let token = &acquired["messages"][0]["token"];
+    (format!("{path}/acknowledge"), json!({"reject": [token]}))
+}
+
+async fn await_end(node: &Member, topic: &str, end: usize) {
+    let path = format!("/v1/topics/{topic}/partitions");
+    node.shows(&path, "/partitions/0/high_watermark", json!(end))
+        .await;
+}
+
+#[tokio::test]
+async fn a_hanging_store_holds_up_no_dead_letter_or_compaction_of_another_topic() {
+    let mut site = Site::with_minio().await;
+    let node = &site.start("one", LIMIT).await;
+    node.create("cold", json!({"local_retention_bytes": 0}))
+        .await;
+    node.create("hot", json!({"tiered": false, "cleanup": "compact"}))
+        .await;
+    for topic in ["cold", "hot"] {
+        node.append(topic, 0..1).await;
+        node.create(&format!("{topic}.dead-letters"), json!({"tiered": false}))
+            .await;
+    }
+    let mut rejections = Vec::new();
+    for number in 0..READERS {
+        rejections.push(rejection(node, &format!("cold-{number}"), "cold").await);
+    }
+    node.evict("cold", 1).await;
+    site.minio().freeze();
+    for (path, reject) in rejections {
+        node.post(&path, reject).await;
+    }
+
+    // If each of these waited for a read of the store to time out, they would take minutes.
+    let bystanders = async {
+        for number in 0..READERS {
+            let (path, reject) = rejection(node, &format!("hot-{number}"), "hot").await;
+            node.post(&path, reject).await;
+            await_end(node, "hot.dead-letters", number + 1).await;
+        }
+    };
+    let copied = tokio::time::timeout(PATIENCE, bystanders).await;
+    copied.expect("the dead letters waited for the store");
+    node.post("/v1/topics/hot/records", records(0..1)).await;
+    node.post("/v1/topics/hot/compact", Value::Null).await;
+    node.shows("/v1/topics/hot", "/compaction/removed_records", json!(1))
+        .await;
+
+    assert_eq!(
+        node.partition("cold.dead-letters").await["high_watermark"],
+        0
+    );
+    site.minio().thaw();
+    await_end(node, "cold.dead-letters", READERS).await;
+}
+
+#[tokio::test]
+async fn a_hanging_store_holds_up_no_move_task_of_another_queue() {
+    let mut site = Site::with_minio().await;
+    let (node, key) = (&site.start("one", LIMIT).await, AccessKey::default());
+    let sqs = async |call, body| key.call(&node.caller, call, body).await.success();
+    let arn = |queue: &str| format!("arn:aws:sqs:here:0:{queue}");
+    let cold = ["a", "b", "c", "d"];
+    for queue in cold {
+        node.create_cold(queue, 1).await;
+    }
+    // Each of these 20 batches needs a turn of its own.
+    node.create("hot", json!({"tiered": false})).await;
+    let jobs = json!({"records": vec![json!({"value": "job"}); 2_000]});
+    node.post("/v1/topics/hot/records", jobs).await;
+    site.minio().freeze();
+    for queue in cold.into_iter().chain(["hot"]) {
+        node.put(&format!("/v1/queues/{queue}"), json!({"topics": [queue]}))
+            .await;
+        let policy = json!({"deadLetterTargetArn": arn(queue), "maxReceiveCount": 1}).to_string();
+        let to = format!("from-{queue}");
+        let create = json!({"QueueName": to, "Attributes": {"RedrivePolicy": policy}});
+        sqs("CreateQueue", create).await;
+        let task = json!({"SourceArn": arn(queue), "DestinationArn": arn(&to)});
+        sqs("StartMessageMoveTask", task).await;
+    }
+    await_end(node, "from-hot", 2_000).await;
+
+    assert_eq!(node.partition("from-a").await["high_watermark"], 0);
+    site.minio().thaw();
+    for queue in cold {
+        await_end(node, &format!("from-{queue}"), 1).await;
+    }
 }

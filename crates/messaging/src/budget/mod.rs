@@ -7,6 +7,7 @@ mod connections;
 mod converted;
 mod decoded;
 mod decompression;
+mod lanes;
 mod reads;
 mod token_readers;
 
@@ -19,6 +20,7 @@ pub use converted::ConvertedBatches;
 pub(crate) use decoded::record_memory;
 pub use decoded::{DECODED_RECORD_BYTES, header_memory};
 pub use decompression::Decompression;
+pub use lanes::Lanes;
 pub use pilgrimage_account::{
     Account, Budget, Exhausted, Holder, Part, PartUsage, SMALL_BYTES, Share, Unit,
 };

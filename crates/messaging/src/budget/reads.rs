@@ -102,10 +102,15 @@ impl ReadBudget {
         if read_memory::is_reserved() {
             return ReadMemory::default();
         }
-        ReadMemory::new(self.take(bytes).await, self.waiting.clone())
+        self.with_share(self.take(bytes).await)
     }
 
-    /// The same for a read that never waits for the object store or another node.
+    /// The memory of a read that has this share, which may be of another budget.
+    pub fn with_share(&self, share: Share) -> ReadMemory {
+        ReadMemory::new(share, self.waiting.clone())
+    }
+
+    /// As [`reserve`](Self::reserve), for a read that never waits for the object store or another node.
     pub async fn take(&self, bytes: usize) -> Share {
         let Some(budget) = self.budget.as_ref().map(Budget::of_caller) else {
             return Share::default();

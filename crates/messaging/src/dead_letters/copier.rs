@@ -1,112 +1,172 @@
-//! Copies dead messages to their queue's dead-letter topic.
+//! Copies dead messages to their queue's dead-letter topic. No queue waits for the copies of another.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Weak;
 use std::time::Duration;
 
+use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt, stream};
+use tokio::time::{Instant, sleep};
 
 use super::DeadLetters;
 use crate::GroupError;
+use crate::budget::Lanes;
 use crate::queues::{find, keep};
 use pilgrimage_core::tuning::threshold;
-use pilgrimage_core::types::{Partition, TopicId};
+use pilgrimage_core::types::{GroupName, Partition, TopicId, TopicName};
 use pilgrimage_engine::queue::DeadLetter;
 use pilgrimage_node::coordinator::Coordinator;
 
-/// How often it is looked for dead messages that nobody has told of.
-const LOOK: Duration = Duration::from_secs(1);
+/// How often failed copies are retried, and dead messages are looked for without a notification.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Dead messages of one queue that are copied between two commits.
 const BATCH: usize = 1_000;
 /// Partitions whose dead messages are copied at once.
 const LANES: usize = 16;
 
-/// Copies the dead messages of a coordinator's queues for as long as there is one.
-pub(crate) async fn run(letters: Weak<DeadLetters>, coordinator: Coordinator) {
-    let mut stirred = coordinator.stirred();
-    loop {
-        stirred.borrow_and_update();
-        let Some(letters) = letters.upgrade() else {
-            return;
-        };
-        let stop = letters.node.tasks().stopping();
-        if let Err(error) = letters.bury(&coordinator).await {
-            tracing::warn!(%error, "dead messages are not yet written to their dead-letter topic");
-        }
-        drop(letters);
-        tokio::select! {
-            () = stop.cancelled() => return,
-            changed = stirred.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(LOOK).then(|()| coordinator.chores()) => {}
-        }
-    }
-}
+/// The partition of a dead message.
+type Source = (TopicId, Partition);
 
-/// The partition that it is a message of.
-fn source(letter: &DeadLetter) -> (TopicId, Partition) {
+fn source(letter: &DeadLetter) -> Source {
     (letter.topic, letter.partition)
 }
 
-impl DeadLetters {
-    /// Copies all that there are. What cannot be copied now holds up neither other queues nor the letters
-    /// of other partitions.
-    async fn bury(&self, coordinator: &Coordinator) -> Result<(), GroupError> {
-        // Queues that cannot write, and partitions that cannot be read.
-        let (mut stuck, mut unreadable) = (BTreeSet::new(), BTreeSet::new());
-        let mut failed = None;
-        loop {
-            let (held_up, except) = (stuck.clone(), unreadable.clone());
-            let dying = coordinator.ask(move |desk| {
-                let queues = desk
-                    .queues()
-                    .filter(|(name, queue)| queue.has_chores() && !held_up.contains(*name));
-                let queues = queues.filter_map(|(name, queue)| {
-                    let to = queue.settings().dead_letter.clone()?;
-                    let letters = queue.dying(threshold("letter_batch", 1, BATCH), &except);
-                    Some((name.clone(), to, letters))
-                });
-                queues.collect::<Vec<_>>()
-            });
-            // Whoever has the coordinator now does it.
-            let Ok(dying) = dying.await else {
-                return Ok(());
-            };
-            let lanes = dying.iter().flat_map(|(queue, to, letters)| {
-                let lanes = letters.chunk_by(|one, next| source(one) == source(next));
-                lanes.map(move |lane| async move {
-                    let mut copied = Vec::new();
-                    let error = self.copy(queue, to, lane, &mut copied).await.err();
-                    (queue.clone(), lane.first().map(source), copied, error)
-                })
-            });
-            let lanes: Vec<_> = lanes.collect();
-            if lanes.is_empty() {
-                return failed.map_or(Ok(()), Err);
-            }
-            let mut copying =
-                stream::iter(lanes).buffer_unordered(threshold("letter_lanes", 1, LANES));
-            while let Some((queue, from, copied, error)) = copying.next().await {
-                match &error {
-                    Some(GroupError::Fetch(_)) => unreadable.extend(from),
-                    Some(_) => drop(stuck.insert(queue.clone())),
-                    // The topic is deleted, and the coordinator is about to count them as dropped.
-                    None if copied.is_empty() => unreadable.extend(from),
-                    None => {}
-                }
-                let reason = error.as_ref().map(ToString::to_string);
-                failed = error.or(failed);
-                let buried = coordinator.ask(move |desk| {
-                    let now = desk.now;
-                    if let Ok(found) = find(desk, &queue) {
-                        let changes = found.buried(&copied, now);
-                        found.note_copy(reason);
-                        keep(desk, queue, changes, false);
+struct Copier {
+    letters: Weak<DeadLetters>,
+    coordinator: Coordinator,
+    lanes: Lanes,
+}
+
+/// Copies the dead messages of a coordinator's queues for as long as there is one.
+pub(crate) async fn run(letters: Weak<DeadLetters>, coordinator: Coordinator) {
+    let Some((stop, lanes)) = letters.upgrade().map(|it| {
+        let lanes = Lanes::new(threshold("letter_lanes", 1, LANES), &it.reader.budget);
+        (it.node.tasks().stopping(), lanes)
+    }) else {
+        return;
+    };
+    let copier = &Copier {
+        letters,
+        coordinator,
+        lanes,
+    };
+    let start = |queue: GroupName| async move { (copier.copy_queue(&queue).await, queue) };
+    let mut stirred = copier.coordinator.stirred();
+    stirred.mark_changed();
+    let mut searches = pin!(stream::unfold(stirred, |mut stirred| async move {
+        tokio::select! {
+            changed = stirred.changed() => changed.ok()?,
+            () = sleep(POLL_INTERVAL).then(|()| copier.coordinator.chores()) => {}
+        }
+        Some((copier.find_queues().await, stirred))
+    }));
+    // For each running queue, whether a search has found it again.
+    let mut found_again = BTreeMap::<GroupName, bool>::new();
+    let (mut running, mut warn_at) = (FuturesUnordered::new(), Instant::now());
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => break,
+            queues = searches.next() => {
+                let Some(queues) = queues else { break };
+                for queue in queues {
+                    let is_running = found_again.contains_key(&queue);
+                    found_again.insert(queue.clone(), is_running);
+                    if !is_running {
+                        running.push(start(queue));
                     }
-                });
-                if buried.await.is_err() {
-                    return Ok(());
+                }
+            }
+            Some((result, queue)) = running.next() => {
+                if let Err(error) = result && warn_at <= Instant::now() {
+                    tracing::warn!(%queue, %error, "dead messages are not yet written to their dead-letter topic");
+                    warn_at = Instant::now() + POLL_INTERVAL;
+                }
+                if found_again.remove(&queue) == Some(true) {
+                    found_again.insert(queue.clone(), false);
+                    running.push(start(queue));
                 }
             }
         }
+    }
+    // The letters that are being written still have to be recorded.
+    while running.next().await.is_some() {}
+}
+
+impl Copier {
+    /// The queues that have messages to copy. There are none if another node coordinates them now.
+    async fn find_queues(&self) -> Vec<GroupName> {
+        let found = self.coordinator.ask(|desk| {
+            let queues = desk.queues().filter(|(_, queue)| queue.has_chores());
+            let queues = queues.filter(|(_, queue)| !queue.dying(1, &BTreeSet::new()).is_empty());
+            Vec::from_iter(queues.map(|(name, _)| name.clone()))
+        });
+        found.await.unwrap_or_default()
+    }
+
+    /// Copies all dead messages of a queue. It skips a partition once that has failed to be read.
+    async fn copy_queue(&self, queue: &GroupName) -> Result<(), GroupError> {
+        let (mut skipped, mut result, mut can_write) = (BTreeSet::new(), Ok(()), true);
+        while can_write && let Some((to, dead)) = self.next_batch(queue, skipped.clone()).await {
+            let mut copies = Vec::new();
+            for part in dead.chunk_by(|one, next| source(one) == source(next)) {
+                let copying = self.copy_partition(queue, &to, part);
+                copies.push(async move { (part.first().map(source), copying.await) });
+            }
+            let mut copies = stream::iter(copies).buffer_unordered(LANES);
+            while let Some((from, copied)) = copies.next().await {
+                match copied {
+                    Ok(true) => {}
+                    Ok(false) | Err(GroupError::Fetch(_)) => skipped.extend(from),
+                    Err(_) => can_write = false,
+                }
+                result = copied.and(result);
+            }
+        }
+        result
+    }
+
+    /// The queue's dead-letter topic, and the next messages for it.
+    async fn next_batch(
+        &self,
+        queue: &GroupName,
+        skipped: BTreeSet<Source>,
+    ) -> Option<(TopicName, Vec<DeadLetter>)> {
+        // The lane keeps thousands of queues from filling the coordinator's mailbox.
+        let (_lane, queue) = (self.lanes.enter().await, queue.clone());
+        let batch = self.coordinator.ask(move |desk| {
+            let queue = find(desk, &queue).ok()?;
+            let to = queue.settings().dead_letter.clone()?;
+            let dead = queue.dying(threshold("letter_batch", 1, BATCH), &skipped);
+            (!dead.is_empty()).then_some((to, dead))
+        });
+        batch.await.ok()?
+    }
+
+    /// Copies the first of these messages. Returns false if their topic or their coordinator is gone.
+    async fn copy_partition(
+        &self,
+        queue: &GroupName,
+        to: &TopicName,
+        dead: &[DeadLetter],
+    ) -> Result<bool, GroupError> {
+        let (mut lane, mut copied) = (self.lanes.enter().await, Vec::new());
+        let Some(letters) = self.letters.upgrade() else {
+            return Ok(false);
+        };
+        let copying = Box::pin(letters.copy(queue, to, dead, &mut copied));
+        let result = lane.run_background(copying).await;
+        let reason = result.as_ref().err().map(ToString::to_string);
+        let (queue, has_copied) = (queue.clone(), !copied.is_empty());
+        let recording = self.coordinator.ask(move |desk| {
+            let now = desk.now;
+            if let Ok(found) = find(desk, &queue) {
+                let changes = found.buried(&copied, now);
+                found.note_copy(reason);
+                keep(desk, queue, changes, false);
+            }
+        });
+        let is_recorded = recording.await.is_ok();
+        result.map(|()| has_copied && is_recorded)
     }
 }

@@ -174,7 +174,11 @@ impl DeadLetters {
             )
         };
         let Some(topic) = source() else { return Ok(()) };
-        let (originals, read) = self.read_originals(queue, &topic, dead).await;
+        let stop = self.node.tasks().stopping();
+        let reading = stop.run_until_cancelled(self.read_originals(queue, &topic, dead));
+        let Some((originals, read)) = reading.await else {
+            return Ok(());
+        };
         // The name may belong to a new topic by now.
         if originals.is_empty() || source().is_none() {
             return Ok(read?);

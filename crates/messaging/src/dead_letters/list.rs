@@ -15,6 +15,7 @@ use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicName};
 use pilgrimage_engine::queue::Standing;
+use pilgrimage_node::node::read_memory::step_aside;
 
 /// Records of a partition that are looked at: several queues may have one topic for their letters.
 pub(super) const LOOKED_AT: u64 = 100_000;
@@ -205,6 +206,10 @@ impl DeadLetters {
         let began = Instant::now();
         let (mut left, mut progressed) = (uncopied(&standings), began);
         while left != 0 && began.elapsed() < COPY_TIMEOUT && progressed.elapsed() < STALL_TIMEOUT {
+            if STALL_TIMEOUT / 20 < progressed.elapsed() {
+                // The copier is probably waiting for the object store or another node.
+                step_aside("dead letters").await;
+            }
             tokio::time::sleep(POLL_INTERVAL).await;
             let still_left = uncopied(&self.queues.coordinated_state(queue).await?.1);
             if still_left < left {

@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::task::REFUSED;
 use super::turns::Turns;
 use super::{MoveTask, MoveTasks, movable};
-use crate::budget::Share;
+use crate::budget::ReadMemory;
 use crate::dead_letters::handled::HandledLetters;
 use crate::dead_letters::headers::{header, is_cut, message_of};
 use crate::gate::{Ending, Gate, Metering};
@@ -97,8 +97,7 @@ pub(super) struct Mover<'a> {
     /// Acquired, and not moved yet. A retry keeps them, so that it learns whether their transaction has happened.
     held: Vec<Message>,
     /// Their shares of the budget for reads, and of that for move tasks.
-    memory: Share,
-    turn: Share,
+    memory: ReadMemory,
     /// Since when the queue has had only messages in flight.
     empty_since: Option<Instant>,
 }
@@ -110,8 +109,7 @@ impl<'a> Mover<'a> {
             task,
             turns,
             held: Vec::new(),
-            memory: Share::default(),
-            turn: Share::default(),
+            memory: ReadMemory::default(),
             empty_since: None,
         }
     }
@@ -139,7 +137,7 @@ impl<'a> Mover<'a> {
                 self.release().await;
             }
             if self.held.is_empty() {
-                (self.memory, self.turn, setbacks) = Default::default();
+                (self.memory, setbacks) = Default::default();
             }
             self.store().await;
             sleep_until(began + pause).await;
@@ -219,14 +217,14 @@ impl<'a> Mover<'a> {
                 wait: Duration::ZERO,
                 make: None,
             };
-            let mut turn = self.turns.take().await;
+            let mut memory = self.turns.take().await;
             let acquiring =
                 self.tasks
                     .deliveries
                     .acquire_with(source, &acquire, Receiver::MoveTask);
-            (self.held, self.memory) = acquiring.await?;
-            self.turns.fit(&mut turn, &self.held);
-            self.turn = turn;
+            self.held = memory.run(acquiring).await?.0;
+            self.turns.fit(&mut memory, &self.held);
+            self.memory = memory;
             tuning::report(RarePath::FullMoveBatch, || {
                 batch < left && self.held.len() as u64 == batch
             });

@@ -7,7 +7,9 @@ use tokio::sync::Semaphore;
 
 use super::MoveTask;
 use crate::Message;
-use crate::budget::{Budget, Budgets, Exhausted, Holder, Part, READ_COPIES, ReadBudget, Share};
+use crate::budget::{
+    Budget, Budgets, Exhausted, Holder, Part, READ_COPIES, ReadBudget, ReadMemory, record_memory,
+};
 use crate::queues::TAKE_BYTES;
 
 const PART: Part = Part::memory("move_tasks", Exhausted::Responses);
@@ -56,19 +58,25 @@ pub(super) struct Turns {
 }
 
 impl Turns {
-    /// Waits for the task's turn, and for as much memory as a read can take.
-    pub(super) async fn take(&self) -> Share {
+    /// Waits for the task's turn, and for as much memory as a read can take. The turn is the share for the response, so
+    /// a read that has to wait gives up both.
+    pub(super) async fn take(&self) -> ReadMemory {
         let _first = self.line.acquire().await;
         let bytes = self.reads.bound(TAKE_BYTES).max(self.reads.batch_bytes());
-        self.budget.take(READ_COPIES * bytes).await
+        let turn = self.budget.take(READ_COPIES * bytes).await;
+        let mut memory = self.reads.reserve(bytes).await;
+        memory.response = turn;
+        memory
     }
 
     /// Gives back what these messages do not need.
-    pub(super) fn fit(&self, share: &mut Share, messages: &[Message]) {
-        let bytes: usize = messages.iter().map(|it| it.record.record.size()).sum();
-        share.shrink(match messages {
+    pub(super) fn fit(&self, memory: &mut ReadMemory, messages: &[Message]) {
+        let records = messages.iter().map(|it| record_memory(&it.record.record));
+        let bytes = READ_COPIES * records.sum::<usize>();
+        memory.read.shrink(bytes);
+        memory.response.shrink(match messages {
             [] => 0,
-            _ => (READ_COPIES * bytes).max(self.budget.size() / BATCHES),
+            _ => bytes.max(self.budget.size() / BATCHES),
         });
     }
 }

@@ -3,6 +3,7 @@
 //! A read reserves memory before it knows where its records are. It then runs in the scope of that memory, and the code
 //! that is about to wait moves it to the budget for waiting reads. It never moves back, so the two cannot deadlock.
 
+use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -82,6 +83,18 @@ impl ReadMemory {
     /// Runs the reads that this memory is for. They are boxed, so that an idle caller does not carry their state.
     pub fn run<F: Future>(&mut self, reads: F) -> impl Future<Output = F::Output> {
         self.run_boxed(Box::pin(reads))
+    }
+
+    /// As [`run`](Self::run), for work that also writes. It moves whenever it is slow and there is room.
+    pub async fn run_background<F: Future>(&mut self, work: Pin<Box<F>>) -> F::Output {
+        let watched = async {
+            tokio::select! {
+                biased;
+                output = work => output,
+                never = move_when_slow() => match never {},
+            }
+        };
+        self.run(watched).await
     }
 
     async fn run_boxed<F: Future>(&mut self, reads: Pin<Box<F>>) -> F::Output {
@@ -183,6 +196,15 @@ impl Scope {
     }
 }
 
+async fn move_when_slow() -> Infallible {
+    loop {
+        sleep(SLOW_RESPONSE).await;
+        if Scope::current().is_none_or(|it| it.try_move(&it.budget_for("background"))) {
+            return std::future::pending().await;
+        }
+    }
+}
+
 /// Whether the caller runs in the scope of a read's memory.
 pub fn is_reserved() -> bool {
     Scope::current().is_some()
@@ -207,6 +229,13 @@ pub fn fill(mut batches: &[u8]) {
     while let Ok(header) = Header::parse(batches) {
         memory.filled += header.batch_len.max(header.unpacked_len) as usize;
         batches = batches.get(header.batch_len as usize..).unwrap_or_default();
+    }
+}
+
+/// Notes that the current read has dropped all of its records.
+pub fn clear() {
+    if let Some(scope) = Scope::current() {
+        scope.memory().filled = 0;
     }
 }
 
@@ -271,6 +300,13 @@ mod tests {
         assert_eq!(poll(), (false, 3));
         drop(others);
         assert_eq!((poll(), waiting.used()), ((true, 0), 10));
+    }
+
+    #[tokio::test]
+    async fn slow_background_work_frees_its_share_whatever_it_waits_for() {
+        let (mut memory, [own, waiting]) = reserved();
+        let next = memory.run_background(Box::pin(own.take(10))).await;
+        assert_eq!((next.bytes(), waiting.used()), (10, 10));
     }
 
     #[test]

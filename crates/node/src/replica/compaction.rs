@@ -266,8 +266,6 @@ impl Replicas {
             }
             tokio::time::sleep(KEPT_TIMEOUT / 100).await;
         }
-        // One rewrite per node at a time, which also bounds the memory of key indexes.
-        let permit = self.compressors.clone().acquire_owned().await;
         if !is_confirmed(&self.node, partition, settings).await {
             return Ok(Err(ReadError::Closed));
         }
@@ -276,6 +274,12 @@ impl Replicas {
             Some(expired) => expired.min(self.purge_limit(partition).await.unwrap_or(Offset::ZERO)),
             None => Offset::ZERO,
         };
+        // One rewrite per node at a time, which also bounds the memory of key indexes.
+        // The other replicas have responded by now, so a slow one does not hold the permit.
+        let permit = self.compressors.clone().acquire_owned().await;
+        if settings_of(&self.node, partition) != Some(settings) {
+            return Ok(Err(ReadError::Closed));
+        }
         let rules = CompactionRules {
             appended_until,
             tombstone_retention_ms: settings.tombstone_retention_ms,

@@ -11,6 +11,7 @@ use pilgrimage_core::record::{Record, RecordId};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName};
 use pilgrimage_messaging::GroupError;
+use pilgrimage_node::node::read_memory;
 
 /// The bounds of the interval between passes over the letters, which grows with the duration of the replay.
 const INTERVAL_MIN: Duration = Duration::from_millis(250);
@@ -38,16 +39,17 @@ impl Subscriptions {
         }
         let began = Instant::now();
         loop {
-            let permit = self.settling.acquire().await;
+            let mut lane = self.settling.enter().await;
             let pass_began = Instant::now();
-            match self.settle_replayed(of, Pass::Background).await {
+            let pass = Box::pin(self.settle_replayed(of, Pass::Background));
+            match lane.run_background(pass).await {
                 Ok(false) => break,
                 Ok(true) => {}
                 Err(error) => {
                     tracing::debug!(subscription = %of.name, %error, "cannot settle dead letters; retrying");
                 }
             }
-            drop(permit);
+            drop(lane);
             let interval = (began.elapsed() / 20).max(pass_began.elapsed() * 4);
             sleep(interval.clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
         }
@@ -115,6 +117,7 @@ impl Subscriptions {
                 }
             }
             scan.settle(settled).await?;
+            read_memory::clear();
             if matches!(pass, Pass::BeforeRedrive(max) if max <= kept) {
                 break;
             }

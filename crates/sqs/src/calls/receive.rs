@@ -203,10 +203,11 @@ impl Call<'_> {
         let (recent, topic) = (&self.sqs.recent, &queue.name.topic);
         let earlier = recent.attempts().get(topic, key, Instant::now());
         if let Some(attempt) = earlier {
-            let memory = self.features.budgets.reads.take(attempt.bytes).await;
-            let messages = self.repeat(queue, attempt, acquire.lock).await?;
+            let mut memory = self.features.budgets.reads.reserve(attempt.bytes).await;
+            let repeating = self.repeat(queue, attempt, acquire.lock);
+            let messages = memory.run(repeating).await?;
             if !messages.is_empty() {
-                return Ok((messages, memory));
+                return Ok((messages, memory.read));
             }
         }
         let (messages, memory) = self.acquire(queue, acquire).await?;
