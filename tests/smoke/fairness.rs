@@ -192,14 +192,20 @@ async fn a_subscriptions_retries_use_the_rate_and_the_records_that_it_gives_up_d
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_records_leave_the_slot_of_their_key_to_others_between_attempts() {
+async fn bad_records_leave_the_slot_and_the_rate_of_their_key_to_others_between_attempts() {
+    good_records_pass_bad_ones("key_concurrency", json!(1)).await;
+    good_records_pass_bad_ones("key_rate", json!("2/s")).await;
+}
+
+async fn good_records_pass_bad_ones(setting: &str, limit: serde_json::Value) {
     let node = Node::start().await;
     let api = Api::of(&node);
     api.caller.topic("jobs", &[]).await;
     let records = ["bad", "bad", "good", "good"].map(|it| json!({"key": "a", "value": it}));
     api.post("/v1/topics/jobs/records", json!(records)).await;
     let receiver = Receiver::start(|it| status(if it.text() == "bad" { 502 } else { 204 }));
-    let hook = json!({"topics": ["jobs"], "url": receiver.url, "max_backoff": "1ms", "key_concurrency": 1});
+    let hook =
+        json!({"topics": ["jobs"], "url": receiver.url, "max_backoff": "1ms", setting: limit});
     api.put(HOOK, hook).await;
     wait_until("the good records", || async {
         requests(&receiver, "good") == 2

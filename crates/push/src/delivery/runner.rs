@@ -475,8 +475,8 @@ impl Runner {
                 self.end_waiting(|it| it.is_gone().then_some(GONE));
             }
             Event::Acknowledged(actions, excluded, began, Ok(results)) => {
-                self.may_have_more |=
-                    !excluded.is_empty() || (self.frees_slots() && self.has_waiting());
+                self.may_have_more |= !excluded.is_empty()
+                    || (self.definition.settings.fairness.has_limits() && self.has_waiting());
                 (self.acknowledging_since, self.is_failing) = (None, false);
                 for ((token, action), result) in actions.into_iter().zip(results) {
                     let is_renewal = matches!(action, Action::Renew { .. });

@@ -182,7 +182,7 @@ impl Queues {
         spent: Vec<(Token, u64)>,
     ) -> Result<(), GroupError> {
         let request = SetSpentRates(queue.clone(), spent);
-        // Rates are not stored, so there is no commit to wait for.
+        // Corrections are not stored, so there is no commit to wait for.
         self.coordinators
             .consult_ahead(queue, request, true)
             .await

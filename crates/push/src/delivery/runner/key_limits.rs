@@ -82,7 +82,7 @@ impl Runner {
     }
 
     /// Whether other records of a key may take the slot of one that waits for its next attempt.
-    pub(super) fn frees_slots(&self) -> bool {
+    fn frees_slots(&self) -> bool {
         let settings = &self.definition.settings;
         settings.fairness.key_concurrency.is_some() && !settings.key_ordered
     }
@@ -92,6 +92,8 @@ impl Runner {
         if self.frees_slots() {
             self.idle.extend(idle_tokens(held));
         }
+        // Its attempts could otherwise take the key's whole rate. The gate remembers what they have spent while it waits.
+        self.refund_rates(&Vec::from_iter(idle_tokens(held)));
     }
 
     /// The same for all records between attempts, because a renewed lock takes its slot again.
