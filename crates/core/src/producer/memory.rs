@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 pub use super::snapshot::{Capacity, Omitted, read, write};
 
-use super::state::{EXPIRE_KEYS_MS, EXPIRE_PRODUCERS_MS, Place, is_over};
+use super::draft::{SEQUENCES, distance};
+use super::state::{EXPIRE_KEYS_MS, EXPIRE_PRODUCERS_MS, Place, Producer, is_over};
 use super::{Draft, Producers};
 use crate::record::Mark;
 use crate::types::memory::cost;
@@ -171,13 +172,22 @@ pub fn obstacle(draft: &Draft<'_>, mark: &Mark) -> Option<Obstacle> {
     if mark.key.is_some() && covers(Kind::Keys, state.omitted.keys) {
         return Some(Obstacle::Incomplete);
     }
-    let id = mark.producer?.id;
+    let stamp = mark.producer?;
     let obstacle = match covers(Kind::Producers, state.omitted.producers) {
         true => Obstacle::Incomplete,
         false => covers(Kind::Producers, state.cold_producers.as_ref()?.crowded_from)
             .then_some(Obstacle::Crowded)?,
     };
-    draft.producer(id).is_none().then_some(obstacle)
+    // A producer that the snapshot has left out may have come back with its later batches only.
+    let lacks_batch = |known: &Producer| {
+        let is_earlier =
+            SEQUENCES / 2 < distance(known.recent[0].base_sequence, stamp.base_sequence);
+        obstacle == Obstacle::Incomplete && known.epoch == stamp.epoch && is_earlier
+    };
+    draft
+        .producer(stamp.id)
+        .is_none_or(|it| lacks_batch(&it))
+        .then_some(obstacle)
 }
 
 /// Whether a snapshot of the state may leave entries out.

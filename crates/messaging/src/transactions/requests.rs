@@ -128,7 +128,7 @@ question!(
             Some(name) => Sender::Consumer(name.clone()),
             None => Sender::Topic(parts.first().map(|it| it.topic)),
         };
-        if !desk.admit_transaction(sender, parts.len()) {
+        if !desk.admits_transaction(&sender) {
             return Err(Denial::TooManyTransactions);
         }
         let (mut sources, mut before) = (Vec::new(), None);
@@ -175,6 +175,7 @@ question!(
             holds,
             ..
         } = asked.decided;
+        desk.count_transaction(sender, appends.len());
         let decided = Transaction {
             id,
             fingerprint: transaction.fingerprint,

@@ -45,15 +45,21 @@ impl TransactionMemory {
 }
 
 impl Desk<'_> {
-    /// Whether the node has the memory to remember a new transaction with so many parts, which it then counts.
+    /// Whether the node has the memory to remember a new transaction of this sender.
     #[doc(hidden)]
-    pub fn admit_transaction(&mut self, sender: Sender, parts: usize) -> bool {
+    pub fn admits_transaction(&self, sender: &Sender) -> bool {
         let limited = self.memory.limited.as_ref();
         let budget = limited.map_or(UNLIMITED_BYTES, |it| it.young_transaction_bytes());
+        self.memory.pace().admits(sender, budget, self.wall)
+    }
+
+    /// Counts a transaction with so many parts that was decided.
+    #[doc(hidden)]
+    pub fn count_transaction(&self, sender: Sender, parts: usize) {
         let bytes = cost::TRANSACTION + FIELD_BYTES + parts * PART_BYTES;
         self.memory
             .pace()
-            .admit(self.partition, sender, bytes, budget, self.wall)
+            .on_decided(self.partition, sender, bytes, self.wall);
     }
 
     /// The memory of the transactions that have ended.

@@ -166,7 +166,7 @@ pub enum AppendError {
     /// The leader lacks entries that would show whether the write is a retry (PROTOCOL P6, P9).
     #[unreleased(released::memory_pressure)]
     #[error(
-        "the leader of {partition} cannot tell at present whether this write is a duplicate; retry it"
+        "the leader of {partition} cannot tell at present whether this write is a duplicate; retry it, for up to ten minutes"
     )]
     MayBeDuplicate {
         /// The partition.

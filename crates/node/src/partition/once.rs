@@ -295,8 +295,10 @@ impl<'a> Plan<'a> {
                 verdict = self.within_transaction(tag.key, verdict);
             }
             // A decided transaction must complete, and the log recognises its parts and markers in other ways.
-            if matches!(verdict, Verdict::Fresh | Verdict::Unknown)
-                && let Some(obstacle) = memory::obstacle(&ahead, &mark)
+            if matches!(
+                verdict,
+                Verdict::Fresh | Verdict::Unknown | Verdict::SequenceReused
+            ) && let Some(obstacle) = memory::obstacle(&ahead, &mark)
                 && mark.part_of.is_none()
                 && TransactionTag::of(batch).is_none_or(|tag| tag.marker.is_none())
             {

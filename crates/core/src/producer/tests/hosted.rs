@@ -179,3 +179,15 @@ fn a_crowded_log_refuses_only_new_producers_and_only_for_the_minimum() {
     memory::expire_cold(&mut state);
     assert_eq!(state.len(), (CAPACITY.producers, 0));
 }
+
+#[test]
+fn the_retry_of_an_omitted_batch_waits_although_its_producer_has_written_again() {
+    let (mut state, host) = hosted();
+    (1..30).for_each(|id| state.apply(&mark(id, 0, 0, 1), Offset(id), Timestamp(1)));
+    let mut state = memory::read(&mut &state.to_bytes()[..], Some(host)).unwrap();
+    state.apply(&mark(1, 0, 1, 1), Offset(30), Timestamp(1));
+    assert_eq!(
+        [0, 2].map(|it| obstacle(&state, &mark(1, 0, it, 1))),
+        [Some(Obstacle::Incomplete), None]
+    );
+}
