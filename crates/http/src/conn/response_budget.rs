@@ -47,7 +47,9 @@ impl Untaken {
         }
         loop {
             tokio::time::sleep(patience).await;
-            if self.is_stuck() && (budgets.responses.is_short() || budgets.reads.is_short()) {
+            if self.is_stuck()
+                && (budgets.responses.is_short() || budgets.reads.needs_shares_back())
+            {
                 return;
             }
         }

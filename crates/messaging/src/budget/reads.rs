@@ -62,12 +62,14 @@ impl ReadBudget {
         }
     }
 
-    /// Whether so little is left that slow clients should give up their shares.
+    /// Whether so little is left that other readers are likely to wait.
     pub fn is_short(&self) -> bool {
-        self.budget
-            .iter()
-            .chain(&self.waiting)
-            .any(Budget::is_short)
+        self.budget.as_ref().is_some_and(Budget::is_short)
+    }
+
+    /// Whether clients that read nothing should give up their shares, which may be of either budget.
+    pub fn needs_shares_back(&self) -> bool {
+        self.is_short() || self.waiting.as_ref().is_some_and(Budget::is_short)
     }
 
     /// Whether the node has a memory limit.
