@@ -156,13 +156,17 @@ fn every_quoted_path_exists() {
 }
 
 #[test]
-fn the_readme_lists_every_page() {
-    let readme = read("README.md");
+fn every_page_is_in_the_index_or_among_the_internals() {
+    let index = read("src/docs/README.md");
+    let contributing = read("CONTRIBUTING.md");
+    let internals = section(&contributing, "## Internals");
     let unlisted: Vec<String> = documents()
         .into_iter()
+        .filter_map(|path| path.strip_prefix("src/docs/").map(String::from))
         // `crate.md` is the front page of the API reference.
-        .filter(|path| path.starts_with("src/docs/") && path != "src/docs/crate.md")
-        .filter(|path| !readme.contains(&format!("]({path})")))
+        .filter(|page| page != "README.md" && page != "crate.md")
+        .filter(|page| !index.contains(&format!("]({page})")))
+        .filter(|page| !internals.contains(&format!("](src/docs/{page})")))
         .collect();
     assert_eq!(unlisted, Vec::<String>::new());
 }
