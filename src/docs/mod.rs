@@ -1,5 +1,5 @@
 //! The manual. Its pages link to each other by file name, so follow those links in the repository.
-//! The README lists them in the order of reading.
+//! `src/docs/README.md` lists them in the order of reading.
 // Only rustdoc reads the pages, so that editing one recompiles nothing.
 #![cfg_attr(not(doc), allow(missing_docs))]
 
@@ -168,6 +168,9 @@ pub mod coordinators {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("push_internals.md"))]
 pub mod push_internals {}
+
+#[cfg_attr(any(doc, doctest), doc = include_str!("budgets.md"))]
+pub mod budgets {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("key_reads.md"))]
 pub mod key_reads {}
