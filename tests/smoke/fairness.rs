@@ -311,3 +311,31 @@ async fn a_record_without_a_slot_is_still_replaced_by_a_newer_one() {
     wait_until("the newer one", || async { 1 < requests(&receiver, "new") }).await;
     api.shows(HOOK_KEYS, "/keys", keys).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_limit_that_is_set_in_an_outage_returns_the_untried_records_to_the_queue() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    api.caller.topic("jobs", &[]).await;
+    api.post(
+        "/v1/topics/jobs/records",
+        json!(vec![json!({"key": "a", "value": "a"}); 2_000]),
+    )
+    .await;
+    let receiver = Receiver::start(|_| status(503));
+    api.put(
+        HOOK,
+        json!({"topics": ["jobs"], "url": receiver.url, "max_backoff": "200ms"}),
+    )
+    .await;
+    let in_flight = async || api.caller.get(HOOK).await.ok()["counts"]["in_flight"].as_u64();
+    wait_until("the runner to hold the backlog", || async {
+        Some(1_000) < in_flight().await
+    })
+    .await;
+    api.put(HOOK, json!({"key_rate": "1/1h"})).await;
+    wait_until("the backlog to return", || async {
+        in_flight().await.is_some_and(|it| it < 1_000)
+    })
+    .await;
+}

@@ -202,6 +202,7 @@ carried!(
     queues::fair::SetPaused,
     queues::fair::SetSpentRates,
     queues::fair::FreeSlots,
+    queues::fair::UndoLeases,
     queues::fair::keys::FindKeys,
     queues::exits::ForceDelete,
     queues::exits::ReadExits,

@@ -126,6 +126,8 @@ pub(super) struct Runner {
     spent_rates: Vec<(Token, Duration)>,
     /// Messages between two attempts. The next acknowledgement frees their slots in the queue.
     idle: Vec<Token>,
+    /// Messages that it returns to the queue without using an attempt.
+    returned: Vec<Token>,
     /// Released messages whose failures are known to be their own.
     blamed: BTreeSet<Token>,
     /// When the lock of each message that waits or is in flight ends.
@@ -204,6 +206,7 @@ impl Runner {
             key_gate: KeyGate::new(settings.fairness),
             spent_rates: Vec::new(),
             idle: Vec::new(),
+            returned: Vec::new(),
             blamed: BTreeSet::new(),
             locks: BTreeMap::new(),
             held_bytes: 0,
@@ -278,7 +281,7 @@ impl Runner {
         }
         self.work.clear();
         let mut actions = std::mem::take(&mut self.actions);
-        for token in self.locks.keys() {
+        for token in self.locks.keys().chain(&self.returned) {
             actions.push((*token, Action::Release { delay_ms: Some(0) }));
         }
         let (deliveries, queue) = (&self.subscriptions.deliveries, &self.definition.queue);
@@ -421,6 +424,7 @@ impl Runner {
             && self.excluded.is_empty()
             && self.spent_rates.is_empty()
             && self.idle.is_empty()
+            && self.returned.is_empty()
         {
             return;
         }
@@ -428,6 +432,7 @@ impl Runner {
         let actions = std::mem::take(&mut self.actions);
         let excluded = std::mem::take(&mut self.excluded);
         let idle = std::mem::take(&mut self.idle);
+        let returned = std::mem::take(&mut self.returned);
         let spent = self.take_spent_rates(now - self.started);
         let (subscriptions, queue) = (self.subscriptions.clone(), self.definition.queue.clone());
         self.work.push(Box::pin(async move {
@@ -440,6 +445,10 @@ impl Runner {
             if !idle.is_empty() && results.is_ok() {
                 // If this fails, it is repeated after the next renewal.
                 let _ = subscriptions.queues.free_slots(&queue, idle).await;
+            }
+            if !returned.is_empty() {
+                // If this fails, the locks expire.
+                let _ = subscriptions.queues.undo_leases(&queue, returned).await;
             }
             Event::Acknowledged(actions, excluded, now, results)
         }));
@@ -476,7 +485,8 @@ impl Runner {
             }
             Event::Acknowledged(actions, excluded, began, Ok(results)) => {
                 self.may_have_more |= !excluded.is_empty()
-                    || (self.definition.settings.fairness.has_limits() && self.has_waiting());
+                    || (self.definition.settings.fairness.has_limits()
+                        && (actions.is_empty() || self.has_waiting()));
                 (self.acknowledging_since, self.is_failing) = (None, false);
                 for ((token, action), result) in actions.into_iter().zip(results) {
                     let is_renewal = matches!(action, Action::Renew { .. });

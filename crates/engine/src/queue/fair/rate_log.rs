@@ -13,7 +13,7 @@ use crate::queue::parked::overdraft;
 use crate::queue::{Change, Queue};
 
 /// Shorter intervals are not stored. A new coordinator has all keys wait for one instead.
-const UNSTORED_MS: u64 = 1_000;
+pub(super) const UNSTORED_MS: u64 = 1_000;
 /// Deliveries within one of so many parts of the interval share the time of the last.
 const PERIODS: u64 = 64;
 

@@ -4,8 +4,9 @@ use std::num::NonZeroU64;
 
 use pilgrimage_core::types::Timestamp;
 
+use super::rate_log::UNSTORED_MS;
 use crate::queue::parked::SortedSet;
-use crate::queue::{Moment, Queue, Token};
+use crate::queue::{Change, Moment, Queue, Token};
 
 /// The memory of an entry, with unused capacity.
 pub(super) const SPENT_BYTES: usize = 11;
@@ -74,16 +75,22 @@ impl Spent {
 impl Queue {
     /// Takes in for how many more milliseconds the key of each unfinished message has used up its rate. A
     /// subscription corrects that, because it may send a leased message late, twice or never.
-    pub fn set_spent_rates(&mut self, spent: &[(Token, u64)], now: u64, wall: Timestamp) {
+    pub fn set_spent_rates(
+        &mut self,
+        spent: &[(Token, u64)],
+        now: u64,
+        wall: Timestamp,
+    ) -> Option<Change> {
+        let mut delayed = Vec::new();
         self.pass(Moment(now), wall);
         for (token, ms) in spent {
             let id = token.message();
             let key = self
                 .share(id.slot)
                 .and_then(|it| it.entry(id.offset.0)?.key);
-            if let Some(turns) = &mut self.agenda.turns {
-                turns.set_spent(key, *ms);
-            }
+            let later_ms = self.agenda.turns.as_mut()?.set_spent(key, *ms);
+            delayed.extend(key.filter(|_| UNSTORED_MS < later_ms));
         }
+        self.store_deliveries(&delayed)
     }
 }

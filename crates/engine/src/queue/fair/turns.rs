@@ -353,19 +353,23 @@ impl Turns {
         is_allowed
     }
 
-    /// Replaces what the key has spent of its rate.
-    pub(super) fn set_spent(&mut self, key: Key, ms: u64) {
+    /// Replaces what the key has spent of its rate, and returns by how many milliseconds that has grown.
+    pub(super) fn set_spent(&mut self, key: Key, ms: u64) -> u64 {
         let Limits {
             interval_ns,
             now_ns,
             ..
         } = self.limits;
-        if key.is_some() && 0 < interval_ns {
-            let most = REPORTED_BURSTS * interval_ns.max(BURST_NS);
-            self.update(key, |it, _| {
-                it.spent_until_ns = now_ns + ms.saturating_mul(NS_PER_MS).min(most)
-            });
+        if key.is_none() || interval_ns == 0 {
+            return 0;
         }
+        let most = REPORTED_BURSTS * interval_ns.max(BURST_NS);
+        let (before, after) = (
+            self.state(key).spent_until_ns,
+            now_ns + ms.saturating_mul(NS_PER_MS).min(most),
+        );
+        self.update(key, |it, _| it.spent_until_ns = after);
+        after.saturating_sub(before.max(now_ns)) / NS_PER_MS
     }
 
     /// Whether a key waits only for a consumer.

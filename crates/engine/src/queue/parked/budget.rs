@@ -159,12 +159,12 @@ impl Claim {
     }
 
     /// How many more messages a fair queue can read ahead, which has `ahead` already. The first half of the budget is for
-    /// any of them. Beyond it, each gets a quarter of what the others leave, so that one backlog does not end the fairness
-    /// of other queues. The last quarter is for messages that cannot stay in the log.
+    /// any of them. Beyond it, each gets a part of what the others leave, so that one backlog does not end the fairness
+    /// of other queues. That part is small in the last quarter, which is mainly for messages that cannot stay in the log.
     pub(super) fn room_ahead(&self, ahead: usize) -> usize {
-        let [shared, rest] =
-            [2, 3].map(|quarters| self.budget.left_of(self.budget.capacity * quarters / 4));
-        shared.max(((rest + ahead) / 4).saturating_sub(ahead))
+        let left = |quarters: usize| self.budget.left_of(self.budget.capacity * quarters / 4);
+        let share = ((left(3) + ahead) / 4).max((left(4) + ahead) / 12);
+        left(2).max(share.saturating_sub(ahead))
     }
 
     /// Whether that room is worth a read.

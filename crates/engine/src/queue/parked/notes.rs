@@ -62,6 +62,7 @@ impl PartitionEditor<'_> {
             }
             Parking::Newer(keys) => notes.newer.extend(keys),
             Parking::Indexed => notes.newer.clear(),
+            Parking::Unleased(offsets) => self.unlease(offsets),
             Parking::Keys(keys, read_to) => self.set_keys(keys, *read_to),
         }
         self.settle();

@@ -35,7 +35,7 @@ pub enum Change {
     Delivered(Deliveries),
 }
 
-/// A change of parked messages that is no [`Step`] of the released format.
+/// A change of waiting messages, mostly parked ones, that is no [`Step`] of the released format.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Parking {
@@ -50,6 +50,8 @@ pub enum Parking {
     /// The messages at these offsets, tracked ones too, have these keys. All keys below the second offset are now known.
     /// From cluster level 8.
     Keys(BTreeMap<u64, NonZeroU64>, Option<u64>),
+    /// The last leases of these messages do not count. From cluster level 8.
+    Unleased(Ranges),
 }
 
 /// What becomes of messages, by partition.

@@ -75,7 +75,13 @@ impl Queue {
         let (last_end, _) = agenda.leases.last()?;
         let Checkpoint { last, interval } = agenda.checkpoint;
         // Locks that end sooner are stored when their message is due again.
-        (agenda.now + interval <= *last_end).then(|| last + interval)
+        let checkpoint = (agenda.now + interval <= *last_end).then(|| last + interval);
+        // But a new coordinator must not give an expired lock its slot back.
+        let expiry = self.fairness.key_concurrency.and(agenda.leases.first());
+        checkpoint
+            .into_iter()
+            .chain(expiry.map(|(until, _)| *until))
+            .min()
     }
 
     /// Stores what time has done to locks and backoffs. This coordinator's own timers stay as they are.

@@ -355,3 +355,49 @@ fn learnt_keys_and_spent_rates_keep_their_stored_form() {
     );
     assert_eq!(durable(&bed.queue)["rate_log"], json!([[NOON, "BQAAAAAA"]]));
 }
+
+#[test]
+fn a_queue_stays_fair_beside_the_delayed_messages_of_another() {
+    let budget = budget(4_000, 4);
+    let (mut bed, mut others) = (fair(limits(1, 0), &budget), Claim::new(&budget));
+    others.hold(3_200);
+    write(&mut bed, P0, 1, 50);
+    write(&mut bed, P0, 2, 1);
+    assert_eq!(keys(&mut bed, 9), [1, 2]);
+}
+
+#[test]
+fn a_failover_does_not_revive_locks_that_expired_before_the_limit() {
+    let budget = budget(1_000, 100);
+    let mut bed = fair(Fairness::default(), &budget);
+    write(&mut bed, P0, 1, 2);
+    let leases = bed.take(2);
+    bed.run_for(30_100);
+    set(&mut bed, limits(1, 0));
+    bed.run_for(1);
+    fail_over(&mut bed, &budget);
+    let renewed = leases
+        .iter()
+        .filter(|it| bed.say(it.token, Action::Renew { lock_ms: 9 }).is_ok());
+    assert!(renewed.count() <= 1);
+}
+
+#[test]
+fn a_late_request_and_an_undone_lease_outlast_a_failover() {
+    let budget = budget(1_000, 100);
+    let mut bed = fair(one_in(0, 20_000), &budget);
+    write(&mut bed, P0, 1, 1);
+    let token = bed.take(1)[0].token;
+    bed.pass(20_000);
+    let mut changes = Vec::from_iter(bed.queue.set_spent_rates(
+        &[(token, 20_000)],
+        bed.now,
+        bed.wall,
+    ));
+    changes.extend(bed.queue.undo_leases(&[token]));
+    bed.write(changes);
+    fail_over(&mut bed, &budget);
+    assert_eq!(bed.taken(1), []);
+    bed.pass(20_000);
+    assert_eq!(bed.taken(1), [(0, 1)]);
+}

@@ -8,7 +8,7 @@ pub use patch::{FairnessPatch, QueueControls};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Queues, find, store_whole};
+use super::{Queues, find, keep, store_whole};
 use crate::coordinators::error::Denial;
 use crate::coordinators::question;
 use crate::{GroupError, Listed};
@@ -88,7 +88,8 @@ pub(crate) struct SetSpentRates(GroupName, Vec<(Token, u64)>);
 
 question!(SetSpentRates, "/queue/spent-rates", (), |asked, desk| {
     let (now, wall) = (desk.now, desk.wall);
-    find(desk, &asked.0)?.set_spent_rates(&asked.1, now, wall);
+    let change = find(desk, &asked.0)?.set_spent_rates(&asked.1, now, wall);
+    keep(desk, asked.0, Vec::from_iter(change), false);
     Ok(())
 });
 
@@ -101,7 +102,29 @@ question!(FreeSlots, "/queue/free-slots", (), |asked, desk| {
     Ok(())
 });
 
+/// From cluster level 8.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct UndoLeases(GroupName, Vec<Token>);
+
+question!(UndoLeases, "/queue/undo-leases", (), |asked, desk| {
+    let changes = find(desk, &asked.0)?.undo_leases(&asked.1);
+    keep(desk, asked.0, changes, true);
+    Ok(())
+});
+
 impl Queues {
+    /// Returns messages to a subscription's queue without using an attempt. It needs cluster level 8.
+    #[boxed]
+    pub async fn undo_leases(
+        &self,
+        queue: &GroupName,
+        tokens: Vec<Token>,
+    ) -> Result<(), GroupError> {
+        self.coordinators
+            .consult(queue, UndoLeases(queue.clone(), tokens))
+            .await
+    }
+
     pub(super) async fn require_fair_queues(&self, what: &str) -> Result<(), GroupError> {
         if self.node.allows_by_now(Capability::FairQueues).await {
             return Ok(());
@@ -182,7 +205,7 @@ impl Queues {
         spent: Vec<(Token, u64)>,
     ) -> Result<(), GroupError> {
         let request = SetSpentRates(queue.clone(), spent);
-        // Corrections are not stored, so there is no commit to wait for.
+        // The requests have begun already, so a commit is not worth waiting for.
         self.coordinators
             .consult_ahead(queue, request, true)
             .await

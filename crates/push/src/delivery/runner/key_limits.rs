@@ -7,7 +7,8 @@ use std::time::Duration;
 use super::Runner;
 use crate::pending::Delivery;
 use crate::webhook::lineup::Turn;
-use pilgrimage_engine::queue::Token;
+use pilgrimage_core::types::Capability;
+use pilgrimage_engine::queue::{Action, Token};
 
 /// The keys that are remembered besides two for each message, which that message's memory covers.
 const SPARE_KEYS: usize = 32;
@@ -135,6 +136,24 @@ impl Runner {
                 Turn::Held => self.lineup.hold(delivery, Duration::ZERO),
                 Turn::Oldest | Turn::Search(_) => self.lineup.push(delivery),
             }
+        }
+        self.return_untried();
+    }
+
+    /// In an outage, one key's records can take all of a runner's memory. Under a new limit they would keep other keys
+    /// out for long, so they wait in the queue instead. In a key mode, a key has only one here.
+    fn return_untried(&mut self) {
+        let settings = &self.definition.settings;
+        if settings.fairness.has_limits()
+            && !(settings.key_ordered || settings.latest_per_key)
+            && self.subscriptions.node.allows(Capability::LastingLimits)
+        {
+            let earlier = self.actions.len();
+            self.end_waiting(|it| {
+                (it.key.is_some() && !it.was_sent).then_some(Action::Release { delay_ms: None })
+            });
+            self.returned
+                .extend(self.actions.drain(earlier..).map(|(token, _)| token));
         }
     }
 }
