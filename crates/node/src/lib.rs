@@ -9,6 +9,7 @@ pub mod coordinator;
 pub mod membership;
 pub mod node;
 pub mod partition;
+pub mod read_memory;
 pub mod replica;
 pub mod shutdown;
 pub mod tier;

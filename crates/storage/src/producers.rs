@@ -144,7 +144,7 @@ impl PartitionLog {
         }
     }
 
-    /// Whether retention should leave the segments before `next` for now, because a restart would need their keys or
+    /// Whether retention should leave the segments before `next`, because a restart would need their keys or
     /// producers (P9). It does so only while a tenth of the disk is free, and as much as the log's `bytes`.
     pub(super) fn spares_segments_before(&self, next: &Segment, bytes: u64) -> bool {
         let place = self.place();

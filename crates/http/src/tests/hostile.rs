@@ -339,8 +339,7 @@ async fn produce_bodies_beyond_the_nodes_memory_are_asked_to_come_again() {
         .admission
         .budgets()
         .requests
-        .try_take(limits::INFLIGHT_PRODUCE_BYTES - 10)
-        .unwrap();
+        .charge(limits::INFLIGHT_PRODUCE_BYTES - 10);
     assert_eq!(
         node.post("/v1/topics/t/publish", "text/plain", "more than ten bytes")
             .await

@@ -199,7 +199,7 @@ async fn a_long_body_gets_through_while_others_hold_nearly_all_memory() {
         .admission
         .budgets()
         .requests
-        .try_take(limits::INFLIGHT_PRODUCE_BYTES - room);
+        .charge(limits::INFLIGHT_PRODUCE_BYTES - room);
     let lines = format!("{{\"value\":\"{}\"}}\n", "x".repeat(1000)).repeat(5000);
     let acked = node.post("/v1/topics/t/records", NDJSON, &lines);
     assert_eq!(acked.await.json()["acknowledged"], 5000);

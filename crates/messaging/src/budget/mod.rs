@@ -24,7 +24,7 @@ pub use lanes::Lanes;
 pub use pilgrimage_account::{
     Account, Budget, Exhausted, Holder, Part, PartUsage, SMALL_BYTES, Share, Unit,
 };
-pub use pilgrimage_node::node::read_memory::ReadMemory;
+pub use pilgrimage_node::read_memory::ReadMemory;
 pub(crate) use reads::READ_COPIES;
 pub use reads::ReadBudget;
 pub use token_readers::{TokenReaders, TooManyReaders, Transport};

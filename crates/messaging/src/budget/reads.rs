@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::{Account, Budget, Decompression, Exhausted, Part, Share};
 use pilgrimage_core::record::Header;
 use pilgrimage_core::types::memory::MemoryPlan;
-use pilgrimage_node::node::read_memory::{self, ReadMemory};
+use pilgrimage_node::read_memory::{self, ReadMemory};
 
 /// The size of batches until reads have shown it.
 const FIRST_GUESS_BYTES: usize = 2 * 1024 * 1024;

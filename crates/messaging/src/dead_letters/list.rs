@@ -15,7 +15,7 @@ use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicName};
 use pilgrimage_engine::queue::Standing;
-use pilgrimage_node::node::read_memory::step_aside;
+use pilgrimage_node::read_memory::step_aside;
 
 /// Records of a partition that are looked at: several queues may have one topic for their letters.
 pub(super) const LOOKED_AT: u64 = 100_000;

@@ -19,8 +19,8 @@ use pilgrimage_core::record::{Batch, HEADER_LEN, Header, Span};
 use pilgrimage_core::tuning::{chosen, threshold};
 use pilgrimage_core::types::{LeaderEpoch, Offset, TopicName};
 use pilgrimage_engine::queue::{Read, ReadKind};
-use pilgrimage_node::node::read_memory;
 use pilgrimage_node::node::rpc::PartitionKey;
+use pilgrimage_node::read_memory;
 
 const MAX_ENTRIES: usize = 32;
 const MAX_ENTRY_BYTES: usize = 256 * 1024;

@@ -18,7 +18,6 @@ mod open;
 mod options;
 mod others;
 mod read_index;
-pub mod read_memory;
 pub mod released;
 mod routing;
 pub mod rpc;

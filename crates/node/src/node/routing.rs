@@ -12,10 +12,10 @@ use tokio::time::Instant;
 
 use super::Node;
 use super::error::UnknownPartition;
-use super::read_memory;
 use super::rpc::{Ask, AskError, NotLeader, PartitionKey};
 use super::topics::Topic;
 use crate::partition::PartitionHandle;
+use crate::read_memory;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Code, NodeId, Partition, PartitionRecord, TopicPartition};
 use pilgrimage_metadata::View;

@@ -12,7 +12,7 @@ use quick_cache::sync::Cache;
 use tokio::sync::watch;
 
 use super::PartitionHandle;
-use crate::node::read_memory::{OBJECT_STORE, step_aside};
+use crate::read_memory::{OBJECT_STORE, step_aside};
 use pilgrimage_core::record::{largest_compressed, split_batches};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry::OBJECT_STORE_CORRUPT;

@@ -12,7 +12,7 @@ use super::follow::Heard;
 use super::recent::Recent;
 use super::tail::Tails;
 use super::{AppendError, ColdStore, MaintainError, released};
-use crate::node::read_memory::read_disk;
+use crate::read_memory::read_disk;
 use pilgrimage_core::producer::Original;
 use pilgrimage_core::record::{Header, PartOf, Producer};
 use pilgrimage_core::replication::pipeline::Link;

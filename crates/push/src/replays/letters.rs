@@ -11,7 +11,7 @@ use pilgrimage_core::record::{Record, RecordId};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName};
 use pilgrimage_messaging::GroupError;
-use pilgrimage_node::node::read_memory;
+use pilgrimage_node::read_memory;
 
 /// The bounds of the interval between passes over the letters, which grows with the duration of the replay.
 const INTERVAL_MIN: Duration = Duration::from_millis(250);

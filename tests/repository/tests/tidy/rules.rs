@@ -11,8 +11,9 @@ const LAYERS: &[(&str, Layers)] = &[
     (
         "crates/core/src/",
         &[
+            &["tuning"],
             &["types", "copy"],
-            &["record", "tasks", "telemetry", "text_file", "tuning"],
+            &["record", "tasks", "telemetry", "text_file"],
             &["transaction"],
             &[
                 "auth",
@@ -29,6 +30,7 @@ const LAYERS: &[(&str, Layers)] = &[
     (
         "crates/node/src/",
         &[
+            &["read_memory"],
             &["partition", "shutdown"],
             // `ask!` belongs to `node`, but an exported macro lives at the crate's root.
             &["coordinator", "ask"],
@@ -231,7 +233,7 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     // The key index of a partition: one search of the disk and one of the store build runs, and add them in turn.
     ("crates/messaging/src/read/keys/runs.rs", 2),
     // The memory of one request: the reads of its partitions run at once, and any of them may move it.
-    ("crates/node/src/node/read_memory.rs", 3),
+    ("crates/node/src/read_memory.rs", 3),
     // The groups of `/consume` that have a request: each request looks up the permit of its group.
     ("crates/messaging/src/read/positions.rs", 2),
     // The pace of new transactions while memory is short, which a coordinator shares with its requests.

@@ -26,9 +26,9 @@ use pilgrimage_core::record::seal::derive;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, LeaderEpoch, Offset, Partition, TopicId};
 use pilgrimage_node::node::Node;
-use pilgrimage_node::node::read_memory::{OBJECT_STORE, in_place, step_aside};
 use pilgrimage_node::node::rpc::PartitionKey;
 use pilgrimage_node::partition::{ColdError, PartitionHandle};
+use pilgrimage_node::read_memory::{OBJECT_STORE, in_place, step_aside};
 use pilgrimage_storage::ReadError;
 
 /// In the storage directory. It has a directory for each partition.
