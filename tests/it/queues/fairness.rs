@@ -40,7 +40,7 @@ async fn a_pause_and_a_keys_concurrency_outlast_their_coordinator() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rate_that_is_set_in_an_incident_holds_for_retries_and_outlasts_its_coordinator() {
     let mut cluster = Cluster::start().await;
-    cluster.topic("t", 1).await;
+    cluster.topic("t", 3).await;
     let api = Api::of(&cluster.nodes[0]);
     api.put("/v1/queues/t", json!({"backoff": "1ms", "lock": "1h"}))
         .await;

@@ -120,7 +120,10 @@ impl PartitionEditor<'_> {
     pub(crate) fn set_keys(&mut self, keys: &BTreeMap<u64, NonZeroU64>, read_to: Option<u64>) {
         for (&offset, &hash) in keys {
             let key = Some(hash);
+            // The end of its lock may have yet to be stored.
+            let lapsed = self.agenda.lapsed.take(&self.slot.message(offset));
             self.change(offset, |it| it.key = key);
+            self.agenda.lapsed.extend(lapsed);
             for (_, entry) in self.share.states.remove(offset..offset + 1) {
                 let entry = Entry { key, ..entry };
                 self.share.states.insert(offset, entry);

@@ -374,12 +374,13 @@ fn a_failover_does_not_revive_locks_that_expired_before_the_limit() {
     let leases = bed.take(2);
     bed.run_for(30_100);
     set(&mut bed, limits(1, 0));
+    assert_eq!(bed.taken(1), []);
     bed.run_for(1);
     fail_over(&mut bed, &budget);
     let renewed = leases
         .iter()
         .filter(|it| bed.say(it.token, Action::Renew { lock_ms: 9 }).is_ok());
-    assert!(renewed.count() <= 1);
+    assert_eq!(renewed.count(), 1);
 }
 
 #[test]

@@ -25,7 +25,11 @@ pub(super) fn store(
     name: &GroupName,
     fairness: Fairness,
 ) -> Result<(), Denial> {
-    if find(desk, name)?.set_fairness(fairness) {
+    let (now, wall) = (desk.now, desk.wall);
+    let queue = find(desk, name)?;
+    if queue.set_fairness(fairness) {
+        // The whole state must show which locks have expired, and includes these changes.
+        queue.tick(now, wall);
         store_whole(desk, name)?;
         desk.stir();
     }
