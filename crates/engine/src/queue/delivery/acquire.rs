@@ -89,7 +89,7 @@ impl Acquiring {
 pub(crate) struct Choice {
     /// Those to hand out.
     pub(crate) taken: Vec<u64>,
-    /// In a fair queue, how many of them each key has.
+    /// With limits, how many of them each key has.
     taken_of: BTreeMap<Key, u32>,
     pub(crate) parker: Parker,
     steps: BTreeMap<Step, Ranges>,
@@ -99,7 +99,7 @@ pub(crate) struct Choice {
 impl Choice {
     /// Hands the message out, unless a limit of its key forbids that.
     pub(crate) fn try_take(&mut self, agenda: &mut Agenda, key: Key, offset: u64) -> bool {
-        if let Some(turns) = &mut agenda.turns {
+        if let Some(turns) = agenda.turns.as_mut().filter(|it| it.has_limits()) {
             let taken = self.taken_of.entry(key).or_default();
             if !turns.try_deliver(key, *taken) {
                 return false;
@@ -180,7 +180,8 @@ impl Queue {
 
     pub(crate) fn return_all(&mut self, reserved: &Reserved) {
         for look in &reserved.looks {
-            self.edit_reserved(look).give_back(look);
+            self.edit_reserved(look)
+                .give_back(std::slice::from_ref(look));
         }
     }
 
@@ -242,10 +243,9 @@ impl Queue {
             } else if !acquiring.reserved.unread.contains(&start) {
                 self.edit_reserved(first).leave_alone(now + FAILED_MS);
             }
+            self.edit_reserved(&looks[start])
+                .give_back(&looks[group.clone()]);
             start = group.end;
-            looks[group]
-                .iter()
-                .for_each(|look| self.edit_reserved(look).give_back(look));
         }
         let delivered = self.store_deliveries(&acquiring.keys);
         acquiring.extend(delivered);

@@ -372,6 +372,10 @@ impl Turns {
         after.saturating_sub(before.max(now_ns)) / NS_PER_MS
     }
 
+    pub(crate) fn has_limits(&self) -> bool {
+        self.limits.concurrency < u32::MAX || 0 < self.limits.interval_ns
+    }
+
     /// Whether a key waits only for a consumer.
     pub(crate) fn has_line(&self) -> bool {
         !self.line.is_empty()

@@ -26,7 +26,8 @@ pub(crate) struct Parker {
     pub(crate) to_track: usize,
     to_track_undelayed: usize,
     messages: Vec<Waiting>,
-    keys: BTreeSet<Key>,
+    /// Their keys, which only a queue with `key_ordered` needs.
+    keys: Option<BTreeSet<Key>>,
 }
 
 impl Parker {
@@ -50,7 +51,9 @@ impl Parker {
             return false;
         }
         self.room -= 1;
-        self.keys.insert(message.key);
+        if let Some(keys) = &mut self.keys {
+            keys.insert(message.key);
+        }
         self.messages.push(message);
         true
     }
@@ -69,7 +72,9 @@ impl Parker {
 
     /// Whether a message of this key is parked, by this read or an earlier one.
     pub(crate) fn has_key(&self, share: &SharePartition, key: Key) -> bool {
-        key.is_some() && (self.keys.contains(&key) || share.parked.index.first_of(key).is_some())
+        key.is_some()
+            && (self.keys.as_ref().is_some_and(|it| it.contains(&key))
+                || share.parked.index.first_of(key).is_some())
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -170,6 +175,7 @@ impl Queue {
             room_ahead: claim.room_ahead(self.agenda.weight_ahead()),
             to_track: to_track.min(claim.room_to_track()),
             to_track_undelayed: to_track.max(undelayed.min(spare)),
+            keys: self.settings.key_ordered.then(BTreeSet::new),
             ..Parker::default()
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// The most items of a chunk.
-const CHUNK: usize = 256;
+const CHUNK: usize = 128;
 
 /// Inserts an item, and grows the vector by a sixteenth instead of doubling it.
 pub(super) fn insert_at<T>(items: &mut Vec<T>, index: usize, item: T) {

@@ -419,11 +419,21 @@ impl PartitionEditor<'_> {
     }
 
     /// Gives back what was reserved and not handed out.
-    pub(crate) fn give_back(&mut self, look: &Look) {
+    pub(crate) fn give_back(&mut self, looks: &[Look]) {
+        looks.iter().for_each(|look| self.end_look(look));
+        self.settle();
+    }
+
+    fn end_look(&mut self, look: &Look) {
         match look.kind {
             LookKind::Tracked => {
                 self.return_turns(&look.offsets);
-                let open = self.share.open.range(look.offsets.clone());
+                // A locked message has its timer.
+                let open = self
+                    .share
+                    .open
+                    .range(look.offsets.clone())
+                    .filter(|(_, it)| it.stage.locked_until() <= Some(self.agenda.now));
                 for (offset, entry) in Vec::from_iter(open.map(|(at, entry)| (*at, *entry))) {
                     if !self.share.live.in_doubt.contains(&offset) {
                         self.attach(offset, &entry);
@@ -437,7 +447,6 @@ impl PartitionEditor<'_> {
             LookKind::Scan | LookKind::ShortScan => self.share.live.looking -= 1,
             LookKind::Index => self.share.live.indexing -= 1,
         }
-        self.settle();
     }
 }
 
