@@ -256,14 +256,22 @@ export class Transport {
     const timeout = Math.min(call.timeout ?? Infinity, this.#timeout) + (call.wait ?? 0);
     const signal = call.finishAttempt ? undefined : call.signal;
     const controller = new AbortController();
-    const abort = () => controller.abort();
+    let abort!: () => void;
+    // The `fetch` of Node.js never settles if it is aborted while it decompresses a response.
+    const aborted = new Promise<never>((_, reject) => {
+      abort = () => {
+        controller.abort();
+        reject(controller.signal.reason);
+      };
+    });
+    aborted.catch(() => {});
     const cancel = after(timeout, abort);
     signal?.addEventListener("abort", abort);
     try {
-      const response = await (this.#fetch ?? fetch)(url, { ...init, redirect: "manual", signal: controller.signal });
+      const response = await Promise.race([(this.#fetch ?? fetch)(url, { ...init, redirect: "manual", signal: controller.signal }), aborted]);
       const { status, headers } = response;
       if (call.streams && isEventStream(response)) return { what, status, headers, body: new Uint8Array(), stream: { body: response.body!, abort } };
-      return { what, status, headers, body: new Uint8Array(await response.arrayBuffer()) };
+      return { what, status, headers, body: new Uint8Array(await Promise.race([response.arrayBuffer(), aborted])) };
     } catch (cause) {
       signal?.throwIfAborted();
       if (!controller.signal.aborted) return connectionError(what, cause);

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
+import { getEventListeners } from "node:events";
 import { before, describe, test } from "node:test";
 import { Client } from "pilgrimage-client";
 import { range, start, stopNodesAfterwards, values } from "./support.mjs";
@@ -43,6 +44,17 @@ describe("compression", () => {
       assert.deepEqual([...encodings], expected ? ["request to records", "response from records"] : [], urls);
     }
     assert.throws(() => new Client("localhost", { compress: "off" }), /compress must be/);
+  });
+
+  test("a call ends at its timeout or its signal even if fetch does not, as while it decompresses", async () => {
+    for (const hang of [() => new Promise(() => {}), async () => new Response(new ReadableStream())]) {
+      const stop = new AbortController();
+      const get = (options) => new Client(node.url, { retryFor: 0, ...options }).jobs("q").get("q:0:0:0", { signal: stop.signal });
+      await assert.rejects(get({ fetch: hang, timeout: 10 }), { code: "timeout" });
+      assert.deepEqual(getEventListeners(stop.signal, "abort"), []);
+      const fetch = () => (setImmediate(() => stop.abort(new Error("the caller has left"))), hang());
+      await assert.rejects(get({ fetch }), /the caller has left/);
+    }
   });
 
   test("polls and transactions are compressed", async () => {
