@@ -13,10 +13,12 @@ from pilgrimage import (
     AsyncClient,
     AuthError,
     Client,
+    ConflictError,
     InvalidError,
     Job,
     JobStopped,
     NotFoundError,
+    PilgrimageError,
     Reject,
     Snooze,
 )
@@ -178,7 +180,7 @@ def test_progress_waits_while_its_buffer_is_full(node, client, name):
     reported, is_sending, may_send = [], threading.Event(), threading.Event()
 
     def holds(path, _):
-        if path.endswith("/progress"):
+        if path.endswith(f"{id}/progress"):
             is_sending.set()
             may_send.wait(TIMEOUT)
         return False
@@ -328,10 +330,45 @@ def test_a_worker_that_may_not_store_results_stops_and_says_so(tmp_path):
     (tmp_path / "rights.json").write_text(json.dumps(definitions))
     flags = ["--auth", f"--admin-password-file={tmp_path}/password", f"--apply={tmp_path}/rights.json"]
     with Node(*flags) as node, Client(node.url, user="admin", password="password of admin") as admin:
-        id = admin.jobs("ai").submit("job")
+        admin.jobs("ai").submit("job")
         with Client(node.url, token=admin.api_keys.create("key", user="worker")["key"]) as worker, pytest.raises(AuthError, match="ai.results"):
             worker.jobs("ai").work(lambda _: "result")
-        assert admin.jobs("ai").get(id).state == "retrying"
+        assert [(message.value, message.attempt) for message in admin.queue("ai").acquire(wait=30)] == [("job", 1)]
+
+
+def problem(status, code):
+    return status, {}, json.dumps({"status": status, "code": code, "detail": "says the test", "outcome": "refused", "retryable": status == 503}).encode()
+
+
+@pytest.mark.parametrize(("queue", "topic"), [((200, {}, b'{"topics":["other"]}'), "other"), (problem(404, "group_not_found"), "q")])
+@pytest.mark.parametrize(("refusal", "kind", "text"), [(problem(404, "route_not_found"), NotFoundError, "0.7.0"), (problem(409, "conflict"), ConflictError, "says the test")])
+def test_a_worker_outlasts_an_outage_and_acquires_nothing_from_a_cluster_without_jobs(queue, topic, refusal, kind, text):
+    script, seen = [None, queue, problem(503, "not_ready"), refusal], []
+
+    def respond(method, target, headers, body):
+        seen.append(target)
+        return script.pop(0)
+
+    with serving(respond) as url, Client(url, retry_for=0) as client, pytest.raises(kind, match=text):
+        client.jobs("q").work(print)
+    assert seen == ["/v1/queues/q"] * 2 + [f"/v1/queues/q/jobs/{topic}:2147483647:0:0/progress"] * 2
+
+
+@pytest.mark.parametrize(("status", "code", "deliveries"), [(404, "route_not_found", 2), (409, "conflict", 2), (403, "forbidden", 1)])
+def test_a_later_refusal_that_every_job_would_meet_ends_the_worker(http, client, name, status, code, deliveries):
+    client.queue(name).configure(max_deliveries=deliveries, backoff="1m", lock="1h")
+    jobs = client.jobs(name)
+    id = jobs.submit("job")
+
+    def respond(method, target, headers, body):
+        if target.endswith("/result"):
+            return problem(status, code)
+        response = http.request(method, target, content=body, headers={"content-type": "application/json"})
+        return response.status_code, {}, response.content
+
+    with serving(respond) as url, Client(url) as refused, pytest.raises(PilgrimageError) as caught:
+        refused.jobs(name).work(lambda _: "result")
+    assert (caught.value.code, jobs.get(id).state) == (code, "retrying")
 
 
 @pytest.mark.parametrize("options", [{"timeout": 0}, {"grace": -1}, {"grace": "soon"}, {"concurrency": 0}])

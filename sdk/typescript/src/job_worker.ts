@@ -1,4 +1,5 @@
 import { AuthError, hasCode, lockLost, PilgrimageError } from "./errors.js";
+import { checkJobs } from "./job_check.js";
 import { jobId } from "./job_info.js";
 import { JobOutput } from "./job_output.js";
 import { stringify } from "./json.js";
@@ -111,6 +112,16 @@ export class JobWorker<T> extends Worker {
     if (this.#fatal) throw this.#fatal;
   }
 
+  protected override async prepare(signal: AbortSignal | undefined): Promise<void> {
+    while (!signal?.aborted) {
+      try {
+        return await checkJobs(this.transport, this.path, signal);
+      } catch (error) {
+        await this.transport.survive(error, signal);
+      }
+    }
+  }
+
   protected renewalInterval(lock: number): number {
     return Math.min(lock / 3, RENEWAL_INTERVAL_MAX);
   }
@@ -119,11 +130,9 @@ export class JobWorker<T> extends Worker {
     return messages.map(() => new Snooze());
   }
 
-  /** A cancelled job keeps its place under the queue's limits until it is released. */
-  protected onLost(held: Held): boolean {
+  protected onLost(held: Held): void {
     const attempt = this.#attempts.get(held);
     attempt?.interrupt(lockLost(`the job ${attempt.id} was cancelled, or its lock was lost`));
-    return true;
   }
 
   protected async handle(message: wire.Message, held: Held): Promise<Completion> {
@@ -180,11 +189,11 @@ export class JobWorker<T> extends Worker {
       if (held.expiresAt <= performance.now()) this.transport.report(cause);
       return new Retry();
     }
-    if (cause instanceof AuthError || hasCode(cause, "topic_not_found", "conflict")) {
+    if (cause instanceof AuthError || hasCode(cause, "topic_not_found", "conflict", "route_not_found")) {
       this.#fatal ??= cause;
       this.#stopping.abort();
       // The job must outlast any number of restarts of such a worker. A cluster below level 8 cannot snooze it.
-      if (cause.code !== "conflict") return new Snooze();
+      if (cause.code !== "conflict" && cause.code !== "route_not_found") return new Snooze();
     } else this.transport.report(cause);
     if (!(cause instanceof PilgrimageError)) return new Retry(undefined, { reason: described(cause) });
     // Callers see the reason, and the error's own message has the node's address.

@@ -42,10 +42,10 @@ export class MessageWorker<T> extends Worker {
     return messages.map(({ attempt }) => (attempt < (queue?.max_deliveries ?? 0) ? new Retry(0) : undefined));
   }
 
-  protected onLost({ token, controller }: Held): boolean {
+  protected onLost({ token, controller }: Held): void {
+    if (controller.signal.aborted) return;
     const error = lockLost(`the lock of the message ${token} was lost, so it may be delivered again`);
     controller.abort(error);
     this.transport.report(error);
-    return false;
   }
 }

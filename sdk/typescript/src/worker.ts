@@ -107,8 +107,11 @@ export abstract class Worker {
   /** The verdicts on the messages that an acquire with this wait has returned during a shutdown. One without a verdict is handled. */
   protected abstract turnAway(messages: wire.Message[], wait: number): Promise<Array<Verdict | undefined>>;
 
-  /** Called when the node reports a lock as lost. Returns whether the message's verdict is still to be sent. */
-  protected abstract onLost(held: Held): boolean;
+  /** Called when the node reports a lock as lost, for a renewal and again for the verdict. */
+  protected abstract onLost(held: Held): void;
+
+  /** Runs before the first acquire. */
+  protected prepare?(signal: AbortSignal | undefined): Promise<void>;
 
   async run(options: WorkOptions): Promise<void> {
     const acknowledging = this.#acknowledge();
@@ -132,6 +135,7 @@ export abstract class Worker {
       body.acknowledge = acknowledgements(batch);
       return this.#exchange(call, batch);
     };
+    if (this.prepare) await this.prepare(signal);
     let wait = this.backlogWait;
     for (;;) {
       this.#awaitsHandler = true;
@@ -222,9 +226,14 @@ export abstract class Worker {
     try {
       const { lost } = await this.transport.json<wire.Acknowledged>("POST", `${this.path}/acknowledge`, { body: acknowledgements(batch), timeout });
       for (const held of batch) {
-        held.renewAt = sentAt + this.renewalInterval(held.lock);
-        if (!lost.includes(held.token)) held.expiresAt = sentAt + held.lock;
-        else if (!this.onLost(held)) finished.push(held);
+        if (lost.includes(held.token)) {
+          // The verdict is still sent, because a cancelled job keeps its place under the queue's limits until then.
+          held.renewAt = Infinity;
+          this.onLost(held);
+        } else {
+          held.renewAt = sentAt + this.renewalInterval(held.lock);
+          held.expiresAt = sentAt + held.lock;
+        }
       }
     } catch (error) {
       // The retries are over. The finished messages are delivered again once their locks expire.

@@ -8,6 +8,7 @@ import { collect, http, intercepting, losingResponses, range, serve, start, stop
 const forever = () => new Promise(() => {});
 const untilStopped = ({ signal }) => once(signal, "abort");
 const ended = (jobs, id) => jobs.get(id, { wait: "2m" });
+const problem = (status, code) => Response.json({ status, code, detail: "says the test", outcome: "refused", retryable: status === 503 }, { status });
 
 describe("jobs", { concurrency: 8 }, () => {
   let node, client;
@@ -72,7 +73,7 @@ describe("jobs", { concurrency: 8 }, () => {
   test("progress waits while a mebibyte is not stored", async (t) => {
     let [reported, isHeld, isOpen] = [0, false, false];
     const fetch = intercepting(async ({ path }, forward) => {
-      if (path.endsWith("progress")) await until("the test", () => ((isHeld = true), isOpen));
+      if (path.endsWith(`${id}/progress`)) await until("the test", () => ((isHeld = true), isOpen));
       return forward();
     });
     const jobs = client.jobs("buffer");
@@ -108,6 +109,43 @@ describe("jobs", { concurrency: 8 }, () => {
     assert.equal((await ended(jobs, last)).result, "result");
     assert.deepEqual([(await jobs.cancel(last)).state, (await jobs.get(silent)).result, reasons, errors], ["done", undefined, ["lock_lost", "lock_lost"], []]);
   });
+
+  test("queue.work frees the place of a cancelled job once its handler has ended", async () => {
+    await client.queue("plain").configure({ concurrency: 1 });
+    const id = await client.jobs("plain").submit("long");
+    const [stop, errors, sent] = [new AbortController(), [], []];
+    const fetch = intercepting(({ body }, forward) => (sent.push(...(body.accept ?? [])), forward()));
+    let token;
+    const handler = async (message) => {
+      token = message.token;
+      await Promise.all([untilStopped(message), client.jobs("plain").cancel(id)]);
+      stop.abort();
+    };
+    await new Client(node.url, { fetch, onError: (error) => errors.push(error.code) }).queue("plain").work(handler, { lock: "6s", signal: stop.signal });
+    assert.deepEqual([sent, errors], [[token], ["lock_lost"]]);
+    await client.jobs("plain").submit("next");
+    assert.deepEqual((await client.queue("plain").acquire({ wait: "30s" })).map(({ value }) => value), ["next"]);
+  });
+
+  for (const [status, code, message, topic] of [[404, "route_not_found", /0\.7\.0/, "other"], [409, "conflict", /says the test/, "q"]]) {
+    test(`a worker outlasts an outage, and acquires nothing from a cluster without jobs: ${code}`, async () => {
+      const queue = topic === "q" ? problem(404, "group_not_found") : Response.json({ topics: [topic] });
+      const [script, seen] = [[problem(503, "not_ready"), queue, problem(status, code)], []];
+      const fetch = intercepting(({ path }) => (seen.push(path), script.shift() ?? problem(400, "invalid_request")));
+      await assert.rejects(new Client(node.url, { fetch, retryFor: 0, onError() {} }).jobs("q").work(forever), { code, message });
+      assert.deepEqual(seen, ["/v1/queues/q", "/v1/queues/q", `/v1/queues/q/jobs/${topic}:2147483647:0:0/progress`]);
+    });
+  }
+
+  for (const [status, code, maxDeliveries] of [[404, "route_not_found", 2], [409, "conflict", 2], [403, "forbidden", 1]]) {
+    test(`a later refusal that every job would meet ends the worker: ${code}`, async () => {
+      await client.queue(code).configure({ maxDeliveries, backoff: "1m", lock: "1h" });
+      const id = await client.jobs(code).submit(1);
+      const fetch = intercepting(({ path }, forward) => (path.endsWith("result") ? problem(status, code) : forward()));
+      await assert.rejects(new Client(node.url, { fetch }).jobs(code).work(() => "result", { signal: AbortSignal.timeout(60_000) }), { code });
+      assert.equal((await client.jobs(code).get(id)).state, "retrying");
+    });
+  }
 
   test("a lock that ends with the job's own result is no cancellation", async (t) => {
     let isLost, signal;
@@ -159,7 +197,7 @@ describe("jobs", { concurrency: 8 }, () => {
     await client.queue("late").configure({ maxDeliveries: 1, lock: "1h" });
     await client.jobs("late").submit("late");
     const [stop, begun] = [new AbortController(), []];
-    const fetch = intercepting((_, forward) => (stop.abort(), forward()));
+    const fetch = intercepting(({ path }, forward) => (path.endsWith("acquire") && stop.abort(), forward()));
     await new Client(node.url, { fetch }).jobs("late").work(({ value }) => begun.push(value), { signal: stop.signal });
     assert.deepEqual([begun, (await client.queue("late").acquire({ wait: "30s" })).map(({ value }) => value)], [[], ["late"]]);
   });

@@ -10,8 +10,9 @@ from dataclasses import fields
 from functools import partial
 
 from . import _wire
-from ._errors import AuthError, ConflictError, NotFoundError, PilgrimageError
+from ._errors import AuthError, NotFoundError, PilgrimageError
 from ._handlers import LAST_TIMEOUT, POLL_WAIT, Runner, awaited, check_handler
+from ._job_check import check_jobs
 from ._job_info import job_id
 from ._outcomes import Outcome, Reject, Retry, Snooze, is_failure, outcome_of
 from ._records import Message, json_list, to_json
@@ -81,6 +82,7 @@ class JobWorker(Worker):
     def _acquire_all(self) -> None:
         self._senders = Threads(min(self._concurrency, _MAX_SENDERS), "pilgrimage-job-output")
         in_thread(partial(self._stop_on_error, self._watch), "pilgrimage-job-limits")
+        finish(check_jobs(self._transport, self._route, self._runner.stopping))
         super()._acquire_all()
 
     def _wait_for_handlers(self) -> None:
@@ -210,13 +212,14 @@ class JobWorker(Worker):
                 # The job is not at fault, and must outlast any number of restarts of such a worker.
                 self._fail(error)
                 return Snooze()
-            if error.retryable or error.code == "lock_lost" or isinstance(error, NotFoundError):
+            is_fatal = error.code in ("conflict", "route_not_found")
+            if not is_fatal and (error.retryable or error.code == "lock_lost" or isinstance(error, NotFoundError)):
                 log.info("the %s of job %s was not stored: %s", what, attempt.id, error)
                 return Retry(0)
             reason = f"the {what} was refused: {error.problem['detail'] if error.problem else error}"
             log.error("job %s: %s", attempt.id, reason)
-            if isinstance(error, ConflictError):
-                # Every other job would run in vain too.
+            if is_fatal:
+                # Every other job would run in vain too. Such a node may be too old to snooze this one.
                 self._fail(error)
             return Reject(reason) if what == "result" and (error.status == 413 or error.code == "invalid_record") else Retry(reason=reason)
         return None
