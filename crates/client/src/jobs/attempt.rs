@@ -180,7 +180,8 @@ impl Attempt<'_> {
             return INTERRUPTED;
         }
         let reason = reason(what, &error);
-        if error.code() == Some(Code::Conflict) {
+        // Such a node may be too old to snooze the job.
+        if matches!(error.code(), Some(Code::Conflict | Code::RouteNotFound)) {
             let _ = self.fatal.set(error);
         }
         Ending::Handled(Err(reason))

@@ -1,6 +1,7 @@
 //! Jobs: the messages of a queue, with an id, progress and a result.
 
 mod attempt;
+mod check;
 mod events;
 mod progress;
 mod worker;

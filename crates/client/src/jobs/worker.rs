@@ -164,7 +164,8 @@ impl JobWorker {
     ///
     /// # Errors
     /// A refusal that every job would meet, such as `forbidden`, or a cluster that stays unreachable for the client's
-    /// `patience`. The worker first shuts down as usual.
+    /// `patience`. The worker first shuts down as usual. It acquires no job if it may not store results, or if the cluster
+    /// has no jobs yet: that is `route_not_found` from a node of version 0.6.0 or earlier, and `conflict` below level 8.
     ///
     /// # Panics
     /// If a handler panics, its job is released, and the panic continues after such a shutdown.
@@ -180,10 +181,12 @@ impl JobWorker {
         let phase = Shutdown::default();
         let mut overdue = pin!(self.shut_down(shutdown, &phase));
         let (mut running, mut acquiring, mut fault) = (FuturesUnordered::new(), None, None);
+        let mut is_first = true;
         loop {
             let free = self.at_once.saturating_sub(running.len());
             if acquiring.is_none() && 0 < free && !phase.begun.is_cancelled() {
-                acquiring = Some(Box::pin(self.acquire(free, &phase)));
+                acquiring = Some(Box::pin(self.acquire(free, is_first, &phase)));
+                is_first = false;
             }
             if acquiring.is_none() && running.is_empty() {
                 break;
@@ -230,7 +233,13 @@ impl JobWorker {
         sleep(SHUTDOWN_TIMEOUT).await;
     }
 
-    async fn acquire(&self, free: usize, phase: &Shutdown) -> Result<Vec<Message>, ClientError> {
+    /// The first call only checks that results can be stored, and returns no job.
+    async fn acquire(
+        &self,
+        free: usize,
+        is_first: bool,
+        phase: &Shutdown,
+    ) -> Result<Vec<Message>, ClientError> {
         let request = AcquireRequest {
             max: Some(free.min(limits::QUEUE_ACQUIRE_MAX)),
             lock: self.lock.map(span),
@@ -239,8 +248,14 @@ impl JobWorker {
         };
         let (Jobs { client, queue }, mut comeback) = (&self.jobs, Comeback::new());
         while !phase.begun.is_cancelled() {
-            let error = match client.acquire(queue, &request, ACQUIRE_WAIT).await {
-                Ok(acquired) => return Ok(acquired.messages),
+            let tried = if is_first {
+                self.jobs.check().await.map(|()| Vec::new())
+            } else {
+                let acquired = client.acquire(queue, &request, ACQUIRE_WAIT).await;
+                acquired.map(|it| it.messages)
+            };
+            let error = match tried {
+                Ok(messages) => return Ok(messages),
                 Err(error) => error,
             };
             let backoff = comeback.outlast(error, client);
