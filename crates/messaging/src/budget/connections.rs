@@ -3,19 +3,24 @@
 //! Every connection is accepted, as an *arrival*. Probes and logins need no more. Its first other request *claims* it for
 //! a user, and only claims are limited. Once they are all taken, a claim closes the newest connection of the user who
 //! has the most, or is refused. A few more connections may be open than can be claimed, so a new one always finds an
-//! arrival to close: the oldest of the address that has the most.
+//! arrival to close: the oldest of the address that has the most. If that one is new too, it waits a moment first.
 //!
 //! Readers with browser tokens have further places of their own. Beyond those they claim free ones as one user, who
 //! leaves a reserve and displaces nobody. When none is left, a reader takes the newest place of the issuer who has the most.
+
+mod grace;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
 
 use futures_util::future::{AbortHandle, AbortRegistration};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
 
+use self::grace::Grace;
 use super::token_readers::TOKENS;
 use super::{Account, Budget, Holder, Share, count};
 use pilgrimage_core::types::memory::MemoryPlan;
@@ -73,7 +78,8 @@ struct OfToken {
 #[derive(Debug)]
 struct Lists {
     next_id: u64,
-    arrivals: Groups<IpAddr, AbortHandle>,
+    arrivals: Groups<IpAddr, (AbortHandle, Instant)>,
+    grace: Grace,
     claimed: Groups<Holder, (AbortHandle, Share)>,
     of_tokens: BTreeMap<u64, OfToken>,
     /// How many of those have a place of their own. Each of them adds a permit to the sockets.
@@ -82,6 +88,13 @@ struct Lists {
 }
 
 impl Lists {
+    /// How much longer the arrival that is next to be closed is spared, if at all.
+    fn grace_left(&self, now: Instant) -> Option<Duration> {
+        let (address, oldest, _) = self.arrivals.largest()?;
+        let (_, arrived) = self.arrivals.0.get(&address)?.get(&oldest)?;
+        Some(self.grace.left(*arrived, now)).filter(|left| !left.is_zero())
+    }
+
     fn remove_of_token(&mut self, id: u64) -> Option<OfToken> {
         let removed = self.of_tokens.remove(&id)?;
         self.by_issuer.remove(&removed.issuer, id);
@@ -150,6 +163,7 @@ impl Connections {
             lists: Mutex::new(Lists {
                 next_id: 0,
                 arrivals: Groups(BTreeMap::new()),
+                grace: Grace::default(),
                 claimed: Groups(BTreeMap::new()),
                 of_tokens: BTreeMap::new(),
                 own_places: 0,
@@ -164,6 +178,9 @@ impl Connections {
         let shared = self.0.clone();
         let mut socket = shared.sockets.clone().try_acquire_owned().ok();
         if socket.is_none() {
+            socket = self.socket_within_grace().await;
+        }
+        if socket.is_none() {
             self.close_an_arrival();
             socket = shared.sockets.clone().acquire_owned().await.ok();
         }
@@ -171,7 +188,7 @@ impl Connections {
         let mut lists = self.0.lists();
         let id = lists.next_id;
         lists.next_id += 1;
-        lists.arrivals.insert(from, id, abort);
+        lists.arrivals.insert(from, id, (abort, Instant::now()));
         let connection = Arc::new(Connection {
             shared,
             id,
@@ -182,11 +199,20 @@ impl Connections {
         (slot, registration)
     }
 
+    /// Waits while the arrival that would be closed may just not have been read yet, as in a burst of requests.
+    async fn socket_within_grace(&self) -> Option<OwnedSemaphorePermit> {
+        let began = Instant::now();
+        let left = self.0.lists().grace_left(began)?;
+        let socket = timeout(left, self.0.sockets.clone().acquire_owned()).await;
+        self.0.lists().grace.count_wait(began, Instant::now());
+        socket.ok()?.ok()
+    }
+
     /// If there is none, some connection is closing already.
     fn close_an_arrival(&self) {
         let arrivals = &mut self.0.lists().arrivals;
         if let Some((address, oldest, _)) = arrivals.largest()
-            && let Some(abort) = arrivals.remove(&address, oldest)
+            && let Some((abort, _)) = arrivals.remove(&address, oldest)
         {
             tracing::debug!(%address, "connection closed: it was not in use, and the node is at its connection limit");
             abort.abort();
@@ -290,7 +316,7 @@ impl Connection {
             }
             displaced = Some((other, newest));
         }
-        let abort = lists.arrivals.remove(&self.from, self.id).ok_or(refusal)?;
+        let (abort, _) = lists.arrivals.remove(&self.from, self.id).ok_or(refusal)?;
         if let Some((abort, _)) = displaced.and_then(|(other, id)| lists.claimed.remove(&other, id))
         {
             tracing::debug!("connection closed: its user has the most, and another user needs one");
@@ -315,7 +341,7 @@ impl Connection {
             return Some(());
         }
         let issuer = Holder::user(issuer);
-        let abort = lists.arrivals.0.get(&self.from)?.get(&self.id)?.clone();
+        let abort = lists.arrivals.0.get(&self.from)?.get(&self.id)?.0.clone();
         let place = if lists.own_places < shared.most_own_places {
             lists.own_places += 1;
             shared.sockets.add_permits(1);
@@ -431,13 +457,26 @@ mod tests {
         );
     }
 
-    #[test]
-    fn a_new_connection_replaces_the_oldest_arrival_of_the_busiest_address() {
+    #[tokio::test]
+    async fn a_burst_waits_until_the_connections_before_it_have_been_read() {
+        let connections = connections(2, 2);
+        let mut all = Vec::from([1; 4].map(|host| arrive(&connections, host)));
+        let mut next = connections.arrive([10, 0, 0, 1].into()).boxed();
+        assert!((&mut next).now_or_never().is_none());
+        all.remove(3);
+        assert!(next.now_or_never().is_some());
+        assert!(closed(&all).is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_new_connection_replaces_the_oldest_arrival_of_the_busiest_address() {
         let connections = connections(2, 2);
         let mut all = Vec::from([2, 1, 2, 2].map(|host| arrive(&connections, host)));
         all[0].0.connection().claim(None).unwrap();
         let mut next = connections.arrive([10, 0, 0, 3].into()).boxed();
-        assert!((&mut next).now_or_never().is_none());
+        while closed(&all).is_empty() {
+            assert!(timeout(Duration::from_millis(10), &mut next).await.is_err());
+        }
         assert_eq!(closed(&all), [2]);
         all.remove(2);
         assert!(next.now_or_never().is_some());

@@ -124,6 +124,37 @@ async fn a_verified_webhook_keeps_its_connection_beside_a_silent_crowd() {
 }
 
 #[tokio::test]
+async fn a_burst_of_webhooks_is_stored_while_one_user_has_all_connections() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, admin) = &start_with_few_files(&dir).await;
+    let source =
+        json!({"topic": "t", "verify": "token", "header": "x-token", "secrets": ["secret"]});
+    admin.put("/v1/sources/s", source).await.success();
+    let (kafka, ada) = (
+        kafka_address(admin).await,
+        admin.user("ada", &["producer"]).await,
+    );
+    let mut held = Vec::new();
+    for _ in 0..96 {
+        held.push(login(&kafka, "ada", ada.token()).await.unwrap());
+    }
+    let address = node.url().replace("http://", "");
+    let mut providers = Vec::new();
+    for _ in 0..30 {
+        providers.push(TcpStream::connect(&address).await.unwrap());
+    }
+    let request = "POST /v1/hooks/s HTTP/1.1\r\nhost: localhost\r\nx-token: secret\r\ncontent-length: 2\r\n\r\n{}";
+    for provider in &mut providers {
+        provider.write_all(request.as_bytes()).await.unwrap();
+    }
+    for provider in &mut providers {
+        let mut status = [0; 12];
+        provider.read_exact(&mut status).await.unwrap();
+        assert_eq!(&status, b"HTTP/1.1 200");
+    }
+}
+
+#[tokio::test]
 async fn neither_one_user_nor_a_silent_crowd_keeps_others_or_probes_from_connecting() {
     let dir = tempfile::tempdir().unwrap();
     let (node, admin) = &start_with_few_files(&dir).await;
