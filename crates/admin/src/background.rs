@@ -33,8 +33,8 @@ pub async fn start(
     tasks.spawn("raft-log", async move {
         stop.run_until_cancelled(bounding).await;
     });
+    bulk::fit_to(process_memory_limit);
     if let Some(limit) = process_memory_limit {
-        bulk::fit_to(limit);
         let watching = pressure::run(Arc::downgrade(&admin.messaging), limit);
         let stop = tasks.stopping();
         tasks.spawn("memory", async move {

@@ -23,8 +23,6 @@ pub(crate) const CONFIG_BYTES: usize = 16 * 1024;
 pub(crate) const FETCH_BYTES: usize = 16 * 1024 * 1024;
 /// Longest wait of a fetch.
 pub(crate) const FETCH_WAIT: Duration = Duration::from_millis(limits::READ_WAIT_MS_MAX);
-/// Records up to this size are converted on the connection's own thread.
-pub(crate) const INLINE_BYTES: usize = 64 * 1024;
 
 /// How long the TLS handshake may take, and then the authentication.
 pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);

@@ -8,8 +8,7 @@ use std::fmt::Display;
 use crate::error::Failure;
 use crate::records::{to_wire, unreadable};
 use pilgrimage_core::record::Batch;
-use pilgrimage_core::record::kafka::to_kafka;
-use pilgrimage_core::types::limits;
+use pilgrimage_core::record::kafka::{MAX_GROWTH, to_kafka};
 use pilgrimage_kafka_wire::{self as wire, BatchWriter, Batches, Compression, TimestampType};
 
 /// The most uncompressed bytes of a piece, unless it has only one record.
@@ -30,7 +29,9 @@ pub(crate) fn pieces(
         return split(records, size, kind, codec);
     };
     // These are Kafka's records already, so they need not become ours first.
-    let records = sent.records(limits::BATCH_BYTES).map_err(unreadable)?;
+    let records = sent
+        .accepted_records(MAX_GROWTH * size)
+        .map_err(unreadable)?;
     if PIECE_BYTES < records.bytes().len() || sent.timestamp_type != kind {
         return split(records.iter(), size, kind, codec);
     }

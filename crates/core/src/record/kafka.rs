@@ -16,7 +16,7 @@ use pilgrimage_kafka_wire::{self as wire, Compression, TimestampType};
 /// The most headers of one record. A decoded header takes many times the memory of an empty one on the wire.
 const HEADERS: usize = 65_536;
 /// Kafka's records may be at most so many times as long as ours, which bounds the memory for converting them.
-const MAX_GROWTH: usize = 2;
+pub const MAX_GROWTH: usize = 2;
 
 /// Our headers cannot be null, so a null one is stored as an empty value, under its name with this suffix.
 const NULL_SUFFIX: &str = ";null";
@@ -137,7 +137,7 @@ pub(super) fn convert(batch: &Batch) -> Option<Vec<u8>> {
         timestamp_type: TimestampType::CreateTime,
         ..to_kafka(batch)?
     };
-    let records = sent.records(MAX_GROWTH * len).ok()?;
+    let records = sent.accepted_records(MAX_GROWTH * len).ok()?;
     let mut converted = Vec::with_capacity(len.min(MAX_GROWTH * records.bytes().len()));
     let mut scratch = Vec::new();
     for (record, index) in records.iter().zip(0..) {

@@ -4,9 +4,9 @@ use std::fmt;
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
-use lz4_flex::frame::{BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
+use lz4_flex::frame::FrameDecoder;
 
-use super::framing::java_lz4_bound;
+use super::framing::{java_lz4_bound, java_lz4_frame};
 use crate::BatchError;
 use crate::limits::ZSTD_WINDOW_LOG;
 
@@ -50,12 +50,7 @@ impl Compression {
                 encoder.finish()
             }
             Self::Snappy => Ok(snap::raw::Encoder::new().compress_vec(records)?),
-            Self::Lz4 => {
-                let frame = FrameInfo::new().block_size(BlockSize::Max64KB);
-                let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
-                encoder.write_all(records)?;
-                Ok(encoder.finish()?)
-            }
+            Self::Lz4 => java_lz4_frame(records).map_err(io::Error::other),
             Self::Zstd => zstd::bulk::compress(records, 1),
         }
     }
@@ -76,6 +71,19 @@ impl Compression {
             }
         };
         Ok(output.into())
+    }
+
+    /// For a payload that is known to be valid, and to have nearly `limit` bytes. Zstd then needs no window of its own.
+    pub(super) fn decompress_again(
+        self,
+        payload: &Bytes,
+        limit: usize,
+    ) -> Result<Bytes, BatchError> {
+        if self != Self::Zstd {
+            return self.decompress(payload, limit);
+        }
+        let output = zstd::bulk::decompress(payload, limit);
+        Ok(output.map_err(|error| self.invalid(error))?.into())
     }
 
     fn read(self, decoder: impl Read, limit: usize) -> Result<Vec<u8>, BatchError> {

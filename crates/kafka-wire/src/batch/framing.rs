@@ -1,4 +1,6 @@
-//! Recognises compressed records that every consumer can read. Our decoders accept more than theirs.
+//! The forms of compressed records that every consumer can read. Our decoders accept more than theirs.
+
+use lz4_flex::block::{CompressError, compress_into, get_maximum_output_size};
 
 use super::compression::XERIAL_MAGIC;
 use crate::{Batch, Compression, Records};
@@ -12,6 +14,12 @@ const INDEPENDENT_BLOCKS: u8 = 1 << 5;
 const BLOCK_CHECKSUMS: u8 = 1 << 4;
 const CONTENT_SIZE: u8 = 1 << 3;
 const CONTENT_CHECKSUM: u8 = 1 << 2;
+/// Version 1 with independent blocks, their size of 64 KiB, and the checksum of those two bytes.
+const LZ4_DESCRIPTOR: &[u8] = &[1 << 6 | INDEPENDENT_BLOCKS, 0x40, 0x82];
+/// Just below 64 KiB, the compressor needs a table of half the size.
+const LZ4_BLOCK_BYTES: usize = 65_000;
+/// Marks the length of a block that is not compressed.
+const LZ4_STORED: u32 = 1 << 31;
 
 impl Batch {
     /// Whether the payload, which has decompressed to `records`, is one whole stream of its codec's usual form.
@@ -63,7 +71,23 @@ pub(super) fn java_lz4_bound(frame: &[u8]) -> Option<usize> {
             return None;
         }
         bound = bound.saturating_add(block_bytes);
-        // The highest bit marks a block that is not compressed.
-        rest = block.get((length & 0x7fff_ffff) as usize + bytes_if(BLOCK_CHECKSUMS, 4)..)?;
+        rest = block.get((length & !LZ4_STORED) as usize + bytes_if(BLOCK_CHECKSUMS, 4)..)?;
     }
+}
+
+/// Compresses into such a frame. The library's own encoder of frames takes half as long again.
+pub(super) fn java_lz4_frame(records: &[u8]) -> Result<Vec<u8>, CompressError> {
+    let mut frame = Vec::with_capacity(records.len() / 3);
+    frame.extend(LZ4_MAGIC.iter().chain(LZ4_DESCRIPTOR));
+    let mut buffer = vec![0; get_maximum_output_size(records.len().min(LZ4_BLOCK_BYTES))];
+    for plain in records.chunks(LZ4_BLOCK_BYTES) {
+        let (mark, block) = match compress_into(plain, &mut buffer)? {
+            length if length < plain.len() => (0, &buffer[..length]),
+            _ => (LZ4_STORED, plain),
+        };
+        frame.extend((mark | block.len() as u32).to_le_bytes());
+        frame.extend_from_slice(block);
+    }
+    frame.extend(0_u32.to_le_bytes());
+    Ok(frame)
 }

@@ -197,6 +197,12 @@ impl Batch {
         Records::new(self, self.compression.decompress(&self.payload, limit)?)
     }
 
+    /// The same, and faster, for a payload that [`records`](Self::records) has accepted before. It allocates all of `limit`.
+    pub fn accepted_records(&self, limit: usize) -> Result<Records, BatchError> {
+        let bytes = self.compression.decompress_again(&self.payload, limit)?;
+        Records::new(self, bytes)
+    }
+
     /// An uncompressed batch with its records compressed, if that makes it smaller.
     #[must_use]
     pub fn compressed(self, compression: Compression) -> Self {

@@ -16,6 +16,24 @@ const PRODUCER: Producer = Producer {
     base_sequence: 100,
 };
 
+#[test]
+fn our_lz4_frames_have_the_form_for_java_and_hold_blocks_that_do_not_shrink() {
+    let noise =
+        (0..100_000_u32).map(|it| crc32c::crc32c(&it.to_le_bytes()) as u8 ^ (it * 7 / 3) as u8);
+    let mixed = Vec::from_iter(noise.chain([b'x'; 150_000]));
+    for length in [0, 1, 65_000, 65_001, mixed.len()] {
+        let frame = testing::compress(Compression::Lz4, &mixed[..length]);
+        assert_eq!(frame[..7], [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82]);
+        let mut plain = Vec::new();
+        std::io::copy(
+            &mut lz4_flex::frame::FrameDecoder::new(&frame[..]),
+            &mut plain,
+        )
+        .unwrap();
+        assert!(plain == mixed[..length], "{length}");
+    }
+}
+
 /// A record that owns its bytes.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Owned {

@@ -11,7 +11,7 @@ use super::transactions::Verifier;
 use super::{Call, Reply, transactions};
 use crate::error::Failure;
 use crate::frames::Closed;
-use crate::limits::{DECOMPRESSED_BYTES, INLINE_BYTES, SHORTAGE_TIMEOUT};
+use crate::limits::{DECOMPRESSED_BYTES, SHORTAGE_TIMEOUT};
 use crate::record_rules::RecordRules;
 use crate::telemetry::count_converted;
 use pilgrimage_broker::budget::{Exhausted, Share, UNAWAITED_BYTES};
@@ -33,8 +33,10 @@ const FIRST_VERSION: i16 = 3;
 /// Refusals of one request that keep their messages. Those of thousands of partitions would outweigh it.
 const MESSAGES: usize = 32;
 
-/// Compressed records are converted on the connection's own thread if they expand to no more than this.
-const INLINE_DECOMPRESSED_BYTES: usize = 4 * INLINE_BYTES;
+/// The first guess of what a small batch expands to.
+const LEAST_GUESS_BYTES: usize = 256 * 1024;
+/// Few batches expand by more.
+const USUAL_RATIO: usize = 8;
 /// How many times larger a batch is taken to be than its compressed form, or than the last guess.
 const GUESSED_RATIO: usize = 16;
 
@@ -275,8 +277,8 @@ impl Intake<'_> {
         let rules = RecordRules::new(self.call.topics(), partition.topic(), &sent);
         let built = if sent.compression != Compression::None {
             self.decompress(partition, sent, origin, rules).await?
-        } else if sent.payload.len() <= INLINE_BYTES {
-            let records = sent.records(INLINE_BYTES)?;
+        } else if sent.payload.len() <= inline_bytes(Compression::None) {
+            let records = sent.records(limits::BATCH_BYTES)?;
             build(partition, &sent, &records, &origin, rules)?
         } else {
             let partition = partition.clone();
@@ -328,14 +330,15 @@ impl Intake<'_> {
         }
         let (budgets, sent_len) = (&self.call.features.budgets, sent.payload.len());
         // Only decompression shows a batch's size, so each attempt takes the memory for a larger one.
-        let mut limit = match sent_len <= INLINE_BYTES {
-            true => INLINE_DECOMPRESSED_BYTES,
-            false => (GUESSED_RATIO * sent_len).min(limits::BATCH_BYTES),
+        let inline_bytes = inline_bytes(sent.compression);
+        let most = match USUAL_RATIO * sent_len <= inline_bytes {
+            true => inline_bytes,
+            false => limits::BATCH_BYTES,
         };
+        let mut limit = (GUESSED_RATIO * sent_len).clamp(LEAST_GUESS_BYTES, most);
         let (bytes, built, mut turn) = loop {
             let turn = budgets.decompression.take(limit).await;
-            // A small batch takes less time than the way to another thread and back.
-            let (attempt, turn) = if limit == INLINE_DECOMPRESSED_BYTES {
+            let (attempt, turn) = if limit <= inline_bytes {
                 (build_within(limit, partition, &sent, &origin, rules), turn)
             } else {
                 let (partition, sent, origin) = (partition.clone(), sent.clone(), origin.clone());
@@ -366,6 +369,15 @@ impl Intake<'_> {
             self.share = share.map_err(|_| retry())?;
         }
         Ok(built)
+    }
+}
+
+/// Records up to this size are converted on the connection's own thread. That takes less than a millisecond, and saves
+/// the way to another thread and back.
+fn inline_bytes(codec: Compression) -> usize {
+    match codec {
+        Compression::None | Compression::Gzip => LEAST_GUESS_BYTES,
+        Compression::Snappy | Compression::Lz4 | Compression::Zstd => 4 * LEAST_GUESS_BYTES,
     }
 }
 

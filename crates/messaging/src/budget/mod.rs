@@ -114,7 +114,7 @@ fn count(name: &'static str) -> Part {
 }
 
 /// The size of [`ConvertedBatches`] without a memory limit.
-const CONVERTED_BYTES: usize = 64 * 1024 * 1024;
+const CONVERTED_BYTES: usize = 32 * 1024 * 1024;
 /// The size of the budget for readers of keys without a memory limit.
 const KEY_READERS_BYTES: usize = 64 * 1024 * 1024;
 /// How long a read waits for its share of the response budget.

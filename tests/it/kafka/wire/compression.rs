@@ -12,7 +12,9 @@ use serde_json::{Value, json};
 use super::Server;
 use super::admin::create;
 use super::alter::edit;
-use crate::support::kafka::{Connection, Message, batch, fetch, fetched, messages, text, values};
+use crate::support::kafka::{
+    Connection, Message, batch, fetch, fetched, messages, produce, produced, text, values,
+};
 use crate::support::kafka_transactional::Transactional;
 use crate::support::{released, shell, wait_for};
 
@@ -325,6 +327,47 @@ async fn reads_keep_to_their_limits_and_return_no_deleted_record() {
         (codecs(&fetched), &messages(&fetched)[..]),
         (vec![Zstd, Snappy, Lz4, Zstd], &all[4..])
     );
+}
+
+#[tokio::test]
+async fn a_backlog_that_is_converted_in_two_lanes_arrives_whole_and_starves_no_partition() {
+    const PARTITIONS: i32 = 5;
+    const BATCHES: usize = 12;
+    let server = Server::start().await;
+    let settings = json!({"partitions": PARTITIONS});
+    server.http.put("/v1/topics/t", settings).await.success();
+    let mut java = client(&server, "apache-kafka-java").await;
+    let value = |partition, offset| format!("{partition} {offset} {}", "x".repeat(900_000));
+    for (partition, offset) in (0..PARTITIONS).flat_map(|it| (0..BATCHES).map(move |at| (it, at))) {
+        let sent = batch(None, &[text(&value(partition, offset))]);
+        let mut request = produce("t", -1, compressed(Compression::Zstd, sent));
+        request.topic_data[0].partition_data[0].index = partition;
+        let response = produced(java.call(&request).await);
+        assert_eq!(response.error_code, ErrorCode::NONE);
+    }
+    let mut request = fetch("t", 0, 0);
+    let first = request.topics[0].partitions.remove(0);
+    for partition in 0..PARTITIONS {
+        let mut wanted = first.clone();
+        wanted.partition = partition;
+        request.topics[0].partitions.push(wanted);
+    }
+    // A response has about 16 MiB of converted records.
+    for _ in 0..6 {
+        let response = java.call(&request).await;
+        let parts = response.responses[0].partitions.iter();
+        for (part, wanted) in parts.zip(&mut request.topics[0].partitions) {
+            for got in values(part) {
+                assert!(got == value(wanted.partition, wanted.fetch_offset as usize));
+                wanted.fetch_offset += 1;
+            }
+        }
+    }
+    let ends = request.topics[0]
+        .partitions
+        .iter()
+        .map(|it| it.fetch_offset);
+    assert_eq!(Vec::from_iter(ends), [BATCHES as i64; PARTITIONS as usize]);
 }
 
 #[tokio::test]

@@ -6,10 +6,11 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Cursor, Rotation, Topic, Total};
-use crate::limits::SMALL_FRAME_BYTES;
+use crate::limits::{FETCH_BYTES, SMALL_FRAME_BYTES};
 use pilgrimage_broker::budget::{Budgets, Share};
 use pilgrimage_core::types::{LeaderEpoch, Offset, Partition, TopicId};
 
@@ -17,6 +18,9 @@ use pilgrimage_core::types::{LeaderEpoch, Offset, Partition, TopicId};
 const LIFETIME: Duration = Duration::from_secs(1);
 /// Responses that are not read ahead after one was read in vain.
 const BACKOFF_FETCHES: u8 = 16;
+/// How many partitions are read at once if their batches are compressed again, which one core does more slowly than a
+/// consumer reads them.
+const LANES: usize = 2;
 
 #[derive(Default)]
 pub(crate) struct ReadAhead {
@@ -29,11 +33,14 @@ pub(crate) struct ReadAhead {
 struct Plan {
     cursors: Vec<Cursor>,
     max_bytes: usize,
+    /// Each lane reads some of the partitions, within an equal part of the response's limits.
+    lanes: usize,
 }
 
 struct Prepared {
     cursors: HashMap<Position, Cursor>,
     max_bytes: usize,
+    recompressed_bytes: usize,
     share: Share,
     expires: Instant,
 }
@@ -93,7 +100,11 @@ impl ReadAhead {
             had_turn: false,
             ..*cursor
         };
+        // A lane must not end where the response as a whole had room.
+        let has_room = LANES * total.bytes <= total.max_bytes && LANES <= behind.len();
+        let is_costly = FETCH_BYTES / LANES <= total.recompressed_bytes;
         self.plan = Some(Plan {
+            lanes: if has_room && is_costly { LANES } else { 1 },
             cursors: behind.into_iter().map(continued).collect(),
             max_bytes: total.max_bytes,
         });
@@ -128,6 +139,10 @@ impl ReadAhead {
                     total.bytes += cursor.batches.len();
                     total.is_due |= cursor.next < cursor.end;
                 }
+            }
+            if prepared.cursors.is_empty() {
+                total.recompressed_bytes = prepared.recompressed_bytes;
+                total.is_full = FETCH_BYTES <= total.recompressed_bytes;
             }
         }
         total.share = prepared.share.split(total.bytes);
@@ -164,36 +179,66 @@ impl Plan {
         if memory.free() < memory.size() / 2 + max_bytes || budgets.reads.is_short() {
             return None;
         }
-        let mut total = Total {
-            memory,
-            reads: &budgets.reads,
-            decompression: &budgets.decompression,
-            converted: &budgets.converted,
-            recompressed_bytes: 0,
-            // With a share, reads do not wait for this budget.
-            share: memory.try_take(1).ok()?,
-            bytes: 0,
-            max_bytes,
-            is_full: false,
-            is_due: false,
-        };
-        let (mut cursors, expires) = (HashMap::new(), Instant::now() + LIFETIME);
-        for mut cursor in self.cursors {
-            // Later partitions must not overtake one that the fetch has to read from the object store.
-            if total.is_full || cursor.next < cursor.partition.log().log_start() {
-                break;
-            }
-            let position = Position::of(&cursor);
-            cursor.read(&mut total).await.ok()?;
-            if !cursor.batches.is_empty() {
-                cursors.insert(position, cursor);
-            }
+        let mut lanes = Vec::from_iter((0..self.lanes).map(|_| Vec::new()));
+        // Later partitions must not overtake one that the fetch has to read from the object store.
+        let is_local = |cursor: &Cursor| cursor.partition.log().log_start() <= cursor.next;
+        for (index, cursor) in self.cursors.into_iter().take_while(is_local).enumerate() {
+            lanes[index % self.lanes].push(cursor);
         }
-        Some(Prepared {
-            cursors,
+        let mut prepared = Prepared {
+            cursors: HashMap::new(),
             max_bytes,
-            share: total.share.split(total.bytes),
-            expires,
-        })
+            recompressed_bytes: 0,
+            share: Share::default(),
+            expires: Instant::now() + LIFETIME,
+        };
+        let lanes = lanes
+            .into_iter()
+            .enumerate()
+            .map(|(index, cursors)| async move {
+                // Only the first record of a response may exceed the client's limits, so later lanes do not begin empty.
+                let (bytes, others_recompress) =
+                    (index.min(1), FETCH_BYTES - FETCH_BYTES / self.lanes);
+                let mut total = Total {
+                    memory,
+                    reads: &budgets.reads,
+                    decompression: &budgets.decompression,
+                    converted: &budgets.converted,
+                    recompressed_bytes: others_recompress,
+                    // With a share, reads do not wait for this budget.
+                    share: memory.try_take(1).ok()?,
+                    bytes,
+                    max_bytes: max_bytes / self.lanes,
+                    is_full: false,
+                    is_due: false,
+                };
+                let read = read_lane(cursors, &mut total).await?;
+                let share = total.share.split(total.bytes - bytes);
+                Some((read, share, total.recompressed_bytes - others_recompress))
+            });
+        for lane in join_all(lanes).await {
+            let (read, share, recompressed_bytes) = lane?;
+            prepared.cursors.extend(read);
+            prepared.share.add(share);
+            prepared.recompressed_bytes += recompressed_bytes;
+        }
+        // The first lane may have exceeded its part with one large record.
+        (self.lanes == 1 || prepared.share.bytes() <= max_bytes).then_some(prepared)
     }
+}
+
+/// The cursors that have got records before `total` was full. None if a read has failed.
+async fn read_lane(cursors: Vec<Cursor>, total: &mut Total<'_>) -> Option<Vec<(Position, Cursor)>> {
+    let mut read = Vec::new();
+    for mut cursor in cursors {
+        if total.is_full {
+            break;
+        }
+        let position = Position::of(&cursor);
+        cursor.read(total).await.ok()?;
+        if !cursor.batches.is_empty() {
+            read.push((position, cursor));
+        }
+    }
+    Some(read)
 }
