@@ -8,6 +8,7 @@ mod key_order;
 mod outdated;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -93,6 +95,23 @@ async fn update_queue(
     Ok(results)
 }
 
+/// None if nothing is under way. Safe to cancel.
+async fn next_event(
+    work: &mut FuturesUnordered<BoxFuture<'static, Event>>,
+    requests: &mut JoinSet<Event>,
+) -> Option<Event> {
+    tokio::select! {
+        biased;
+        Some(event) = work.next() => Some(event),
+        Some(ended) = requests.join_next() => match ended {
+            Ok(event) => Some(event),
+            // Only the end of the runtime cancels a request.
+            Err(error) => error.try_into_panic().ok().map(|panic| resume_unwind(panic)),
+        },
+        else => None,
+    }
+}
+
 pub(super) struct Runner {
     subscriptions: Arc<Subscriptions>,
     definition: Arc<Definition>,
@@ -114,6 +133,8 @@ pub(super) struct Runner {
     /// When waiting records were last known not to be replaced; none during a scan.
     scanned_at: Option<Instant>,
     work: FuturesUnordered<BoxFuture<'static, Event>>,
+    /// They are tasks of their own, so that a subscription can use more than one core.
+    requests: JoinSet<Event>,
     /// None while an acquire has it.
     feed: Option<Feed>,
     /// Whether the queue may have messages that the feed would not wake for.
@@ -199,6 +220,7 @@ impl Runner {
             scanned_at: Some(now),
             batching: Batching::new(settings.batch as usize),
             work: FuturesUnordered::new(),
+            requests: JoinSet::new(),
             feed: Some(feed),
             may_have_more: true,
             lineup: Lineup::new(),
@@ -254,7 +276,7 @@ impl Runner {
             let is_up = async { activity.wait_for(|it| !it.is_probing).await.is_ok() };
             let event = tokio::select! {
                 () = stop.cancelled() => break,
-                Some(event) = self.work.next() => Some(event),
+                Some(event) = next_event(&mut self.work, &mut self.requests) => Some(event),
                 Some(()) = changed => None,
                 Some(()) = self.permit.granted() => continue,
                 true = is_up, if self.pacing.is_probing() => continue,
@@ -264,7 +286,7 @@ impl Runner {
                 Some(event) => self.handle(event),
                 None => self.may_have_more = true,
             }
-            while let Some(Some(event)) = self.work.next().now_or_never() {
+            while let Some(Some(event)) = self.next_event().now_or_never() {
                 self.handle(event);
             }
         }
@@ -276,10 +298,11 @@ impl Runner {
         self.permit = NextPermit::Unwanted;
         self.activity.send_modify(|it| it.short_since = None);
         let deadline = Instant::now() + STOP_GRACE;
-        while let Ok(Some(event)) = timeout_at(deadline, self.work.next()).await {
+        while let Ok(Some(event)) = timeout_at(deadline, self.next_event()).await {
             self.handle(event);
         }
         self.work.clear();
+        self.requests.shutdown().await;
         let mut actions = std::mem::take(&mut self.actions);
         for token in self.locks.keys().chain(&self.returned) {
             actions.push((*token, Action::Release { delay_ms: Some(0) }));
@@ -292,6 +315,10 @@ impl Runner {
             // If this fails, the next runner filters those records again.
             let _ = timeout(FLUSH_TIMEOUT, feed.flush()).await;
         }
+    }
+
+    fn next_event(&mut self) -> impl Future<Output = Option<Event>> {
+        next_event(&mut self.work, &mut self.requests)
     }
 
     fn next_timer(&self, now: Instant) -> Option<Instant> {
@@ -341,7 +368,7 @@ impl Runner {
                 self.key_order.start(&delivery);
             }
             let endpoint = self.endpoint.clone();
-            self.work.push(Box::pin(async move {
+            self.requests.spawn(async move {
                 let delivered = endpoint.deliver(&mut delivery, permit).await;
                 match delivered {
                     Some((outcome, attempt)) => {
@@ -349,7 +376,7 @@ impl Runner {
                     }
                     None => Event::Unsent(delivery, sent),
                 }
-            }));
+            });
         }
         self.permit.postpone();
     }
@@ -676,7 +703,9 @@ impl Runner {
         );
         let counted = self.downtime.count(now - self.started, took, is_retry);
         let (limit, mut down_ms) = (self.definition.settings.pause_after_ms, 0);
-        self.activity.send_modify(|activity| {
+        // The watchers share this task, and care only about outages. Waking them would end its turn.
+        self.activity.send_if_modified(|activity| {
+            let before = activity.outage();
             if is_probing && activity.is_probing {
                 down_ms = activity.down_ms + counted.as_millis() as u64;
             }
@@ -694,6 +723,7 @@ impl Runner {
                 _ => {}
             }
             activity.record(attempt);
+            activity.outage() != before
         });
         if !self.is_changing && limit.is_some_and(|limit| limit <= down_ms) {
             self.pause_reason = Some(PAUSED_AS_DOWN);

@@ -4,7 +4,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -28,7 +27,7 @@ impl Runner {
             self.acknowledge(Instant::now());
             tokio::select! {
                 done = &mut work => return done,
-                Some(event) = self.work.next() => self.handle(event),
+                Some(event) = self.next_event() => self.handle(event),
                 () = sleep(RETRY_BACKOFF) => {}
             }
         }
@@ -46,7 +45,7 @@ impl Runner {
             self.acknowledge(Instant::now());
             tokio::select! {
                 () = ended.cancelled() => break,
-                Some(event) = self.work.next() => self.handle(event),
+                Some(event) = self.next_event() => self.handle(event),
                 () = sleep(RETRY_BACKOFF) => {}
             }
         }
