@@ -219,15 +219,14 @@ fn meet(app: &App, here: SocketAddr, from: SocketAddr, slot: &Slot) -> Peer {
     }
 }
 
-fn builder(patience: Patience, memory: MemoryPlan) -> auto::Builder<TokioExecutor> {
+fn builder(memory: MemoryPlan) -> auto::Builder<TokioExecutor> {
     let buffer = |most| memory.connection_buffer(most);
     let mut builder = auto::Builder::new(TokioExecutor::new());
     // No pipeline_flush: with it hyper keeps its answer to a malformed head to itself.
     builder
         .http1()
-        .timer(TokioTimer::new())
-        // Runs from one answer to the end of the next request head; PatientIo bounds the head.
-        .header_read_timeout(patience.idle)
+        // `PatientIo` bounds heads and idle times, and needs no new timer for each request.
+        .header_read_timeout(None)
         .max_buf_size(buffer(BUFFER_BYTES))
         .http2()
         .timer(TokioTimer::new())
@@ -259,7 +258,7 @@ async fn serve_connection<IO>(
     let peer = Arc::new(peer);
     let (admission, untaken) = (app.admission.clone(), peer.untaken.clone());
     let (outlasts_drain, after_drain) = (peer.outlasts_drain.clone(), app.after_drain.clone());
-    let builder = builder(patience, app.admission.budgets().plan);
+    let builder = builder(app.admission.budgets().plan);
     // Requests share this count, which unlike those inside is not contended by other connections.
     let shared = Arc::new((app, router));
     let service = service_fn(move |request| {

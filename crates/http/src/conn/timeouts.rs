@@ -1,8 +1,7 @@
 //! Socket timeouts that HTTP itself lacks.
 //!
-//! hyper bounds the time between two requests, but cannot tell an idle client from one that sends its
-//! request head byte by byte, and does not bound how long a response may stay unread. Both are enforced
-//! here, at the socket, for every kind of response. hyper's bare responses to unreadable request heads
+//! hyper cannot tell an idle client from one that sends its request head byte by byte, and does not bound how long
+//! a response may stay unread. All three are bounded here, at the socket, for every kind of response. hyper's bare responses to unreadable request heads
 //! are also turned into problem documents here.
 
 use std::future::Future;
@@ -106,11 +105,13 @@ pub(crate) struct PatientIo<IO> {
     patience: Patience,
     activity: Arc<Activity>,
     protocol: Protocol,
-    opened: Instant,
+    /// When it was opened, or its last response was sent in full.
+    idle_since: Instant,
     /// When the first byte of a request head came, and how many requests had begun before it.
     head: Option<(Instant, u32)>,
     read_timer: Timer,
     write_timer: Timer,
+    idle_timer: Timer,
     /// Requests that had begun when the last answer was sent in full. What is written before
     /// another one begins answers no request.
     at_rest: Option<u32>,
@@ -155,10 +156,11 @@ impl<IO> PatientIo<IO> {
             patience,
             activity,
             protocol: Protocol::Unknown(0),
-            opened: Instant::now(),
+            idle_since: Instant::now(),
             head: None,
             read_timer: Timer::default(),
             write_timer: Timer::default(),
+            idle_timer: Timer::default(),
             at_rest: Some(0),
             refusal: Vec::new(),
             linger_until: None,
@@ -194,15 +196,27 @@ impl<IO> PatientIo<IO> {
         }
     }
 
-    /// When a peer that sends nothing now has been silent for too long, if that is bounded here.
-    fn read_deadline(&mut self) -> Option<Instant> {
+    /// Whether a peer that sends nothing now has been silent for too long. If not, the task is woken when it has.
+    fn is_overdue(&mut self, cx: &mut Context<'_>) -> bool {
         self.forget_complete_head();
-        match (self.head, self.protocol) {
-            (Some((since, _)), _) => Some(since + self.patience.head),
-            (None, Protocol::Unknown(0)) => Some(self.opened + self.patience.idle),
-            // Between requests hyper's own timer runs; during one the body's pace is watched.
-            (None, _) => None,
+        if let Some((since, _)) = self.head {
+            let deadline = since + self.patience.head;
+            return self.read_timer.has_passed(|| deadline, cx);
         }
+        self.read_timer.disarm();
+        // During a request the body's pace is watched.
+        if self.protocol == Protocol::Http2 || self.at_rest != Some(self.activity.begun()) {
+            return false;
+        }
+        let deadline = self.idle_since + self.patience.idle;
+        // The timer is set again only when it has fired too early.
+        while self.idle_timer.has_passed(|| deadline, cx) {
+            if deadline <= Instant::now() {
+                return true;
+            }
+            self.idle_timer.disarm();
+        }
+        false
     }
 
     fn after_write<T>(
@@ -285,13 +299,8 @@ impl<IO: AsyncRead + Unpin> AsyncRead for PatientIo<IO> {
             }
             return Poll::Ready(result);
         }
-        match this.read_deadline() {
-            None => this.read_timer.disarm(),
-            Some(deadline) => {
-                if this.read_timer.has_passed(|| deadline, cx) {
-                    return Poll::Ready(Err(timed_out("the request head did not arrive in time")));
-                }
-            }
+        if this.is_overdue(cx) {
+            return Poll::Ready(Err(timed_out("the request head did not arrive in time")));
         }
         Poll::Pending
     }
@@ -337,15 +346,18 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncWrite for PatientIo<IO> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // hyper flushes once all that it has to say is written.
-        if !self.activity.is_busy() {
-            self.at_rest = Some(self.activity.begun());
-        }
         // TLS holds back the end of a response that the peer does not read, and waits here.
-        match Pin::new(&mut self.io).poll_flush(cx) {
-            Poll::Pending => self.after_write(Poll::Pending, cx),
-            flushed => flushed,
+        let Poll::Ready(flushed) = Pin::new(&mut self.io).poll_flush(cx) else {
+            return self.after_write(Poll::Pending, cx);
+        };
+        // hyper flushes once all that it has to say is written.
+        let begun = Some(self.activity.begun());
+        if !self.activity.is_busy() && self.at_rest != begun {
+            (self.at_rest, self.idle_since) = (begun, Instant::now());
+            // hyper reads again only when it is woken, so the timer must run from now on.
+            self.is_overdue(cx);
         }
+        Poll::Ready(flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -364,6 +376,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncWrite for PatientIo<IO> {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
     use super::*;
@@ -409,6 +422,27 @@ mod tests {
         };
         let error = read_to_end(patience, b"", false).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+    }
+
+    #[tokio::test]
+    async fn a_connection_is_cut_off_once_it_is_idle_after_a_response_that_outlasted_the_idle_time()
+    {
+        let (_peer, io) = duplex(16);
+        let (activity, patience) = (Arc::<Activity>::default(), Patience::default());
+        let patience = Patience {
+            idle: SHORT,
+            ..patience
+        };
+        let mut io = PatientIo::new(io, patience, activity.clone());
+        assert!(io.read_u8().now_or_never().is_none());
+        let answering = activity.begin();
+        assert!(tokio::time::timeout(2 * SHORT, io.read_u8()).await.is_err());
+        drop(answering);
+        let responded = Instant::now();
+        io.flush().await.unwrap();
+        let error = io.read_u8().await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+        assert!(SHORT <= responded.elapsed());
     }
 
     #[tokio::test]

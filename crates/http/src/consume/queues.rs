@@ -371,13 +371,11 @@ pub(crate) async fn acquire(
         OptionalJson::<AcquireBody>::from_request(request, &app.shared).await?;
     let (mut request, carried) = body.split();
     options.add_to(&mut request)?;
-    let mut settings = defaults(&queue)?;
-    if let Some(topics) = &request.topics {
-        settings.topics = names(topics)?;
-    }
-    if request.topics.is_some() {
+    default_topic(&queue)?;
+    let topics = request.topics.as_deref().map(names).transpose()?;
+    if let Some(topics) = &topics {
         caller
-            .require_reads(settings.topics.iter().cloned().collect())
+            .require_reads(topics.iter().cloned().collect())
             .await?;
     }
     let lock = request
@@ -397,7 +395,7 @@ pub(crate) async fn acquire(
             .map(wait)
             .transpose()?
             .unwrap_or_default(),
-        make: Some((settings, pilgrimage_broker::From::Earliest)),
+        make: None,
     };
     let (snoozes, actions) = match &carried {
         Some(carried) => (
@@ -407,9 +405,14 @@ pub(crate) async fn acquire(
         None => Default::default(),
     };
     let tokens: Vec<Token> = actions.iter().map(|(token, _)| *token).collect();
+    // With acknowledgements, it creates no queue and needs the same rights as they do.
+    if tokens.is_empty() && snoozes.is_empty() {
+        let mut settings = Settings::of(&queue);
+        settings.topics = topics.unwrap_or(settings.topics);
+        acquire.make = Some((settings, pilgrimage_broker::From::Earliest));
+    }
     if let Some(user) = caller.user() {
-        // With acknowledgements, it creates no queue and needs the same rights as they do.
-        match tokens.is_empty() && snoozes.is_empty() {
+        match acquire.make.is_some() {
             true => user.authorize_acquire(&queue, &acquire).await?,
             false => user.authorize_acknowledge(&queue).await?,
         }
@@ -417,9 +420,6 @@ pub(crate) async fn acquire(
     // Once messages are locked it is too late to turn their client away: they would count as tried.
     desk.await_room(ROOM).await?;
     let snoozed = snooze(&app, &queue, snoozes).await?;
-    if !snoozed.results.is_empty() {
-        acquire.make = None;
-    }
     if snoozed.results.iter().any(Result::is_err) {
         acquire.wait = Duration::ZERO;
     }

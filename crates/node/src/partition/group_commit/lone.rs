@@ -86,6 +86,10 @@ impl SharedWriter {
             let Some(mut turn) = self.wait_for_turn(first.is_ok()) else {
                 return;
             };
+            // Where many logs are written, workers that wait for this core may have more for the group.
+            if first.is_ok() && Instant::now() < turn.writer.defers_until {
+                std::thread::yield_now();
+            }
             match first {
                 Ok(first) => turn.serve(std::iter::once(first).chain(requests.try_iter())),
                 Err(RecvTimeoutError::Timeout) => {}
