@@ -44,7 +44,22 @@ impl std::fmt::Debug for DeduplicationMemory {
 struct Counts {
     /// The bytes of each state.
     states: BTreeMap<StateId, usize>,
+    /// Their sums, for the topics that have any.
+    topics: BTreeMap<TopicId, usize>,
     forgotten: BTreeMap<Kind, Timestamp>,
+}
+
+impl Counts {
+    fn exchange_in_topic(&mut self, topic: TopicId, old: usize, new: usize) {
+        let sum = self.topics.remove(&topic).unwrap_or(0) + new - old;
+        self.topics.extend((sum != 0).then_some((topic, sum)));
+    }
+
+    /// Whether `budget` would suffice if no topic had more than this one.
+    fn is_within_share(&self, topic: TopicId, budget: usize) -> bool {
+        let own = self.topics.get(&topic).copied().unwrap_or(0);
+        self.topics.values().map(|it| own.min(*it)).sum::<usize>() <= budget
+    }
 }
 
 impl DeduplicationMemory {
@@ -199,8 +214,10 @@ struct StateHost {
 
 impl Drop for StateHost {
     fn drop(&mut self) {
-        let before = self.memory.counts().states.remove(&self.id);
-        self.memory.gauge.exchange(before.unwrap_or(0), 0);
+        let (mut counts, ((topic, _), _)) = (self.memory.counts(), self.id);
+        let before = counts.states.remove(&self.id).unwrap_or(0);
+        counts.exchange_in_topic(topic, before, 0);
+        self.memory.gauge.exchange(before, 0);
     }
 }
 
@@ -234,15 +251,18 @@ impl Host for StateHost {
         }
     }
 
-    /// The node shrinks the largest logs in the background. Only when that is a quarter behind does a large state stop
-    /// growing by itself.
+    /// The node shrinks the largest logs in the background. Only when that is a quarter behind does a large state of a
+    /// large topic stop growing by itself.
     fn charge(&self, bytes: usize) -> Option<usize> {
         let (gauge, mut counts) = (&self.memory.gauge, self.memory.counts());
         let before = counts.states.insert(self.id, bytes).unwrap_or(0);
+        let ((topic, _), _) = self.id;
+        counts.exchange_in_topic(topic, before, bytes);
         gauge.exchange(before, bytes);
         let assured = gauge.size() / 8 / counts.states.len() + SLACK_BYTES;
         let kept = before.next_multiple_of(SLACK_BYTES).max(assured);
-        (gauge.size() < gauge.used() / 5 * 4 && kept < bytes).then_some(kept)
+        let is_behind = gauge.size() < gauge.used() / 5 * 4;
+        (is_behind && kept < bytes && !counts.is_within_share(topic, gauge.size())).then_some(kept)
     }
 
     fn is_copy(&self) -> bool {

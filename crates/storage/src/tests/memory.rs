@@ -153,6 +153,22 @@ fn a_log_with_more_keys_than_fit_opens_with_the_newest_and_all_young_ones() {
 }
 
 #[test]
+fn a_small_topic_opens_with_all_its_keys_while_a_large_one_exceeds_the_budget() {
+    let disk = SimDisk::default();
+    let (log, memory) = filled(&disk);
+    let budget = 4 * memory.gauge().used();
+    drop(log);
+    let clock = || Timestamp(5_000_000);
+    let (shared, dir) = (Arc::new(disk.clone()), Path::new("/log"));
+    let memory = DeduplicationMemory::new(budget, Capacity::default(), shared, dir, clock);
+    let large = memory.host((TopicId(uuid::Uuid::max()), PARTITION), Default::default());
+    assert!(large.charge(2 * budget).is_some());
+    let files = FileCache::new(16).deduplicating_in(Some(memory));
+    let mut log = open_with(&disk, &Arc::new(files), "/log", 200_000);
+    assert_eq!(knows(&mut log, 0), Some(true));
+}
+
+#[test]
 fn young_keys_beyond_a_snapshot_outlast_retention_and_restarts_or_writes_wait() {
     let (disk, capacity) = (
         SimDisk::default(),
