@@ -7,6 +7,7 @@ mod idempotence;
 pub mod long_bodies;
 mod long_lists;
 mod many_readers;
+mod new_partitions;
 mod problems;
 mod query_options;
 mod real_input;

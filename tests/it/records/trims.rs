@@ -21,7 +21,7 @@ async fn call(node: &Node, method: Method, path: &str, body: Value) -> (u16, Val
     (status, response.json().await.unwrap_or_default())
 }
 
-async fn ok(node: &Node, method: Method, path: &str, body: Value) -> Value {
+pub(super) async fn ok(node: &Node, method: Method, path: &str, body: Value) -> Value {
     let (status, body) = call(node, method, path, body).await;
     assert!(status < 300, "{path}: {status} {body}");
     body
@@ -73,7 +73,7 @@ async fn join(dir: &Path, id: &str, first: &Node) -> Node {
 }
 
 /// The node `first`, and the two replicas of the topic: `a`, which leads, and `b`.
-async fn cluster(dir: &Path, min_insync: u32) -> [Node; 3] {
+pub(super) async fn cluster(dir: &Path, min_insync: u32) -> [Node; 3] {
     let first = Node::start_in(&dir.join("first"), &["--id", "first"]).await;
     let (a, b) = (join(dir, "a", &first).await, join(dir, "b", &first).await);
     wait_until("three voters", || async {

@@ -80,10 +80,22 @@ async fn only_pages_get_positions_with_data_and_refusals_as_streams() {
     while shop.read("t").await.is_success() {}
     for (caller, query, headers, fields) in &requests {
         let reply = get(caller, &format!("{RECORDS}?{query}"), headers).await;
-        reply.failed(if fields.is_empty() { 429 } else { 200 }, "overloaded");
+        // Libraries that read with `fetch` retry a status, and stop at the end of a stream.
+        let is_fetch = !query.contains("access_token") && !fields.contains('\r');
+        reply.failed(if is_fetch { 429 } else { 200 }, "overloaded");
+        let polyfill = [&headers[..], &[("cache-control", "no-cache")]].concat();
+        if !fields.is_empty() {
+            let reply = get(caller, &format!("{RECORDS}?{query}"), &polyfill).await;
+            reply.failed(200, "overloaded");
+        }
     }
     for path in [RECORDS, "/v1/groups/g/events?topics=t"] {
-        let reply = get(&shop, path, &[BROWSER, ("last-event-id", "0:1@1")]).await;
+        let headers = [
+            BROWSER,
+            ("cache-control", "no-cache"),
+            ("last-event-id", "0:1@1"),
+        ];
+        let reply = get(&shop, path, &headers).await;
         reply.failed(200, "\nid: 0:1@1\nevent: problem\ndata: {");
         assert_eq!(reply.header("content-type"), "text/event-stream");
     }
@@ -91,6 +103,21 @@ async fn only_pages_get_positions_with_data_and_refusals_as_streams() {
     get(admin, "/v1/topics/none/records", &[BROWSER])
         .await
         .expect(404);
+}
+
+#[tokio::test]
+async fn a_reader_that_began_on_an_empty_partition_is_told_of_deleted_records() {
+    let server = Server::start().await;
+    let admin = &server.admin;
+    admin.topic("t", &[]).await;
+    let next = admin.get(RECORDS).await.field("next");
+    for value in ["missed", "kept"] {
+        admin.publish("t", value).await.success();
+    }
+    let trim = admin.delete("/v1/topics/t/partitions/0/records?before=1");
+    trim.await.success();
+    let reply = admin.get(&format!("{RECORDS}?from={next}")).await;
+    reply.failed(410, "offset_trimmed");
 }
 
 #[tokio::test]

@@ -72,12 +72,15 @@ fn user_agent(headers: &HeaderMap) -> &str {
     agent.and_then(|it| it.to_str().ok()).unwrap_or_default()
 }
 
+fn has_bearer_token(headers: &HeaderMap) -> bool {
+    let authorization = headers.get(header::AUTHORIZATION);
+    authorization.is_some_and(|it| it.as_bytes().starts_with(b"Bearer "))
+}
+
 /// Whether the request has the form of those of the TypeScript client, which retries and resumes by itself.
 fn may_be_live_stream(uri: &Uri, headers: &HeaderMap) -> bool {
     let mut names = query::pairs(uri).map(|(name, _)| name);
-    headers
-        .get(header::AUTHORIZATION)
-        .is_some_and(|it| it.as_bytes().starts_with(b"Bearer "))
+    has_bearer_token(headers)
         && !headers.contains_key("last-event-id")
         && names.next() == Some("from")
         && names.all(|name| matches!(name, "decode" | "trimmed"))
@@ -87,6 +90,8 @@ fn may_be_live_stream(uri: &Uri, headers: &HeaderMap) -> bool {
 pub(crate) struct PageStream {
     last_event_id: Option<HeaderValue>,
     is_firefox: bool,
+    /// Whether it may be a plain `fetch`, whose libraries retry an error but take the end of a stream for final.
+    needs_status: bool,
 }
 
 impl PageStream {
@@ -100,6 +105,7 @@ impl PageStream {
         is_page.then(|| Self {
             last_event_id: headers.get("last-event-id").cloned(),
             is_firefox: user_agent(headers).contains("Firefox/"),
+            needs_status: has_bearer_token(headers) && !headers.contains_key(header::CACHE_CONTROL),
         })
     }
 
@@ -123,7 +129,7 @@ impl PageStream {
 
     /// Turns a refusal that may pass into a stream that reports it and ends, after which the page reconnects.
     pub(crate) async fn retry_after(self, refusal: Response<Body>) -> Response<Body> {
-        if !matches!(refusal.status().as_u16(), 408 | 429 | 500..) {
+        if self.needs_status || !matches!(refusal.status().as_u16(), 408 | 429 | 500..) {
             return refusal;
         }
         let (mut head, problem) = refusal.into_parts();

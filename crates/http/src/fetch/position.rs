@@ -75,6 +75,15 @@ impl Start {
         })
     }
 
+    /// The highest partition that it names.
+    pub(crate) fn last_partition(&self) -> Option<Partition> {
+        let last = |from: &From| match from {
+            From::Each(each) => each.iter().map(|(partition, _)| *partition).max(),
+            From::Every(_) | From::At(_) => None,
+        };
+        last(&self.from).max(self.min_offset.as_ref().and_then(last))
+    }
+
     /// Where that is in a partition now.
     pub(crate) async fn cursor(
         &self,
@@ -97,12 +106,13 @@ impl Start {
             ),
             resolved => resolved?,
         };
+        let high_watermark = source.high_watermark().await?;
         Ok(Cursor {
-            high_watermark: source.high_watermark().await?,
+            high_watermark,
             source,
             at,
-            // Only a position that names the partition can show a gap in it.
-            floating: floating && !self.skips_trimmed,
+            // Only a position that names the partition can show a gap in it. A reader at the end has left the beginning.
+            floating: floating && !self.skips_trimmed && at.offset < high_watermark,
         })
     }
 }

@@ -120,12 +120,18 @@ impl Reader {
     }
 
     async fn fetch_topic(&self, name: &TopicName) -> Result<Arc<Topic>, FetchError> {
-        let found = self.node.existing_topic(name).await;
-        found.map_err(|error| match error {
-            TopicError::NotFound(name) => FetchError::TopicNotFound(name),
-            TopicError::Closing => FetchError::Closing,
-            _ => FetchError::TopicUnknown(name.clone()),
-        })
+        Self::found(name, self.node.known_topic(name).await)
+    }
+
+    fn found(
+        name: &TopicName,
+        lookup: Result<Option<Arc<Topic>>, TopicError>,
+    ) -> Result<Arc<Topic>, FetchError> {
+        match lookup {
+            Ok(topic) => topic.ok_or_else(|| FetchError::TopicNotFound(name.clone())),
+            Err(TopicError::Closing) => Err(FetchError::Closing),
+            Err(_) => Err(FetchError::TopicUnknown(name.clone())),
+        }
     }
 
     /// The offset at which a reader that begins at `from` begins.
@@ -503,6 +509,13 @@ impl Reader {
     /// Number of partitions of a topic, as far as this node has heard.
     pub fn partition_count(&self, topic: &TopicName) -> Result<u32, FetchError> {
         let found = self.heard_topic(topic)?;
+        Ok(found.entry.settings.partitions)
+    }
+
+    /// The same after this node has caught up with the cluster's metadata.
+    #[boxed]
+    pub async fn latest_partition_count(&self, topic: &TopicName) -> Result<u32, FetchError> {
+        let found = Self::found(topic, self.node.find_topic_after_round(topic).await)?;
         Ok(found.entry.settings.partitions)
     }
 

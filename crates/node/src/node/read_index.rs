@@ -71,8 +71,10 @@ impl Node {
         }
     }
 
+    /// The topic as the cluster knows it at some time after the call.
+    #[doc(hidden)]
     #[boxed]
-    async fn find_topic_after_round(
+    pub async fn find_topic_after_round(
         &self,
         name: &TopicName,
     ) -> Result<Option<Arc<Topic>>, TopicError> {

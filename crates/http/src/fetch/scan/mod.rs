@@ -94,7 +94,14 @@ impl Scan {
         let from = &start.from;
         // Subscribed before the first look, so that nothing that comes in between is missed.
         let progress = features.reader.progress(&topic).await?;
-        let count = features.reader.partition_count(&topic)?;
+        let mut count = features.reader.partition_count(&topic)?;
+        if partition
+            .max(start.last_partition())
+            .is_some_and(|it| count <= it.0)
+        {
+            // The reader may come from a node that has heard of more.
+            count = features.reader.latest_partition_count(&topic).await?;
+        }
         let partitions = match partition {
             Some(partition) => partition.0..partition.0.saturating_add(1),
             None => 0..count,
@@ -323,7 +330,7 @@ impl Scan {
                     ),
                     at: FetchPosition::default(),
                     high_watermark: Offset::ZERO,
-                    floating: !self.skips_trimmed,
+                    floating: false,
                 });
             }
         }
@@ -358,6 +365,7 @@ impl Scan {
             match fetched {
                 Ok(fetched) => {
                     cursor.high_watermark = fetched.high_watermark;
+                    cursor.floating &= cursor.at.offset < cursor.high_watermark;
                     return Ok(Some(fetched));
                 }
                 Err(FetchError::Trimmed { start, .. }) if may_skip && cursor.at.offset < start => {
