@@ -239,6 +239,10 @@ async fn jobs_wait_for_level_8_but_a_release_keeps_its_reason() {
     for refused in calls().await {
         refused.failed(409, "level 8");
     }
+    // With this request, the clients' workers check for jobs before they acquire one.
+    let check = format!("{queue}/jobs/ai:2147483647:0:0/progress");
+    let check = caller.post(&check, json!({"token": "0000000000", "values": []}));
+    check.await.failed(409, "level 8");
     let mixed = json!({"accept": [token], "snooze": [token]});
     caller
         .post(&acknowledge, mixed)
