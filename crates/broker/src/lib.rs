@@ -32,7 +32,7 @@ pub use pilgrimage_core::record::{DELIVER_AFTER, DELIVER_AT};
 pub use pilgrimage_core::tasks::Verdict;
 pub use pilgrimage_core::types::Acks;
 pub use pilgrimage_messaging::coordinators::released;
-pub use pilgrimage_messaging::queues::{FairnessPatch, QueueChange, QueueControls};
+pub use pilgrimage_messaging::queues::{FairnessPatch, QueueChange, QueueControls, overdue_after};
 pub use pilgrimage_messaging::topics::Alongside;
 pub use pilgrimage_messaging::{
     AbortTransactionError, Access, AccessError, Acquire, AuditEvent, AuthOptions, Authenticated,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::task::REFUSED;
@@ -218,10 +219,12 @@ impl<'a> Mover<'a> {
                 make: None,
             };
             let mut memory = self.turns.take().await;
+            // An empty result must mean that the queue is empty, also during a shutdown.
+            let never = CancellationToken::new();
             let acquiring =
                 self.tasks
                     .deliveries
-                    .acquire_with(source, &acquire, Receiver::MoveTask);
+                    .acquire_with(source, &acquire, Receiver::MoveTask, &never);
             self.held = memory.run(acquiring).await?.0;
             self.turns.fit(&mut memory, &self.held);
             self.memory = memory;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
 
 use super::combining::Start;
 use super::exchange::Acknowledgements;
@@ -70,6 +71,16 @@ const LEFT: Duration = Duration::from_millis(10);
 /// How long it is looked for a message among what is none any more.
 const SEARCH: Duration = Duration::from_secs(5);
 
+/// How long a round that has begun may take after a stop.
+const STOP_GRACE: Duration = Duration::from_secs(2);
+
+/// Returns when an acquire that was told to `stop` is given up. Before that it may be committing locks, which would use
+/// up deliveries that nobody gets.
+pub async fn overdue_after(stop: &CancellationToken) {
+    stop.cancelled().await;
+    sleep(STOP_GRACE).await;
+}
+
 /// Hands the messages of queues to consumers, and takes their acknowledgements.
 pub struct Deliveries {
     pub(super) this: Weak<Self>,
@@ -130,19 +141,22 @@ impl Deliveries {
         queue: &GroupName,
         acquire: &Acquire,
     ) -> Result<(Vec<Message>, Share), GroupError> {
-        self.acquire_with(queue, acquire, Receiver::Consumer).await
+        let stop = self.node.tasks().stopping();
+        self.acquire_with(queue, acquire, Receiver::Consumer, &stop)
+            .await
     }
 
-    /// As [`acquire`](Self::acquire), for any receiver.
+    /// As [`acquire`](Self::acquire), for any receiver. After `stop` it does not wait, and begins no further round.
     #[boxed]
     pub async fn acquire_with(
         &self,
         queue: &GroupName,
         acquire: &Acquire,
         receiver: Receiver,
+        stop: &CancellationToken,
     ) -> Result<(Vec<Message>, Share), GroupError> {
         let mut none = Acknowledgements::new(Vec::new());
-        self.acquire_after(queue, acquire, receiver, &mut none)
+        self.acquire_after(queue, acquire, receiver, &mut none, stop)
             .await
     }
 
@@ -154,6 +168,7 @@ impl Deliveries {
         acquire: &Acquire,
         receiver: Receiver,
         acks: &mut Acknowledgements,
+        stop: &CancellationToken,
     ) -> Result<(Vec<Message>, Share), GroupError> {
         let until = Instant::now() + acquire.wait;
         let line = self.waiters.line(queue);
@@ -164,7 +179,7 @@ impl Deliveries {
                 Start::Alone(permit) => first_round = permit,
             }
         }
-        let (reader, stop) = (&self.queues.message_reader, self.node.tasks().stopping());
+        let reader = &self.queues.message_reader;
         let is_over = |grace: Duration| stop.is_cancelled() || until + grace <= Instant::now();
         let make = acquire.make.as_ref().filter(|_| acks.is_empty());
         let mut woken = line.woken.subscribe();
@@ -172,6 +187,9 @@ impl Deliveries {
         // The topics whose ends the next round reads first.
         let mut to_read: Option<Vec<(TopicId, u32)>> = None;
         loop {
+            if has_existed && stop.is_cancelled() {
+                return Ok(Default::default());
+            }
             let mut ends = None;
             if let Some(followed) = to_read.take() {
                 ends = Some(Arc::new(LogEnds::read(reader, followed).await));

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 use super::acknowledge::may_kill;
+use super::acquire::overdue_after;
 use super::disconnects::Reserving;
 use super::{Acknowledge, Acquire, Deliveries, Message, Nothing, Receiver, Reserve, find};
 use crate::GroupError;
@@ -168,8 +169,8 @@ impl Deliveries {
     ) -> Result<Exchanged, GroupError> {
         let mut acks = Acknowledgements::new(actions);
         let acquired = tokio::select! {
-            acquired = self.acquire_after(queue, acquire, Receiver::Consumer, &mut acks) => acquired,
-            () = stop.cancelled() => Ok(Default::default()),
+            acquired = self.acquire_after(queue, acquire, Receiver::Consumer, &mut acks, stop) => acquired,
+            () = overdue_after(stop) => Ok(Default::default()),
         };
         match acquired {
             Err(error) if acks.is_empty() || acks.stage == Stage::Unconfirmed => Err(error),

@@ -38,7 +38,7 @@ mod sqs_expiry;
 mod unreadable_delays;
 mod waiters;
 
-pub use acquire::{Acquire, Deliveries, Message, Receiver};
+pub use acquire::{Acquire, Deliveries, Message, Receiver, overdue_after};
 pub use config::{ConfigState, QueueChange, QueueConfig};
 pub(super) use configure::{Configure, SwapSettings};
 pub use exchange::Exchanged;

@@ -15,7 +15,7 @@ use crate::protocol::queue_attributes::Queue;
 use crate::protocol::requests::Receive;
 use crate::service::Reply;
 use pilgrimage_broker::budget::{RESPONSE_TIMEOUT, Share};
-use pilgrimage_broker::{Acquire, AuthError, Message, Receiver};
+use pilgrimage_broker::{Acquire, AuthError, Message, Receiver, overdue_after};
 use pilgrimage_core::record::hash_key;
 use pilgrimage_core::types::Timestamp;
 use pilgrimage_engine::queue::Action;
@@ -92,7 +92,7 @@ impl Call<'_> {
         let (mut messages, memory) = tokio::select! {
             acquired = acquired => acquired?,
             error = self.revoked() => return Err(error.into()),
-            () = self.sqs.stop.cancelled() => Default::default(),
+            () = overdue_after(&self.sqs.stop) => Default::default(),
         };
         // Programs look in the dead-letter queue right after the receive that has moved a message there.
         if messages.is_empty()
@@ -158,7 +158,7 @@ impl Call<'_> {
         };
         loop {
             let (mut messages, memory) = deliveries
-                .acquire_with(&queue.name.queue, &acquire, receiver)
+                .acquire_with(&queue.name.queue, &acquire, receiver, &self.sqs.stop)
                 .await?;
             let is_own = |it: &Message| it.topic == queue.name.topic;
             let times = messages.iter().filter(|it| is_own(it));

@@ -339,7 +339,11 @@ async fn a_backlog_that_is_converted_in_two_lanes_arrives_whole_and_starves_no_p
     let mut java = client(&server, "apache-kafka-java").await;
     let value = |partition, offset| format!("{partition} {offset} {}", "x".repeat(900_000));
     for (partition, offset) in (0..PARTITIONS).flat_map(|it| (0..BATCHES).map(move |at| (it, at))) {
-        let sent = batch(None, &[text(&value(partition, offset))]);
+        let message = Message {
+            timestamp: Some(1_700_000_000_000),
+            ..text(&value(partition, offset))
+        };
+        let sent = batch(None, &[message]);
         let mut request = produce("t", -1, compressed(Compression::Zstd, sent));
         request.topic_data[0].partition_data[0].index = partition;
         let response = produced(java.call(&request).await);

@@ -1,5 +1,6 @@
 //! Acknowledgements that travel with an acquire, and the waking of consumers that wait.
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -90,6 +91,31 @@ async fn acknowledgements_count_while_their_acquire_waits_and_are_reported_when_
     let Exchanged { results, acquired } = exchanged.unwrap();
     assert_eq!(results, [Ok(())]);
     assert_eq!(acquired.unwrap_err().code(), Code::GroupNotFound);
+    broker.close().await;
+}
+
+#[tokio::test]
+async fn an_acquire_that_is_stopped_returns_the_messages_that_it_has_locked() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = open(dir.path()).await;
+    let (queue, acquire) = (ordered(&broker, 20).await, one(PATIENCE));
+    let deliveries = &broker.features.deliveries;
+    for _ in 0..20 {
+        let stop = CancellationToken::new();
+        let mut exchanging = deliveries.exchange(&queue, Vec::new(), &acquire, &stop);
+        let mut early = None;
+        while early.is_none() && !in_flight(&broker, &queue).await {
+            early = (&mut exchanging).now_or_never();
+        }
+        stop.cancel();
+        let exchanged = match early {
+            Some(exchanged) => exchanged,
+            None => exchanging.await,
+        };
+        let (messages, _) = exchanged.unwrap().acquired.unwrap();
+        let accept = vec![(messages[0].token, Action::Accept)];
+        deliveries.acknowledge(&queue, accept).await.unwrap();
+    }
     broker.close().await;
 }
 
