@@ -54,7 +54,8 @@ impl Features {
     ) -> (Self, Background) {
         let shutdown = Arc::new(Shutdown::new(extra.shutdown_timeout));
         let coordinators = Arc::new(Coordinators::start(&node));
-        let (messaging, background) = Messaging::new(&node, &replicas, &tiering, &coordinators);
+        let (messaging, background) =
+            Messaging::new(&node, &replicas, &tiering, &coordinators, &shutdown);
         let subscriptions = Subscriptions::new(&node, &coordinators, &messaging, extra);
         let schedules = Schedules::new(&node, &coordinators, &messaging);
         let sources = Sources::new(&node, &messaging);

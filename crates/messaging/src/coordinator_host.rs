@@ -59,8 +59,12 @@ impl Messaging {
                 let clock = local.clock().clone();
                 let table = coordinators.table().clone();
                 let tasks = local.tasks();
-                let time = local.clock().clone();
-                let deletes_by: DeletesBy = Arc::new(move || Some(time.cutoff()?.counted()));
+                let (time, shutdown) = (local.clock().clone(), self.shutdown.clone());
+                // What a coordinator notes about ages during a shutdown would come after the final upload, and fail it.
+                let deletes_by: DeletesBy = Arc::new(move || {
+                    let cutoff = time.cutoff().filter(|_| !shutdown.has_begun());
+                    Some(cutoff?.counted())
+                });
                 let coordinator =
                     coordinator::spawn(handle.clone(), views, clock, deletes_by, table, tasks);
                 let burying = copier::run(Arc::downgrade(&self.dead_letters), coordinator.clone());

@@ -24,6 +24,7 @@ use crate::transactions::Transactions;
 use crate::write::Writer;
 use pilgrimage_node::node::Node;
 use pilgrimage_node::replica::Replicas;
+use pilgrimage_node::shutdown::Shutdown;
 use pilgrimage_node::tier::Tiering;
 
 /// The features of one broker that store and consume records.
@@ -49,6 +50,7 @@ pub struct Messaging {
     retention_floor: Arc<RetentionFloor>,
     pub(crate) coordinators: Arc<Coordinators>,
     pub(crate) node: Arc<Node>,
+    pub(crate) shutdown: Arc<Shutdown>,
 }
 
 /// Starts the tasks of [`Messaging`]. It is called once the node has joined its cluster.
@@ -61,6 +63,7 @@ impl Messaging {
         replicas: &Arc<Replicas>,
         tiering: &Arc<Tiering>,
         coordinators: &Arc<Coordinators>,
+        shutdown: &Arc<Shutdown>,
     ) -> (Arc<Self>, Background) {
         let budgets = Budgets::new(coordinators.account.clone());
         replicas.add_parts(&budgets.account);
@@ -152,6 +155,7 @@ impl Messaging {
             retention_floor,
             coordinators: coordinators.clone(),
             node: node.clone(),
+            shutdown: shutdown.clone(),
         });
         let started = messaging.clone();
         let background = move || {

@@ -64,6 +64,10 @@ impl Shutdown {
         *self.began.get_or_init(Instant::now)
     }
 
+    pub fn has_begun(&self) -> bool {
+        self.began.get().is_some()
+    }
+
     /// Takes the deadline of another broker of the process.
     pub fn begin_with(&self, other: &Self) {
         let _ = self.began.set(other.began());
