@@ -235,6 +235,25 @@ async fn records_that_are_sent_again_meet_the_present_filter() {
 }
 
 #[tokio::test]
+async fn records_that_an_earlier_filter_excluded_during_a_pause_do_not_hold_up_a_replay() {
+    let (node, receiver) = (Node::start().await, Receiver::start(|_| status(204)));
+    let caller = Caller::anonymous(&node);
+    caller.topic("t", &[]).await;
+    let only = |condition: &str| json!({"filter": {"any_header": [condition]}});
+    let created = caller.subscribe("t", &receiver, only("type:paid")).await;
+    created.success();
+    caller.act_on("t", "pause").await.success();
+    caller.append("t", [record("missed", "sent", "0s")]).await;
+    caller.put(&path("t"), only("type:sent")).await.success();
+    caller.act_on("t", "resume").await.success();
+    caller.drained("t").await;
+
+    replay(&caller, "t", "earliest").await.success();
+    receiver.wait("/t", 1).await;
+    assert_eq!(bodies(&receiver.at("/t")), ["missed"]);
+}
+
+#[tokio::test]
 async fn a_replay_of_reminders_sends_only_the_latest_of_each_key() {
     let (node, receiver) = (Node::start().await, Receiver::start(|_| status(204)));
     let caller = Caller::anonymous(&node);

@@ -258,13 +258,15 @@ impl Task {
             // A partition without a leader may be about to lose the records that were compared.
             let record = view.partition(topic, partition);
             let has_leader = record.is_some_and(|it| it.leader.is_some());
+            // A replay is refused until the queue has finished the records of earlier filters, also the excluded ones.
             let is_due = has_leader
-                && (request.is_flush || table.has_matches(id))
+                && (request.is_flush || table.has_matches(id) || table.has_earlier_filters(id))
                 && !request.demand.crowded.contains(&(topic, partition));
             let Some(stretch) = table.stretch(id, (topic, partition), is_due) else {
                 continue;
             };
             if has_leader
+                && !table.has_earlier_filters(id)
                 && table
                     .head()
                     .is_some_and(|head| stretch.offsets.start <= head)

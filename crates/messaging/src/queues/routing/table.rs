@@ -561,6 +561,11 @@ impl Table {
         self.lanes.get(&id).is_some_and(|it| 0 < it.ranges())
     }
 
+    /// Whether the subscriber has yet to take offsets from before a change of its filter.
+    pub(super) fn has_earlier_filters(&self, id: Id) -> bool {
+        (self.lanes.get(&id)).is_some_and(|it| !it.filters.earlier.is_empty())
+    }
+
     /// The subscriber's next stretch. If it `takes`, that has all offsets that were compared since the last one.
     pub(super) fn stretch(
         &mut self,
