@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::PARTITIONS;
 use super::apart::{apart, done};
 use super::run::Run;
+use crate::support::PATIENCE;
 use crate::support::cluster::{Cluster, NAMES, NODES, Seat, rounds};
 
 pub(super) const TOOLS: &[&str] = &["ip", "iptables-legacy", "tc", "unshare"];
@@ -162,13 +163,14 @@ fn a_network_that_comes_and_goes_loses_nothing() {
     let name = "cluster::network::a_network_that_comes_and_goes_loses_nothing";
     apart(name, TOOLS, || async {
         let mut run = Run::start("a network that comes and goes", cluster().await).await;
-        for round in 0..rounds(1) {
+        // Each round may hold a node out for twice as long as the last (PROTOCOL E11), so a long run has longer rounds.
+        for round in 0..rounds(1).min(4) {
             let leader = run
                 .cluster
                 .leader(&run.topic, round as u32 % PARTITIONS)
                 .await;
             run.strike([], |_| {});
-            for _ in 0..3 {
+            for _ in 0..3 * rounds(1).div_ceil(4) {
                 others(leader)
                     .into_iter()
                     .for_each(|other| cut_both(leader, other));
@@ -176,6 +178,10 @@ fn a_network_that_comes_and_goes_loses_nothing() {
                 whole();
                 run.lasting(Duration::from_secs(1)).await;
             }
+            let hold = Duration::from_secs(10 << round);
+            run.cluster
+                .settled_within(hold + PATIENCE, &run.topic)
+                .await;
             run.heals().await;
             run.progress(20).await;
         }

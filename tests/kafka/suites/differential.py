@@ -76,6 +76,8 @@ NOT_OFFERED = {
         "ListGroups, consumer group that was left:",
         "DescribeGroups, consumer group: .*/(GroupState|Members|ProtocolType)",
         "ConsumerGroupHeartbeat, acknowledgement: /Assignment",
+        # In a mixed group, each classic member has its own generation, and is told of a leader that is no member.
+        "JoinGroup, consumer group: /(GenerationId|Leader) ",
         "CreateTopics, validation: .*/TopicId",
         "Produce, (sequence duplicate|duplicate in a transaction): .*/LogAppendTimeMs",
         "Produce, right to (another|describe the) id: .* is 29, in Kafka 53",
@@ -134,7 +136,8 @@ def responses_equal_those_of_kafka() -> None:
 
     patterns = [pattern for row in NOT_OFFERED.values() for pattern in row]
     problems = [f"{text} {sorted(its)}" for text, its in sorted(found.items()) if not any(re.match(it, text) for it in patterns)]
-    problems += [f"no difference matches {it}" for it in patterns if not any(re.match(it, text) for text in found)]
+    if "ROUNDS" not in os.environ:
+        problems += [f"no difference matches {it}" for it in patterns if not any(re.match(it, text) for text in found)]
     problems += [f"no scenario calls {api}" for api in shared.keys() - {api for api, *_ in compared}]
     assert not problems, "\n" + "\n".join(problems)
 

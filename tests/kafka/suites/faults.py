@@ -40,7 +40,7 @@ def survives_a_kill(client: str) -> None:
         catches_up(cluster.node, group)
 
 
-def notices(client: str, address: str, node: Node, lose: Callable[[], Node]) -> None:
+def notices(client: str, address: str, node: Node, lose: Callable[[], Node], loses_group: bool = False) -> None:
     """The log loses the offsets 5 to 9, and grows past the consumer's position before the consumer looks again."""
     node.produce("orders", numbered(5, 10))
     reader = consumer(client, address, "orders")
@@ -51,7 +51,9 @@ def notices(client: str, address: str, node: Node, lose: Callable[[], Node]) -> 
     equal(node.values("orders"), numbered(0, 5) + numbered(100, 110))
     reader.process.send_signal(signal.SIGCONT)
     prints(reader, numbered(100, 110))
-    assert "lost from 5" in reader.lines() or "Truncation detected" in reader.log()
+    # A consumer that first hears of its lost membership drops its position, and starts over.
+    has_started_over = loses_group and reader.lines().count(numbered(0, 1)[0]) == 2
+    assert has_started_over or "lost from 5" in reader.lines() or "Truncation detected" in reader.log()
 
 
 def notices_an_unclean_election(client: str) -> None:
@@ -86,7 +88,7 @@ def notices_a_restore(client: str) -> None:
         node.start()
         return node
 
-    notices(client, node.address, node, lose)
+    notices(client, node.address, node, lose, loses_group=True)
 
 
 main(**for_each(CLIENTS, survives_a_kill), **for_each(MODERN, notices_an_unclean_election, notices_a_restore))

@@ -1,5 +1,7 @@
 //! What the nodes of a cluster report, and waits for its topics.
 
+use std::time::Duration;
+
 use pilgrimage::api::v1::{Cluster as Seen, PartitionInfo, PartitionList};
 use pilgrimage::client::Client;
 use pilgrimage::record::partition_for_key;
@@ -7,7 +9,7 @@ use pilgrimage::types::{GroupName, TopicName, TopicPatch, limits};
 
 use super::{Cluster, NAMES, NODES};
 use crate::support::drill_topic::PARTITIONS;
-use crate::support::{wait_for, wait_until};
+use crate::support::{PATIENCE, wait_for, wait_for_within, wait_until};
 
 impl Cluster {
     /// A topic with a copy on each node and two of them in sync at least, when all three are.
@@ -51,8 +53,13 @@ impl Cluster {
     /// Waits until all nodes see the same controller, and a leader and three copies in sync
     /// everywhere.
     pub async fn settled(&self, topic: &TopicName) {
+        self.settled_within(PATIENCE, topic).await;
+    }
+
+    /// The same with its own time limit.
+    pub async fn settled_within(&self, limit: Duration, topic: &TopicName) {
         let what = "every copy in sync, as every node sees it,";
-        wait_until(what, || async {
+        wait_for_within(limit, what, || async {
             let views = self.hasty.iter().map(|client| async move {
                 let seen = client.cluster().await.ok()?;
                 let list = client.partitions(topic).await.ok()?.partitions;
@@ -61,7 +68,7 @@ impl Cluster {
                 (whole && all_well(&seen)).then_some(seen.controller?)
             });
             let views = futures_util::future::join_all(views).await;
-            views[0].is_some() && views.iter().all(|view| *view == views[0])
+            (views[0].is_some() && views.iter().all(|view| *view == views[0])).then_some(())
         })
         .await;
     }
