@@ -375,7 +375,7 @@ impl Queue {
             acquiring.keys.extend(served.filter_map(|(key, _)| *key));
         }
         let taken = std::mem::take(&mut choice.taken);
-        let parked = std::mem::take(&mut choice.parker).finish();
+        let parked = std::mem::take(&mut choice.parker).finish(self.agenda.claim.as_mut());
         for offset in &taken {
             choice.step_one(step.clone(), *offset);
         }

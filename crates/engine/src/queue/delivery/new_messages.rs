@@ -27,6 +27,8 @@ struct Sorter<'a> {
     room: usize,
     /// How many it may track, including those.
     memory: usize,
+    /// The same for the first message of a lane and for urgent ones, which even a full queue reads.
+    memory_for_due: usize,
     /// How many it has tracked that wait.
     kept: usize,
     /// The keys whose further messages must wait.
@@ -88,6 +90,9 @@ impl Sorter<'_> {
         }
         let taken = self.choice.taken.len();
         if self.memory <= taken + self.kept || (!waits && taken == self.room) {
+            if editor.agenda.turns.is_some() {
+                editor.agenda.awaiting_room.insert(editor.slot);
+            }
             return false;
         }
         // A lease alone stores no key, and one that counts no delivery needs a tracked message.
@@ -126,10 +131,12 @@ impl Sorter<'_> {
             if key_fits && !tracks_few && parker.park_ahead(message, is_new_key) {
                 return true;
             }
-            let is_needed = is_owed
-                || begins_lane
-                || waiting + self.kept + parker.len() < agenda.shortest_read_ahead();
-            if !(key_fits && can_track && (tracks_few || is_needed)) {
+            let runs_low = waiting + self.kept + parker.len() < agenda.shortest_read_ahead();
+            let is_tracked = match is_owed || begins_lane {
+                true => taken + self.kept < self.memory_for_due,
+                false => tracks_few || (can_track && runs_low),
+            };
+            if !(key_fits && is_tracked) {
                 editor.agenda.crowded.insert(editor.slot, key);
                 return false;
             }
@@ -188,6 +195,7 @@ impl PartitionEditor<'_> {
             choice,
             room: self.room_for_new(found, acquiring),
             memory,
+            memory_for_due: self.agenda.room_for_due(),
             kept: 0,
             keys: BTreeSet::new(),
             passes_from: may_pass.then_some(passes_from),

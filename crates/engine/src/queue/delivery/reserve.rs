@@ -201,6 +201,7 @@ impl Queue {
         (self.room() == 0 && !self.agenda.fresh.is_empty())
             || !self.agenda.stalled.is_empty()
             || !self.agenda.crowded.is_empty()
+            || !self.agenda.awaiting_room.is_empty()
             || self.agenda.saturated_until().is_some()
             || self.has_keys_without_turn()
     }

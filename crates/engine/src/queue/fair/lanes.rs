@@ -68,7 +68,7 @@ fn item(key: Key, list: List, at: Location) -> [u64; 2] {
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct Lane {
     pub(super) len: u32,
-    retries: u32,
+    pub(super) retries: u32,
     pub(super) urgent: u32,
     /// One of the key's records, usually the next one. If it `is_spread`, the last first delivery.
     pub(super) location: Location,
@@ -198,6 +198,16 @@ impl Lanes {
             }
             from = at.next_region();
         }
+    }
+
+    /// As [`choose`](Self::choose), among the retries alone.
+    pub(super) fn choose_retry(
+        &self,
+        key: Key,
+        lane: &mut Lane,
+        is_open: &dyn Fn(Slot) -> bool,
+    ) -> Option<MessageId> {
+        Some(self.id(self.next_retry(key, lane, is_open)?))
     }
 
     fn next_retry(

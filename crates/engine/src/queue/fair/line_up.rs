@@ -97,13 +97,14 @@ impl Queue {
         }
     }
 
-    /// Whether due messages stay parked because there is no room for their keys, or to track them.
+    /// Whether due messages wait because there is no room for their keys, or to track them.
     pub(crate) fn has_keys_without_turn(&self) -> bool {
         let agenda = &self.agenda;
-        agenda.turns.is_some()
-            && self.has_parked()
-            && (agenda.limit_for_due() <= agenda.messages
-                || (agenda.room_for_keys() == 0 && self.has_due_parked(agenda.wall)))
+        agenda.turns.as_ref().is_some_and(|turns| {
+            (self.room() == 0 && 0 < turns.waiting())
+                || (self.has_parked() && agenda.room_for_due() == 0)
+                || (agenda.room_for_keys() == 0 && self.has_due_parked(agenda.wall))
+        })
     }
 
     /// Puts the parked messages back into lanes that were cleared.
@@ -155,14 +156,20 @@ impl Queue {
 
     /// Reads on in the partitions whose next message had no room, once there is enough to be worth a read.
     pub(crate) fn end_crowding(&mut self) {
+        let can_track = 0 < self.room();
+        if can_track {
+            for slot in std::mem::take(&mut self.agenda.awaiting_room) {
+                self.settle(slot);
+            }
+        }
         for (slot, key) in self.agenda.crowded.clone() {
             let (agenda, Some(turns)) = (&self.agenda, &self.agenda.turns) else {
                 return;
             };
             let length = turns.lane_len(key);
             let key_fits = length.is_some() || turns.active_keys() / 64 < agenda.room_for_keys();
-            let runs_low =
-                length.unwrap_or(0) == 0 || turns.waiting() < agenda.shortest_read_ahead() / 2;
+            let runs_low = length.unwrap_or(0) == 0
+                || (can_track && turns.waiting() < agenda.shortest_read_ahead() / 2);
             let is_owed = agenda.has_urgent_room(slot, agenda.shortest_read_ahead() / 2);
             if is_owed || (key_fits && (runs_low || self.has_room_ahead())) {
                 self.agenda.crowded.remove(&slot);

@@ -4,6 +4,7 @@
 //! *lane*, whether they are tracked or parked, and [`Turns`] chooses among the lanes. A parked message is tracked only
 //! when its turn has come, so fairness does not depend on how many messages the queue tracks.
 
+mod holdings;
 mod lanes;
 mod line_up;
 mod queue_limits;
@@ -17,6 +18,7 @@ mod spent;
 mod turns;
 mod urgent;
 
+pub(crate) use holdings::Holdings;
 pub(crate) use lanes::Precedence;
 pub use rate_log::Deliveries;
 pub(crate) use rate_log::RateLog;

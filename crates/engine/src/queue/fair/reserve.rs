@@ -18,9 +18,22 @@ impl Agenda {
         )
     }
 
+    /// How many more messages a fair queue can reserve before it is full. The room that it has beyond that is for due
+    /// retries, and for the keys that have few unfinished deliveries.
+    pub(crate) fn room_for_turns(&self) -> usize {
+        let reserved = self.turns.as_ref().map_or(0, |it| it.reserved());
+        self.limit().saturating_sub(self.messages + reserved)
+    }
+
     /// Whether a message waits only for a consumer.
     pub(crate) fn has_deliverable(&self) -> bool {
-        let has_turn = self.turns.as_ref().is_none_or(|it| it.has_line());
+        let has_turn = self
+            .turns
+            .as_ref()
+            .is_none_or(|it| match self.room_for_turns() {
+                0 => it.has_line_when_full(),
+                _ => it.has_line(),
+            });
         !self.ready.is_empty() && has_turn && self.saturated_until().is_none()
     }
 
@@ -88,7 +101,7 @@ impl Queue {
     }
 
     fn looks_ahead_in(&mut self, slots: &[Slot]) -> Vec<Look> {
-        let slots = &slots[..slots.len().min(self.room())];
+        let slots = &slots[..slots.len().min(self.agenda.room_for_due())];
         let count = bounds::scan_messages().div_ceil(slots.len().clamp(1, 8) as u32);
         let looks = slots
             .iter()
@@ -100,7 +113,9 @@ impl Queue {
     fn reserve_in_turn(&mut self, max: usize) -> Vec<MessageId> {
         let (mut chosen, mut from) = (Vec::new(), Search::default());
         let mut windows = BTreeMap::<Slot, usize>::new();
+        let room = self.agenda.room_for_turns();
         while chosen.len() < max {
+            from.is_full = room <= chosen.len();
             let Agenda { turns, ready, .. } = &mut self.agenda;
             let is_open = |slot| ready.contains(&slot) && windows.get(&slot) != Some(&0);
             let next = turns
@@ -148,11 +163,7 @@ impl Queue {
 
     fn looks_by_turn(&mut self, max: usize) -> Vec<Look> {
         let reserved = self.agenda.turns.as_ref().map_or(0, |it| it.reserved());
-        let mut chosen = match self
-            .agenda
-            .limit_for_due()
-            .saturating_sub(self.agenda.messages + reserved)
-        {
+        let mut chosen = match self.agenda.room_for_due().saturating_sub(reserved) {
             _ if !self.agenda.has_deliverable() => return Vec::new(),
             0 => self.reserve_tracked(max).unwrap_or_default(),
             room => self.reserve_in_turn(max.min(room)),

@@ -7,7 +7,7 @@ use std::ops::Range;
 use super::lanes::{Lane, Lanes, Location, Precedence};
 use super::queue_limits::QueueLimits;
 use super::spent::{ShortKey, Spent, shorten};
-use super::{Fairness, KeyLimit, KeyRate};
+use super::{Fairness, Holdings, KeyLimit, KeyRate};
 use crate::queue::{Key, MessageId, Moment, Slot};
 
 /// A key with a message takes as much memory as this many parked messages.
@@ -39,6 +39,8 @@ pub(super) struct Search {
     urgent: Rank,
     is_past_urgent: bool,
     all: Rank,
+    /// Whether the queue is full, so that keys with many unfinished deliveries get only their retries.
+    pub(super) is_full: bool,
 }
 
 /// What a key waits for, which says where [`Turns`] lists it.
@@ -169,6 +171,7 @@ pub(crate) struct Turns {
     line: BTreeSet<Rank>,
     /// The keys of the line that have an urgent message.
     urgent_line: BTreeSet<Rank>,
+    pub(crate) holdings: Holdings,
     queue: QueueLimits,
     /// The rests of all keys.
     resting: usize,
@@ -195,7 +198,7 @@ impl Turns {
         self.spent.sweep(now, moment(latest));
         self.all_spent_until_ns = self.all_spent_until_ns.min(latest);
         self.queue.restart(fairness, self.limits.now_ns);
-        self.resting = 0;
+        (self.resting, self.holdings) = Default::default();
         self.update_all(|it| {
             (it.locked, it.resting) = (0, 0);
             it.spent_until_ns = it.spent_until_ns.min(latest);
@@ -383,14 +386,14 @@ impl Turns {
         if self.queue_limit().is_some() {
             return None;
         }
-        let mut next = None;
+        let (mut next, is_full) = (None, search.is_full);
         if !search.is_past_urgent {
             let is_urgent = |slot| self.lanes.is_urgent(slot) && is_open(slot);
-            next = self.find_next(&self.urgent_line, &mut search.urgent, &is_urgent);
+            next = self.find_next(&self.urgent_line, &mut search.urgent, is_full, &is_urgent);
             search.is_past_urgent = next.is_none();
         }
         let (rank, lane, id) =
-            next.or_else(|| self.find_next(&self.line, &mut search.all, is_open))?;
+            next.or_else(|| self.find_next(&self.line, &mut search.all, is_full, is_open))?;
         self.round = self.round.max(rank.round);
         self.reserve_from(rank.key, lane, id);
         Some(id)
@@ -401,17 +404,24 @@ impl Turns {
         &self,
         line: &BTreeSet<Rank>,
         from: &mut Rank,
+        is_full: bool,
         is_open: &dyn Fn(Slot) -> bool,
     ) -> Option<(Rank, Lane, MessageId)> {
         let mut rest = line.range(*from..);
         loop {
             *from = *rest.next()?;
-            let mut lane = self.keys.get(&from.key)?.lane;
-            if let Some(id) = self.lanes.choose(from.key, &mut lane, is_open) {
+            let state = self.keys.get(&from.key)?;
+            let mut lane = state.lane;
+            let has_many = is_full && self.holdings.has_many(from.key, state.reserved);
+            let chosen = match has_many {
+                true => self.lanes.choose_retry(from.key, &mut lane, is_open),
+                false => self.lanes.choose(from.key, &mut lane, is_open),
+            };
+            if let Some(id) = chosen {
                 return Some((*from, lane, id));
             }
             // All the keys of a closed partition are passed at once.
-            if !from.is_spread {
+            if !from.is_spread && !has_many {
                 (from.location, from.key) = (from.location.next_region(), None);
                 rest = line.range(*from..);
             }
@@ -482,6 +492,15 @@ impl Turns {
     /// Whether a key waits only for a consumer.
     pub(crate) fn has_line(&self) -> bool {
         !self.line.is_empty() && self.queue_limit().is_none()
+    }
+
+    /// The same in a full queue.
+    pub(crate) fn has_line_when_full(&self) -> bool {
+        let may_go = |rank: &Rank| {
+            let state = self.state(rank.key);
+            0 < state.lane.retries || !self.holdings.has_many(rank.key, state.reserved)
+        };
+        self.has_line() && self.line.iter().any(may_go)
     }
 
     /// When the rates next allow a key that waits.

@@ -23,6 +23,8 @@ pub(crate) fn overdraft() -> usize {
 #[derive(Debug, Clone)]
 pub struct ParkingBudget {
     memory: Gauge,
+    /// The part of that memory which fair queues have borrowed to read ahead. It is a sixteenth on top of the capacity.
+    loans: Gauge,
     /// What keys have spent of a `key_rate`, in bytes.
     pub(crate) rates: Gauge,
     capacity: usize,
@@ -37,6 +39,7 @@ impl ParkingBudget {
         let capacity = threshold("parked_messages", 32, bytes / MESSAGE_BYTES);
         Self {
             memory: Gauge::new(capacity * MESSAGE_BYTES),
+            loans: Gauge::new(capacity / 16),
             rates: Gauge::new(MemoryPlan::default().key_rates()),
             capacity,
             threshold: threshold("parking_threshold", 1, THRESHOLD),
@@ -68,14 +71,14 @@ impl ParkingBudget {
         self.memory.size()
     }
 
-    /// The bytes that are in use, which may exceed its size after a takeover.
+    /// The bytes that are in use, which may exceed its size after a takeover, and by what fair queues borrow.
     pub fn used(&self) -> usize {
         self.memory.used()
     }
 
     /// What is left of the first `part`.
     fn left_of(&self, part: usize) -> usize {
-        part.saturating_sub(self.used() / MESSAGE_BYTES)
+        (part + self.loans.used()).saturating_sub(self.used() / MESSAGE_BYTES)
     }
 
     fn exchange(&self, old: usize, new: usize) {
@@ -89,6 +92,8 @@ impl ParkingBudget {
 pub struct Claim {
     pub(crate) budget: ParkingBudget,
     held: usize,
+    /// How much of that is on loan.
+    borrowed: usize,
     rate_bytes: usize,
     tracked: usize,
     /// How many of the tracked messages came within the queue's share, or with a takeover. None before the first count.
@@ -101,6 +106,7 @@ impl Claim {
         Self {
             budget: budget.clone(),
             held: 0,
+            borrowed: 0,
             rate_bytes: 0,
             tracked: 0,
             covered: None,
@@ -111,6 +117,31 @@ impl Claim {
     pub fn hold(&mut self, messages: usize) {
         let before = std::mem::replace(&mut self.held, messages);
         self.budget.exchange(before, messages);
+        if messages < before && 0 < self.borrowed {
+            let repaid = self.borrowed.min(before - messages);
+            self.borrowed -= repaid;
+            self.budget.loans.exchange(repaid, 0);
+        }
+    }
+
+    /// Holds room for this many more messages on loan. The first room that the queue frees repays it.
+    pub(super) fn borrow(&mut self, messages: usize) {
+        self.hold_more(messages);
+        self.borrowed += messages;
+        self.budget.loans.exchange(0, messages);
+    }
+
+    /// How much more a fair queue may borrow once the budget is nearly full: a quarter of what the others leave. No
+    /// other message can take that room, so retries and delays do not end the fairness of any queue.
+    pub(super) fn room_on_loan(&self) -> usize {
+        let ParkingBudget {
+            loans, capacity, ..
+        } = &self.budget;
+        let share = (loans.size() + self.borrowed).saturating_sub(loans.used()) / 4;
+        match self.budget.left_of(*capacity) < capacity / 8 {
+            true => share.saturating_sub(self.borrowed),
+            false => 0,
+        }
     }
 
     /// The same for so many more, until the next [`hold`](Self::hold).
@@ -156,7 +187,7 @@ impl Claim {
 
     /// How many more messages the node can park, if need be `in_place_of_tracked` ones. The last sixteenth of the
     /// budget is for deliveries.
-    pub(super) fn room(&self, in_place_of_tracked: bool) -> usize {
+    pub(crate) fn room(&self, in_place_of_tracked: bool) -> usize {
         let capacity = self.budget.capacity;
         let reserve = usize::from(self.budget.covers_tracked) * capacity / 16;
         let freed = usize::from(in_place_of_tracked) * STATE_WEIGHT * self.tracked;
@@ -169,12 +200,13 @@ impl Claim {
     pub(super) fn room_ahead(&self, ahead: usize) -> usize {
         let left = |quarters: usize| self.budget.left_of(self.budget.capacity * quarters / 4);
         let share = ((left(3) + ahead) / 4).max((left(4) + ahead) / 12);
-        left(2).max(share.saturating_sub(ahead))
+        (left(2).max(share.saturating_sub(ahead))).min(self.room(false))
     }
 
-    /// Whether that room is worth a read.
+    /// Whether that room, or a loan, is worth a read.
     pub(super) fn has_room_ahead(&self, ahead: usize) -> bool {
-        (self.budget.capacity / 256).min(ahead / 4).max(KEY_WEIGHT) < self.room_ahead(ahead)
+        let least = (self.budget.capacity / 256).min(ahead / 4).max(KEY_WEIGHT);
+        least < self.room_ahead(ahead).max(self.room_on_loan())
     }
 
     /// Whether this many more would leave half of the budget free. The other half is for messages alone.
@@ -187,6 +219,7 @@ impl Claim {
 impl Clone for Claim {
     fn clone(&self) -> Self {
         self.budget.rates.exchange(0, self.rate_bytes);
+        self.budget.loans.exchange(0, self.borrowed);
         (self.budget).exchange(0, self.held + STATE_WEIGHT * self.tracked);
         Self {
             budget: self.budget.clone(),
@@ -205,6 +238,7 @@ impl PartialEq for Claim {
 impl Drop for Claim {
     fn drop(&mut self) {
         self.hold_rates(0);
+        self.budget.loans.exchange(self.borrowed, 0);
         (self.budget).exchange(self.held + STATE_WEIGHT * self.tracked, 0);
     }
 }

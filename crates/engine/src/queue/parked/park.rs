@@ -15,13 +15,19 @@ const STORED_BYTES: usize = 8 * 1024 * 1024;
 /// The most that they and its spent rates take together.
 const STORED_WITH_RATES_BYTES: usize = 12 * 1024 * 1024;
 
+/// How far a fair queue may exceed both to read ahead, so that its retries do not hide newer keys from it.
+const STORED_AHEAD_BYTES: usize = 512 * 1024;
+
 /// Collects the messages that one read parks.
 #[derive(Debug, Default)]
 pub(crate) struct Parker {
     /// How many more can be parked.
     pub(crate) room: usize,
-    /// How many of them a fair queue may park although they are due.
+    /// How many a fair queue may park although they are due.
     room_ahead: usize,
+    /// How much it may borrow beyond either, and how much it has borrowed.
+    room_on_loan: usize,
+    borrowed: usize,
     /// How many more are tracked instead: of those that wait, and of those that have no delay.
     pub(crate) to_track: usize,
     to_track_undelayed: usize,
@@ -47,27 +53,38 @@ impl Parker {
 
     /// Parks the message if there is room.
     pub(crate) fn park(&mut self, message: Waiting) -> bool {
-        if self.room == 0 {
-            return false;
+        // Where keys are ordered, no message can stay in the log while those behind it are read.
+        let fits = 0 < self.room || (self.keys.is_some() && self.borrow(1));
+        if fits {
+            self.push(message);
         }
-        self.room -= 1;
-        if let Some(keys) = &mut self.keys {
-            keys.insert(message.key);
-        }
-        self.messages.push(message);
-        true
+        fits
     }
 
     /// The same for a due message of a fair queue.
     pub(crate) fn park_ahead(&mut self, message: Waiting, has_new_key: bool) -> bool {
-        let Some(left) = self
-            .room_ahead
-            .checked_sub(1 + KEY_WEIGHT * usize::from(has_new_key))
-        else {
-            return false;
-        };
-        self.room_ahead = left;
-        self.park(message)
+        let weight = 1 + KEY_WEIGHT * usize::from(has_new_key);
+        match self.room_ahead.checked_sub(weight) {
+            Some(left) => self.room_ahead = left,
+            None if self.borrow(weight) => {}
+            None => return false,
+        }
+        self.push(message);
+        true
+    }
+
+    fn borrow(&mut self, weight: usize) -> bool {
+        let fits = self.borrowed + weight <= self.room_on_loan;
+        self.borrowed += usize::from(fits) * weight;
+        fits
+    }
+
+    fn push(&mut self, message: Waiting) {
+        self.room = self.room.saturating_sub(1);
+        if let Some(keys) = &mut self.keys {
+            keys.insert(message.key);
+        }
+        self.messages.push(message);
     }
 
     /// Whether a message of this key is parked, by this read or an earlier one.
@@ -81,8 +98,11 @@ impl Parker {
         self.messages.len()
     }
 
-    /// The messages by offset.
-    pub(crate) fn finish(mut self) -> Vec<Waiting> {
+    /// Charges the loan to the queue's claim, and returns the messages by offset.
+    pub(crate) fn finish(mut self, claim: Option<&mut Claim>) -> Vec<Waiting> {
+        if let Some(claim) = claim.filter(|_| 0 < self.borrowed) {
+            claim.borrow(self.borrowed);
+        }
         self.messages.sort_unstable_by_key(|it| it.offset);
         self.messages
     }
@@ -142,22 +162,34 @@ impl Queue {
         self.stored_parked_bytes() + self.rate_log.stored_bytes() < STORED_WITH_RATES_BYTES
     }
 
-    /// As [`Claim::room`], while the stored state has room too.
-    pub(super) fn parking_room(&self, in_place_of_tracked: bool) -> usize {
+    /// The queue's claim, while its stored state has room, or exceeds it by less than `extra_bytes`.
+    fn claim_for_parking(&self, extra_bytes: usize) -> Option<&Claim> {
         let most =
             STORED_BYTES.min(STORED_WITH_RATES_BYTES.saturating_sub(self.rate_log.stored_bytes()));
-        let claim = self
-            .agenda
-            .claim
-            .as_ref()
-            .filter(|_| self.stored_parked_bytes() < most);
-        claim.map_or(0, |it| it.room(in_place_of_tracked))
+        let claim = self.agenda.claim.as_ref();
+        claim.filter(|_| self.stored_parked_bytes() < most + extra_bytes)
+    }
+
+    /// As [`Claim::room`], while the stored state has room too.
+    pub(super) fn parking_room(&self, in_place_of_tracked: bool) -> usize {
+        self.claim_for_parking(0)
+            .map_or(0, |it| it.room(in_place_of_tracked))
+    }
+
+    fn claim_for_reading_ahead(&self) -> Option<&Claim> {
+        self.agenda.turns.as_ref()?;
+        self.claim_for_parking(STORED_AHEAD_BYTES)
+    }
+
+    /// As [`Claim::room_on_loan`], for a fair queue.
+    pub(super) fn room_on_loan(&self) -> usize {
+        self.claim_for_reading_ahead()
+            .map_or(0, Claim::room_on_loan)
     }
 
     pub(crate) fn has_room_ahead(&self) -> bool {
-        let claim = self.agenda.claim.as_ref();
-        claim.is_some_and(|it| it.has_room_ahead(self.agenda.weight_ahead()))
-            && 0 < self.parking_room(false)
+        self.claim_for_reading_ahead()
+            .is_some_and(|it| it.has_room_ahead(self.agenda.weight_ahead()))
     }
 
     /// The parker for a read of this partition.
@@ -170,9 +202,11 @@ impl Queue {
         let to_track = threshold.saturating_sub(tracked).min(spare);
         let undelayed = self.per_partition(2 * threshold);
         let undelayed = undelayed.saturating_sub(share.live.undelayed.len());
+        let ahead = self.claim_for_reading_ahead();
         Parker {
             room: self.parking_room(false),
-            room_ahead: claim.room_ahead(self.agenda.weight_ahead()),
+            room_ahead: ahead.map_or(0, |it| it.room_ahead(self.agenda.weight_ahead())),
+            room_on_loan: ahead.map_or(0, Claim::room_on_loan),
             to_track: to_track.min(claim.room_to_track()),
             to_track_undelayed: to_track.max(undelayed.min(spare)),
             keys: self.settings.key_ordered.then(BTreeSet::new),

@@ -145,6 +145,14 @@ impl PartitionEditor<'_> {
         let waits = match entry.stage {
             Stage::Kept { .. } if 0 < entry.attempt => false,
             Stage::Leased { lock_ms: 1.., .. } | Stage::Held => false,
+            // Parking would pass its key to another partition, whose message could be parked in turn.
+            Stage::Kept { .. }
+                if is_first
+                    && agenda.begun.contains(&(entry.key, self.slot))
+                    && share.live.ready.contains(offset) =>
+            {
+                false
+            }
             // It can wait for its turn among the parked messages as well.
             _ if agenda.turns.is_some() && share.live.ready.contains(offset) => true,
             Stage::Kept { at } => !is_first || agenda.wall.0.saturating_add(SOON_MS as i64) < at.0,

@@ -64,7 +64,10 @@ impl Queue {
 
     /// A stall also ends with its key's last parked message, because other queues may never make room.
     fn end_stalls(&mut self) {
-        let has_room = 0 < self.parking_room(false);
+        if self.agenda.stalled.is_empty() {
+            return;
+        }
+        let has_room = 0 < self.parking_room(false) + self.room_on_loan();
         for (slot, key) in self.agenda.stalled.clone() {
             let parked = self
                 .share(slot)
@@ -152,6 +155,11 @@ impl Agenda {
     pub(crate) fn limit_for_due(&self) -> usize {
         let limit = self.limit();
         limit + limit.min(max_batch())
+    }
+
+    /// How many more of those it can track.
+    pub(crate) fn room_for_due(&self) -> usize {
+        self.limit_for_due().saturating_sub(self.messages)
     }
 }
 

@@ -66,6 +66,8 @@ pub(crate) struct Agenda {
     pub(crate) backlogs: BTreeSet<Slot>,
     /// Where it has stopped at a message of this key, for lack of room.
     pub(crate) crowded: BTreeMap<Slot, Key>,
+    /// Where it has stopped at a message that is not due, and that it could neither park nor track.
+    pub(crate) awaiting_room: BTreeSet<Slot>,
     /// None until the queue may park messages.
     pub(crate) claim: Option<Claim>,
     /// The cluster level, from then on.

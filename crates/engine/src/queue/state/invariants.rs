@@ -2,20 +2,26 @@
 
 use std::collections::BTreeSet;
 
+use crate::queue::fair::Holdings;
 use crate::queue::state::agenda::LookKind;
 use crate::queue::state::partition::Stage;
 use crate::queue::state::transition::PartitionEditor;
-use crate::queue::{Queue, Slot};
+use crate::queue::{MessageId, Queue, Slot};
 
 impl Queue {
     /// Needs a queue that is new or has resumed.
     pub(crate) fn assert_invariants(&mut self) {
+        self.assert_invariants_over(&|_| true);
+    }
+
+    /// The same over logs that have lost records. A parked message that is not `is_stored` holds no newer one back.
+    pub(crate) fn assert_invariants_over(&mut self, is_stored: &dyn Fn(MessageId) -> bool) {
         let (mut messages, mut reasons) = (0, 0);
         let shares = Vec::from_iter(self.slots());
         for slot in &shares {
             let editor = self.edit(*slot).unwrap();
             editor.assert_places();
-            editor.assert_keys();
+            editor.assert_keys(is_stored);
             editor.assert_timers();
             editor.assert_reservations();
             messages += editor.share.open.len() + editor.share.dying.len();
@@ -34,9 +40,11 @@ impl Queue {
 
     /// The turns count every message that is ready, lined up or locked.
     fn assert_turns(&self) {
-        let mut ready = BTreeSet::new();
+        let (mut ready, mut holdings) = (BTreeSet::new(), Holdings::default());
         for slot in self.slots() {
             let share = self.share(slot).unwrap();
+            let delivered = share.open.values().filter(|it| it.was_leased());
+            delivered.for_each(|it| holdings.add(it.key));
             let offsets = share.live.ready.offsets().into_iter();
             ready.extend(offsets.map(|it| (share.open[&it].key, slot.message(it))));
             let lined_up = share.parked.index.lined_up(0);
@@ -46,6 +54,7 @@ impl Queue {
         let locked = self.agenda.leases.iter();
         let locked = locked.map(|(_, id)| self.share(id.slot).unwrap().open[&id.offset.0].key);
         if let Some(turns) = &self.agenda.turns {
+            assert_eq!(turns.holdings, holdings);
             turns.assert_matches(
                 ready,
                 &Vec::from_iter(locked),
@@ -105,7 +114,7 @@ impl PartitionEditor<'_> {
     }
 
     /// Parking keeps the order of a key, and with `latest_per_key` a key has one message that can be delivered.
-    fn assert_keys(&self) {
+    fn assert_keys(&self, is_stored: &dyn Fn(MessageId) -> bool) {
         let share = &*self.share;
         let keyed = share.open.iter().filter(|(_, it)| it.key.is_some());
         let keyed = BTreeSet::from_iter(keyed.map(|(offset, it)| (it.key, *offset)));
@@ -118,7 +127,15 @@ impl PartitionEditor<'_> {
         let mut deliverable = BTreeSet::new();
         for (key, offset) in keyed {
             let parked = share.parked.index.first_of(key);
-            assert!(parked.is_none_or(|it| offset < it.offset), "{parked:?}");
+            let mut earlier = share
+                .parked
+                .index
+                .of_key(key)
+                .take_while(|it| it.offset <= offset);
+            assert_eq!(
+                earlier.find(|it| is_stored(self.slot.message(it.offset))),
+                None
+            );
             if self.latest_per_key && !share.replaced.contains(&offset) {
                 assert!(deliverable.insert(key), "{key:?} has two messages");
                 assert_eq!(parked, None);

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use crate::queue::delivery::read::AT_ONCE;
-use crate::queue::fair::Precedence;
+use crate::queue::fair::{Holdings, Precedence};
 use crate::queue::jobs::Snoozes;
 use crate::queue::state::agenda::{Agenda, Behind, Look, LookKind};
 use crate::queue::state::partition::{Dying, Entry, Live, SharePartition, Stage};
@@ -191,7 +191,9 @@ impl PartitionEditor<'_> {
             return false;
         };
         self.detach(offset, &entry);
+        self.count_holding(&entry, Holdings::remove);
         change(&mut entry);
+        self.count_holding(&entry, Holdings::add);
         self.share.open.insert(offset, entry);
         self.attach(offset, &entry);
         true
@@ -200,10 +202,17 @@ impl PartitionEditor<'_> {
     pub(crate) fn track(&mut self, offset: u64, entry: Entry) {
         self.share.open.insert(offset, entry);
         self.agenda.messages += 1;
+        self.count_holding(&entry, Holdings::add);
         if entry.key.is_some() && self.settings.key_ordered {
             self.share.live.keys.insert((entry.key, offset));
         }
         self.attach(offset, &entry);
+    }
+
+    fn count_holding(&mut self, entry: &Entry, count: fn(&mut Holdings, Key)) {
+        if let Some(turns) = self.agenda.turns.as_mut().filter(|_| entry.was_leased()) {
+            count(&mut turns.holdings, entry.key);
+        }
     }
 
     /// Stops tracking a message, and leaves the others of its key as they are.
@@ -211,6 +220,7 @@ impl PartitionEditor<'_> {
         let entry = self.share.open.remove(&offset)?;
         self.detach(offset, &entry);
         self.agenda.forget_one();
+        self.count_holding(&entry, Holdings::remove);
         self.share.replaced.remove(&offset);
         self.share.interrupted.remove(&offset);
         self.share.redriven.remove(&offset);
@@ -399,7 +409,8 @@ impl PartitionEditor<'_> {
         let rereads = self.share.unread_keys.is_some() || live.missing_from.is_some();
         let is_stopped = self.awaits_index()
             || self.agenda.stalled.contains_key(&self.slot)
-            || self.agenda.crowded.contains_key(&self.slot);
+            || self.agenda.crowded.contains_key(&self.slot)
+            || self.agenda.awaiting_room.contains(&self.slot);
         let fresh = room && in_order && !is_stopped && self.share.has_new();
         let dying = !self.share.dying.is_empty();
         for (set, belongs) in [

@@ -403,3 +403,61 @@ fn a_late_request_and_an_undone_lease_outlast_a_failover() {
     bed.pass(20_000);
     assert_eq!(bed.taken(1), [(0, 1)]);
 }
+
+#[test]
+fn a_queue_stays_fair_beside_others_that_have_filled_the_budget() {
+    for key_ordered in [false, true] {
+        let mut budget = budget(16_000, 4);
+        budget.covers_tracked = true;
+        let mut others = Claim::new(&budget);
+        others.hold(16_000);
+        shrink([("queue_overdraft", 8)]);
+        let mut beds = [(); 2].map(|()| super::parking::bed(key_ordered, false, &budget));
+        for bed in &mut beds {
+            set(bed, limits(1, 0));
+            write(bed, P0, 1, 150);
+            write(bed, P0, 2, 1);
+            assert_eq!(keys(bed, 9), [1, 2]);
+        }
+        // A backlog beyond its share leaves room for the next queue.
+        write(&mut beds[0], P0, 1, 5_000);
+        assert_eq!((beds[0].take(9).len(), beds[0].queue.is_full()), (0, true));
+        assert!(budget.used() < budget.size() + budget.size() / 32);
+        drop((beds, others));
+        assert_eq!(
+            (budget.used(), Claim::new(&budget).room(false)),
+            (0, 15_000)
+        );
+    }
+}
+
+#[test]
+fn other_keys_go_on_when_the_retries_of_one_have_filled_the_queue() {
+    for covers_tracked in [false, true] {
+        shrink([("queue_messages", 100), ("queue_overdraft", 40)]);
+        let mut budget = budget(6_000, 4);
+        budget.covers_tracked = covers_tracked;
+        let mut bed = fair(limits(0, 0), &budget);
+        write(&mut bed, P0, 1, 1_500);
+        let mut failed = 0;
+        for _ in 0..100 {
+            failed += work(&mut bed, 50, &release(Some(600_000))).len();
+            bed.run_for(1_000);
+        }
+        assert!((850..1_200).contains(&failed), "{failed}");
+        assert!(bed.queue.is_full() && !bed.queue.has_messages(bed.now, bed.wall));
+        for key in 2..40 {
+            write(&mut bed, P0, 1, 1);
+            write(&mut bed, P0, key, 1);
+            let end = bed.logs[0].end;
+            let leases = work(&mut bed, 50, &Action::Accept);
+            assert_eq!(
+                Vec::from_iter(leases.iter().map(|it| it.offset.0)),
+                [end - 1]
+            );
+        }
+        bed.queue.assert_invariants();
+        bed.run_for(600_000);
+        assert_eq!(drain(&mut bed).len(), 1_538);
+    }
+}

@@ -212,10 +212,20 @@ impl Limits {
             let is_due = logs[partition as usize].messages.get(&offset)?.due() <= wall;
             Some(is_new && is_due && share.live.leased < queue.settings.max_in_flight as usize)
         };
-        let mut others = self
-            .keys
-            .keys()
-            .filter(|it| !limited.contains(it) && waits(it) == Some(true));
+        // In a full queue, a key with many unfinished deliveries gets only its retries.
+        let turns = queue.agenda.turns.as_ref();
+        let turns = turns.filter(|_| queue.agenda.room_for_turns() == 0);
+        let has_many = |&(partition, offset): &Place| {
+            let share = queue.share(Slot(0, partition))?;
+            let key = match share.entry(offset) {
+                Some(entry) => entry.key,
+                None => share.parked.index.get(offset)?.key,
+            };
+            Some(turns?.holdings.has_many(key, 0))
+        };
+        let mut others = self.keys.keys().filter(|it| {
+            !limited.contains(it) && waits(it) == Some(true) && has_many(it) != Some(true)
+        });
         match others.find(|it| in_flight(it) < in_flight(&chosen)) {
             Some(passed) if self.unlimited.is_empty() => {
                 Err(format!("{chosen:?} has taken the turn of {passed:?}"))

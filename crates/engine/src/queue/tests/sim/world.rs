@@ -7,7 +7,7 @@ use super::*;
 /// Steps with trouble, before all is left to come to an end.
 const STEPS: usize = 400;
 /// The thresholds that a run may shrink, each with its smallest value.
-const THRESHOLDS: [(&str, u64); 18] = [
+const THRESHOLDS: [(&str, u64); 19] = [
     ("queue_messages", 8),
     ("scan_messages", 2),
     ("reserved_partitions", 1),
@@ -26,6 +26,7 @@ const THRESHOLDS: [(&str, u64); 18] = [
     ("queue_overdraft", 8),
     ("spent_keys", 2),
     ("line_up_batch", 1),
+    ("key_holdings", 1),
 ];
 
 /// A reservation, what its reads have found, and where the logs ended then.
@@ -208,12 +209,18 @@ impl World {
         }
         for _ in 0..STEPS {
             self.trouble()?;
-            if self.mutant.is_none() {
-                self.queue.assert_invariants();
-            }
+            self.assert_invariants();
         }
         self.come_to_an_end()?;
         Ok(self.history.seen)
+    }
+
+    fn assert_invariants(&mut self) {
+        if self.mutant.is_none() {
+            let log = |id: MessageId| &self.logs[id.slot.1 as usize].messages;
+            let is_stored = |id| log(id).contains_key(&id.offset.0);
+            self.queue.assert_invariants_over(&is_stored);
+        }
     }
 
     fn trouble(&mut self) -> Result<(), String> {
@@ -962,10 +969,8 @@ impl World {
                 self.hear()?;
             }
             let standings = self.queue.describe(self.now(), self.wall());
+            self.assert_invariants();
             let ends = self.logs.iter().map(|log| Offset(log.end));
-            if self.mutant.is_none() {
-                self.queue.assert_invariants();
-            }
             if self.uncommitted.is_empty() && standings.iter().map(|at| at.done).eq(ends) {
                 self.history
                     .check_outcomes(&self.queue, self.now(), self.wall())?;
