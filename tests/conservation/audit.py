@@ -35,7 +35,9 @@ def audit(world: World) -> None:
         alter_subscription(world, queue, {"give_up_after": "never"})
     for queue in world.queues.values():
         eventually(lambda queue=queue: drain_queue(world, queue))
-        redrive(world, queue.name)
+        # A redrive names one obstacle at a time, and a deleted topic can leave more than the rounds below have time for.
+        while discard_obstacle(world, queue, redrive(world, queue.name)):
+            pass
         world.update_model()
     eventually(lambda: finish_work(world))
     check_logs(world)
@@ -79,12 +81,14 @@ def finish_work(world: World) -> None:
     check_health(world)
 
 
-def discard_obstacle(world: World, queue: Queue, refusal: object) -> None:
+def discard_obstacle(world: World, queue: Queue, refusal: object) -> bool:
     """With `key_ordered`, a letter that cannot be redriven holds back its key. It is discarded only if no message is owed for it."""
     if queue.settings.get("key_ordered") and (named := re.search(r"dead letter (\d+:\d+) stays pending", str(refusal))):
         listed = world.letters[queue.name].listed(queue)
         if letters := [it for it in listed if str(it.position) == named[1] and not any(map(queue.owes, it.records))]:
             discard_letters(world, queue.name, letters)
+            return True
+    return False
 
 
 def discard_orphans(world: World, queue: Queue) -> None:
