@@ -35,9 +35,7 @@ def audit(world: World) -> None:
         alter_subscription(world, queue, {"give_up_after": "never"})
     for queue in world.queues.values():
         eventually(lambda queue=queue: drain_queue(world, queue))
-        # A redrive names one obstacle at a time, and a deleted topic can leave more than the rounds below have time for.
-        while discard_obstacle(world, queue, redrive(world, queue.name)):
-            pass
+        redrive_past_obstacles(world, queue)
         world.update_model()
     eventually(lambda: finish_work(world))
     check_logs(world)
@@ -79,6 +77,15 @@ def finish_work(world: World) -> None:
     for group in world.groups.values():
         drain_group(world, group)
     check_health(world)
+
+
+def redrive_past_obstacles(world: World, queue: Queue) -> None:
+    """A redrive names one obstacle, and only if it sends nothing. A deleted topic can leave more of them than `finish_work` has rounds."""
+    while True:
+        result = redrive(world, queue.name)
+        has_sent = queue.settings.get("key_ordered") and isinstance(result, dict) and result["redriven"]
+        if not has_sent and not discard_obstacle(world, queue, result):
+            return
 
 
 def discard_obstacle(world: World, queue: Queue, refusal: object) -> bool:
