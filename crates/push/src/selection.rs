@@ -1,5 +1,6 @@
 //! Decides which of its queue's messages a subscription sends (PROTOCOL Q21).
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::webhook::secrets::Secrets;
@@ -62,14 +63,19 @@ impl Selection {
     /// Whether the record matches the filter under which it was written, or is a redriven dead letter, which has matched
     /// before.
     pub(crate) fn admits(&self, key: PartitionKey, stored: &StoredRecord, view: &View) -> bool {
-        // An older copy was meant for a deleted subscription of this name.
-        if self.created_at <= stored.timestamp && self.is_own_copy(key.topic, stored) {
-            return true;
+        let mut record = Cow::Borrowed(&stored.record);
+        if self.is_own_copy(key.topic, stored) {
+            if self.created_at <= stored.timestamp {
+                return true;
+            }
+            // An older copy was meant for a deleted subscription of this name. Its mark must not match a search for text.
+            let headers = &mut record.to_mut().headers;
+            headers.retain(|(name, _)| !RedrivenCopy::is_header(name));
         }
         let mut earlier = self.earlier.in_partition(key, view);
         let found = earlier.find(|(end, _)| stored.offset.0 < *end);
         let filter = found.map_or(&self.filter, |(_, filter)| filter);
-        filter.lets_through(&stored.record, &Decoded::default())
+        filter.lets_through(&*record, &Decoded::default())
     }
 
     /// The selection for lists and traces, which do not send the records.

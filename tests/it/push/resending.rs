@@ -186,6 +186,32 @@ async fn a_chosen_letter_is_not_copied_if_a_replay_is_about_to_send_its_record()
 }
 
 #[tokio::test]
+async fn a_filter_does_not_match_the_mark_of_a_copy_for_a_deleted_subscription() {
+    let (node, receiver) = (Node::start().await, Receiver::start(|_| status(422)));
+    let caller = Caller::anonymous(&node);
+    caller.topic("t", &[]).await;
+    let once = json!({"max_deliveries": 1});
+    caller.subscribe("t", &receiver, once).await.success();
+    caller.append("t", [json!({"value": "old"})]).await;
+    let dead = async |count: u32| {
+        caller
+            .subscription_with("t", "/counts/dead", json!(count))
+            .await
+    };
+    dead(1).await;
+    caller.act_on("t", "redrive").await.success();
+    dead(2).await;
+    caller.delete(&path("t")).await.success();
+
+    // The mark is the subscription's name, a slash and a hash.
+    let settings = json!({"filter": {"text": "t/"}, "start": "earliest", "max_deliveries": 1});
+    caller.append("t", [json!({"value": "t/new"})]).await;
+    caller.subscribe("t", &receiver, settings).await.success();
+    caller.drained("t").await;
+    assert_eq!(bodies(&receiver.at("/t")), ["old", "old", "t/new"]);
+}
+
+#[tokio::test]
 async fn a_replayed_record_is_not_given_up_before_its_request() {
     let (node, receiver) = (Node::start().await, Receiver::start(|_| status(204)));
     let caller = Caller::anonymous(&node);

@@ -34,7 +34,7 @@ pub(super) fn warning(queue: &GroupName, is_fair: bool) -> String {
     let (kind, name) = kind_and_name(queue);
     if is_fair {
         return format!(
-            "{kind} {name} is full: it has no room for more waiting messages, keys or spent rates, so further keys get \
+            "{kind} {name} is full: it has no room for more waiting messages, keys or spent rates, so some keys get \
              no turn; raise the node's memory_limit, let it deliver faster, or spread the keys over several {kind}s; \
              `pilgrimage {kind} keys {name}` names the keys that fill it"
         );
