@@ -120,7 +120,11 @@ def cancel(world: World, queue: str, which: int) -> object:
 
 
 def is_full(world: World, queue: Queue) -> bool:
-    return "is full" in world.http.get(world.path(queue.name)).get("warning", "")
+    described = world.http.get(world.path(queue.name))
+    if described.get("state") == "paused":
+        # A subscription's warning comes from its deliveries, whereas the list of keys asks its queue.
+        return "is full" in str(world.http.get(f"{world.path(queue.name)}/keys").get("warnings"))
+    return "is full" in described.get("warning", "")
 
 
 def request_cancellation(world: World, queue: Queue, method: str, path: str) -> Any:
