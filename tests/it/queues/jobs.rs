@@ -178,3 +178,14 @@ async fn a_cancelled_job_whose_lock_has_expired_stays_cancelled_after_a_kill() {
     let accepted = api.post(ACKNOWLEDGE, json!({"accept": [token]})).await;
     assert_eq!(accepted["lost"], json!([token]));
 }
+
+#[tokio::test]
+async fn a_job_at_the_end_of_its_partition_is_not_found() {
+    let node = Node::start().await;
+    let caller = Caller::anonymous(&node);
+    let job = submit(&caller, "t", json!({"value": 1})).await;
+    caller.put(QUEUE, json!({})).await.success();
+    let next = job.replacen(":0:0:", ":0:1:", 1);
+    let reply = caller.get(&format!("{QUEUE}/jobs/{next}")).await;
+    reply.failed(404, "record_not_found");
+}

@@ -108,7 +108,7 @@ impl Deliveries {
         })
     }
 
-    /// The record at this position, unless it is gone.
+    /// The record at this position, unless it is gone or cannot be read yet.
     #[boxed]
     pub async fn record_at(
         &self,

@@ -57,8 +57,11 @@ impl RecordCursor {
         Ok(None)
     }
 
-    /// A copy of the next batch's first record at or after `offset`.
+    /// A copy of the next batch's first record at or after `offset`. A read at the end of a log has no batch.
     pub(crate) fn first_from(mut self, offset: Offset) -> Result<Option<StoredRecord>, BatchError> {
+        if self.is_empty() {
+            return Ok(None);
+        }
         let batch = self.next_batch()?;
         let unpacked = batch.decompress()?;
         let record = unpacked.records().skip_to(offset).next().transpose()?;
