@@ -307,7 +307,8 @@ impl PartitionEditor<'_> {
                 _ => AT_ONCE,
             };
             let message = Waiting { offset, key, due };
-            let is_letter = kind == CandidateKind::Redriven;
+            // A letter that was cancelled must not act as a tombstone for a newer message.
+            let is_letter = candidate.kind == CandidateKind::Redriven;
             if key.is_none() && !is_cancelled {
                 self.keep_or_park(message, kind, choice);
             } else if key.is_none()

@@ -130,3 +130,16 @@ fn a_copy_waits_for_the_rest_of_a_pause_that_began_while_the_clock_was_ahead() {
     bed.pass(1);
     assert_eq!(bed.taken(1), [(offset, 1)]);
 }
+
+#[test]
+fn a_letter_that_is_cancelled_before_its_scan_leaves_the_message_of_its_key() {
+    let mut bed = bed();
+    let message = append(&mut bed, 1, 0, false, false);
+    let letter = append(&mut bed, 1, 0, false, true);
+    let mut offsets = Ranges::default();
+    offsets.insert(letter..letter + 1);
+    let cancelled = Change::Moved(vec![(Slot(0, 0), vec![(Step::Cancelled, offsets)])]);
+    bed.queue.apply(&cancelled, bed.now);
+    bed.write(vec![cancelled]);
+    assert_eq!(bed.taken(9), [(message, 1)]);
+}
