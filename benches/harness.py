@@ -40,7 +40,7 @@ _ports = itertools.cycle(range(_first_port, _last_port + 1))
 def program(name: str) -> str:
     """The absolute path of a program, given its path or its name on the PATH."""
     if not (found := shutil.which(name)):
-        raise SystemExit(f"cannot find the program {name}; src/docs/verification.md lists what each benchmark needs")
+        raise SystemExit(f"cannot find the program {name}; src/docs/internals/verification.md lists what each benchmark needs")
     return os.path.abspath(found)
 
 

@@ -1,4 +1,4 @@
-"""Compares Pilgrimage with Apache Kafka, with Kafka's performance tools as the clients. src/docs/verification.md has the method.
+"""Compares Pilgrimage with Apache Kafka, with Kafka's performance tools as the clients. src/docs/internals/verification.md has the method.
 
 A second build is the side "baseline".
 """

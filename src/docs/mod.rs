@@ -160,32 +160,32 @@ pub mod performance {}
 
 // Internals
 
-#[cfg_attr(any(doc, doctest), doc = include_str!("architecture.md"))]
+#[cfg_attr(any(doc, doctest), doc = include_str!("internals/architecture.md"))]
 pub mod architecture {}
 
-#[cfg_attr(any(doc, doctest), doc = include_str!("replication.md"))]
+#[cfg_attr(any(doc, doctest), doc = include_str!("internals/replication.md"))]
 pub mod replication {}
 
-#[cfg_attr(any(doc, doctest), doc = include_str!("coordinators.md"))]
+#[cfg_attr(any(doc, doctest), doc = include_str!("internals/coordinators.md"))]
 pub mod coordinators {}
 
-#[cfg_attr(any(doc, doctest), doc = include_str!("push_internals.md"))]
+#[cfg_attr(any(doc, doctest), doc = include_str!("internals/push_internals.md"))]
 pub mod push_internals {}
 
-#[cfg_attr(any(doc, doctest), doc = include_str!("budgets.md"))]
+#[cfg_attr(any(doc, doctest), doc = include_str!("internals/budgets.md"))]
 pub mod budgets {}
 
-#[cfg_attr(any(doc, doctest), doc = include_str!("key_reads.md"))]
+#[cfg_attr(any(doc, doctest), doc = include_str!("internals/key_reads.md"))]
 pub mod key_reads {}
 
-#[cfg_attr(any(doc, doctest), doc = include_str!("cryptography.md"))]
+#[cfg_attr(any(doc, doctest), doc = include_str!("internals/cryptography.md"))]
 pub mod cryptography {}
 
-#[cfg_attr(any(doc, doctest), doc = include_str!("protocol.md"))]
+#[cfg_attr(any(doc, doctest), doc = include_str!("internals/protocol.md"))]
 pub mod protocol {}
 
-#[cfg_attr(any(doc, doctest), doc = include_str!("log_format.md"))]
+#[cfg_attr(any(doc, doctest), doc = include_str!("internals/log_format.md"))]
 pub mod log_format {}
 
-#[cfg_attr(any(doc, doctest), doc = include_str!("verification.md"))]
+#[cfg_attr(any(doc, doctest), doc = include_str!("internals/verification.md"))]
 pub mod verification {}

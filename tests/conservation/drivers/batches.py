@@ -1,4 +1,4 @@
-"""The batches of a binary read, as src/docs/log_format.md describes them."""
+"""The batches of a binary read, as src/docs/internals/log_format.md describes them."""
 
 import struct
 import sys

@@ -49,7 +49,7 @@ fn every_promise_names_tests_that_exist() {
         .iter()
         .map(|path| fs::read_to_string(path).unwrap())
         .collect();
-    let promises = read("src/docs/verification.md");
+    let promises = read("src/docs/internals/verification.md");
     let named: Vec<&str> = quoted(section(&promises, "## Guarantees and their tests"))
         .into_iter()
         .filter(|name| 3 < name.matches('_').count())
@@ -64,7 +64,12 @@ fn every_promise_names_tests_that_exist() {
 
 /// The Markdown files of the repository.
 fn documents() -> Vec<String> {
-    let manual = fs::read_dir(Path::new(ROOT).join("src/docs")).unwrap();
+    let manual = ["src/docs", "src/docs/internals"]
+        .into_iter()
+        .flat_map(|folder| {
+            let entries = fs::read_dir(Path::new(ROOT).join(folder)).unwrap();
+            entries.map(move |entry| format!("{folder}/{}", entry.unwrap().file_name().display()))
+        });
     let others = [
         "README.md",
         "CONTRIBUTING.md",
@@ -78,7 +83,6 @@ fn documents() -> Vec<String> {
         "tests/fixtures/README.md",
     ];
     manual
-        .map(|entry| format!("src/docs/{}", entry.unwrap().file_name().display()))
         .filter(|path| path.ends_with(".md"))
         .chain(others.map(String::from))
         .collect()

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::ROOT;
 
-const ARCHITECTURE: &str = include_str!("../../../../src/docs/architecture.md");
+const ARCHITECTURE: &str = include_str!("../../../../src/docs/internals/architecture.md");
 const DOCKERIGNORE: &str = include_str!("../../../../.dockerignore");
 
 fn cargo(arguments: &str) -> String {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::source;
 
-const PAGE: &str = include_str!("../../../../src/docs/protocol.md");
+const PAGE: &str = include_str!("../../../../src/docs/internals/protocol.md");
 
 /// Whether `word` has the form of a rule id (`H2`, `G-1`) or a section number (`2.13`).
 fn is_id(word: &str) -> bool {
@@ -57,7 +57,7 @@ fn every_cited_protocol_rule_is_defined() {
         .collect();
     assert!(
         missing.is_empty(),
-        "cited, but not defined in src/docs/protocol.md: {missing:?}"
+        "cited, but not defined in src/docs/internals/protocol.md: {missing:?}"
     );
 }
 
