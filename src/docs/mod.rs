@@ -64,9 +64,6 @@ pub mod compaction {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("schemas.md"))]
 pub mod schemas {}
 
-#[cfg_attr(any(doc, doctest), doc = include_str!("topic_schemas.md"))]
-pub mod topic_schemas {}
-
 #[cfg_attr(any(doc, doctest), doc = include_str!("kafka.md"))]
 pub mod kafka {}
 
@@ -101,9 +98,6 @@ pub mod operations {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("object_storage.md"))]
 pub mod object_storage {}
-
-#[cfg_attr(any(doc, doctest), doc = include_str!("clocks.md"))]
-pub mod clocks {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("autoscaling.md"))]
 pub mod autoscaling {}
@@ -140,14 +134,8 @@ pub mod sqs_reference {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("kafka_mapping.md"))]
 pub mod kafka_mapping {}
 
-#[cfg_attr(any(doc, doctest), doc = include_str!("kafka_transactions.md"))]
-pub mod kafka_transactions {}
-
 #[cfg_attr(any(doc, doctest), doc = include_str!("storage.md"))]
 pub mod storage {}
-
-#[cfg_attr(any(doc, doctest), doc = include_str!("sharing.md"))]
-pub mod sharing {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("levels.md"))]
 pub mod levels {}
@@ -189,3 +177,17 @@ pub mod log_format {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("internals/verification.md"))]
 pub mod verification {}
+
+// Merged into other pages. Programs may still name these modules.
+
+#[doc(hidden)]
+pub mod sharing {}
+
+#[doc(hidden)]
+pub mod clocks {}
+
+#[doc(hidden)]
+pub mod kafka_transactions {}
+
+#[doc(hidden)]
+pub mod topic_schemas {}
