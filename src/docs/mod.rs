@@ -134,12 +134,6 @@ pub mod sqs_reference {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("kafka_mapping.md"))]
 pub mod kafka_mapping {}
 
-#[cfg_attr(any(doc, doctest), doc = include_str!("storage.md"))]
-pub mod storage {}
-
-#[cfg_attr(any(doc, doctest), doc = include_str!("levels.md"))]
-pub mod levels {}
-
 #[cfg_attr(any(doc, doctest), doc = include_str!("guarantees.md"))]
 pub mod guarantees {}
 
@@ -174,6 +168,12 @@ pub mod protocol {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("internals/log_format.md"))]
 pub mod log_format {}
+
+#[cfg_attr(any(doc, doctest), doc = include_str!("internals/storage.md"))]
+pub mod storage {}
+
+#[cfg_attr(any(doc, doctest), doc = include_str!("internals/levels.md"))]
+pub mod levels {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("internals/verification.md"))]
 pub mod verification {}
