@@ -175,6 +175,30 @@ fn every_page_is_in_the_index_or_among_the_internals() {
     assert_eq!(unlisted, Vec::<String>::new());
 }
 
+/// A guide states a limit itself. It may link only to the format of batches, and to how we test and measure.
+#[test]
+fn no_guide_sends_its_reader_to_the_internals() {
+    let mut links = Vec::new();
+    for document in documents() {
+        let is_guide = ["src/docs/", "cli/", "sdk/"]
+            .iter()
+            .any(|folder| document.starts_with(folder));
+        if !is_guide || document.contains("/internals/") {
+            continue;
+        }
+        let text = read(&document);
+        for link in text.split("](").filter_map(|rest| rest.split(')').next()) {
+            if let Some((_, page)) = link.split_once("internals/")
+                && page != "log_format.md#batch"
+                && !page.starts_with("verification.md")
+            {
+                links.push(format!("{document}: {link}"));
+            }
+        }
+    }
+    assert_eq!(links, Vec::<String>::new());
+}
+
 /// The public fields of a struct.
 fn fields(path: &str, name: &str) -> BTreeSet<String> {
     let source = read(path);
