@@ -154,6 +154,12 @@ pub mod coordinators {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("internals/push_internals.md"))]
 pub mod push_internals {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("internals/kafka_internals.md"))]
+pub mod kafka_internals {}
+
+#[cfg_attr(any(doc, doctest), doc = include_str!("internals/queue_internals.md"))]
+pub mod queue_internals {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("internals/budgets.md"))]
 pub mod budgets {}
 
