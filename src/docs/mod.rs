@@ -128,9 +128,6 @@ pub mod push_reference {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("schema_reference.md"))]
 pub mod schema_reference {}
 
-#[cfg_attr(any(doc, doctest), doc = include_str!("sqs_reference.md"))]
-pub mod sqs_reference {}
-
 #[cfg_attr(any(doc, doctest), doc = include_str!("kafka_mapping.md"))]
 pub mod kafka_mapping {}
 
@@ -166,6 +163,9 @@ pub mod budgets {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("internals/key_reads.md"))]
 pub mod key_reads {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("internals/object_store.md"))]
+pub mod object_store {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("internals/cryptography.md"))]
 pub mod cryptography {}
 
@@ -197,3 +197,6 @@ pub mod kafka_transactions {}
 
 #[doc(hidden)]
 pub mod topic_schemas {}
+
+#[doc(hidden)]
+pub mod sqs_reference {}
