@@ -2,7 +2,7 @@
 //!
 //! Two slots in two sectors, written in turn, so that a torn write leaves the other one. A
 //! checkpoint lags behind the log and never leads it: it is written after the fsync it tells of.
-//! Layout: `docs/log_format.md`, "Checkpoint".
+//! Layout: `docs/internals/log_format.md`, "Checkpoint".
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::path::Path;

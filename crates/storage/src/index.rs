@@ -2,7 +2,7 @@
 //!
 //! Derived from the log, so any doubt about it ends in rebuilding it. Every entry carries its own
 //! checksum, seeded with that of the segment's header: an index of another file, or of an earlier
-//! form of this file, has no valid entry. Layout: `docs/log_format.md`, "Index".
+//! form of this file, has no valid entry. Layout: `docs/internals/log_format.md`, "Index".
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::path::Path;

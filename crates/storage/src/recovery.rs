@@ -3,7 +3,7 @@
 //! The end of a log is found by walking its batches, never by the file's length. What stops the
 //! walk is either a *torn tail*, which was never acknowledged and is cut off, or *damage*, which
 //! is kept, reported and stepped over. The evidence that tells them apart is in
-//! `docs/log_format.md`, "Recovery".
+//! `docs/internals/log_format.md`, "Recovery".
 
 use std::ops::Range;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Rewrites sealed segments, for compaction and recompression alike. See `docs/log_format.md`, "Rewriting".
+//! Rewrites sealed segments, for compaction and recompression alike. See `docs/internals/log_format.md`, "Rewriting".
 //!
 //! The new file is written beside the log's writer, which only renames it. Its batches cover the same offsets
 //! as the old ones, so the rest of the storage layer still sees a log without gaps.

@@ -45,7 +45,7 @@ pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(array(bytes, at))
 }
 
-/// What stands at the beginning of a segment file. Layout: `docs/log_format.md`, "Segment header".
+/// What stands at the beginning of a segment file. Layout: `docs/internals/log_format.md`, "Segment header".
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentHeader {
     /// The topic.

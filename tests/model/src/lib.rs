@@ -4,7 +4,7 @@
 //! replicas that move, and leaders that an operator chose though they may lack something.
 //!
 //! The rule numbers (N2, H1, I4, ...) and the numbers of the invariants are those of the protocol.
-//! `src/docs/verification.md` says what is modelled and what is not.
+//! `src/docs/internals/verification.md` says what is modelled and what is not.
 //!
 //! The model is tested, too: each [`Variant`] leaves out or changes one rule, and the [`catalogue`]
 //! says which invariant must break then, and after how many steps.

@@ -180,7 +180,7 @@ impl Producers {
         (count, older.chain(self.keys.iter()))
     }
 
-    /// The state as bytes. Layout: `docs/log_format.md`, "Producers".
+    /// The state as bytes. Layout: `docs/internals/log_format.md`, "Producers".
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut to = Vec::new();
         // Writing into memory does not fail.

@@ -1,4 +1,4 @@
-//! Encryption at rest: batches under a topic's data key. Layout: `docs/log_format.md`, "Encrypted batch".
+//! Encryption at rest: batches under a topic's data key. Layout: `docs/internals/log_format.md`, "Encrypted batch".
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
 use aes_gcm::aead::{AeadInOut, KeyInit};

@@ -1,5 +1,5 @@
 //! Kafka's records as ours, and batches that keep them as a Kafka producer has compressed them. Layout:
-//! `docs/log_format.md`, "Kafka payload".
+//! `docs/internals/log_format.md`, "Kafka payload".
 
 mod produced;
 

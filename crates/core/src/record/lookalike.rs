@@ -1,7 +1,7 @@
 //! Marks a client's record that has the headers of a dead letter, so that compaction does not take it for one.
 //!
 //! The mark is a redundant byte in the length of the first header's name. It changes nothing that a reader sees, every
-//! release accepts it, and rewrites copy it with the headers. Layout: `docs/log_format.md`, "Record".
+//! release accepts it, and rewrites copy it with the headers. Layout: `docs/internals/log_format.md`, "Record".
 
 use super::{DEAD_LETTER_QUEUE, varint};
 

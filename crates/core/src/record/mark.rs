@@ -3,7 +3,7 @@
 //!
 //! The producer's id, epoch and sequence stand in the header. The rest stands in the *extension*
 //! between header and records, which `body_crc` covers, so that it goes to every replica and into
-//! every rewrite of the log with the records that it belongs to. Layout: `docs/log_format.md`,
+//! every rewrite of the log with the records that it belongs to. Layout: `docs/internals/log_format.md`,
 //! "Extension".
 
 use serde::{Deserialize, Serialize};

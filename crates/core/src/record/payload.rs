@@ -7,7 +7,7 @@ use crate::types::{Offset, Timestamp};
 
 const FORMAT_BITS: u8 = 0b0000_0011;
 
-/// Appends one record. Layout: `docs/log_format.md`, "Record".
+/// Appends one record. Layout: `docs/internals/log_format.md`, "Record".
 pub(super) fn put_record(
     to: &mut Vec<u8>,
     scratch: &mut Vec<u8>,

@@ -1,4 +1,4 @@
-//! Rewritten batches, which compaction and recompression make. Layout: `docs/log_format.md`, "Rewritten batch".
+//! Rewritten batches, which compaction and recompression make. Layout: `docs/internals/log_format.md`, "Rewritten batch".
 
 use bytes::{Bytes, BytesMut};
 

@@ -1,4 +1,4 @@
-//! The field that ties a batch to a Kafka transaction. Layout: `docs/log_format.md`, "Extension".
+//! The field that ties a batch to a Kafka transaction. Layout: `docs/internals/log_format.md`, "Extension".
 
 #![allow(missing_docs, reason = "exported only to our other crates")]
 

@@ -1,4 +1,4 @@
-//! The durable state of a log's compaction. Layout: `docs/log_format.md`, "Compaction state".
+//! The durable state of a log's compaction. Layout: `docs/internals/log_format.md`, "Compaction state".
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::io::{ErrorKind, IoSlice};

@@ -3,7 +3,7 @@
 //! An append is written to its segment without a flush, or deferred, and copied to the journal with its position. A log's durable
 //! records are therefore in flushed parts of its segments or in the journal, and [`replay`] puts the latter back
 //! before any log is opened. A journal file is deleted or reused once the segments that it covers are flushed. [`lease`] keeps
-//! old entries away from a segment that has changed since. Layout: `docs/log_format.md`, "Journal".
+//! old entries away from a segment that has changed since. Layout: `docs/internals/log_format.md`, "Journal".
 
 mod entry;
 mod lease;

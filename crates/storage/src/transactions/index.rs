@@ -1,4 +1,4 @@
-//! The marker index: a copy of each marker of a segment. See `docs/log_format.md`, "Marker index".
+//! The marker index: a copy of each marker of a segment. See `docs/internals/log_format.md`, "Marker index".
 //!
 //! It is never flushed or truncated, so entries may be missing or stale. The log overrules it wherever it can be read.
 
