@@ -259,6 +259,11 @@ pub(super) fn migrations() -> Migrator {
             "level 8",
             include_str!("../migrations/0010_level_8.sql"),
         ),
+        (
+            11,
+            "level 9",
+            include_str!("../migrations/0011_level_9.sql"),
+        ),
     ];
     Migrator::with_migrations(
         files

@@ -13,7 +13,7 @@ use crate::support::cluster::{Cluster, NAMES, NODES, loopback, replicated};
 use crate::support::{BINARY, command, eventually, require, wait_until};
 
 /// The level of this version.
-const LEVEL: u32 = 8;
+const LEVEL: u32 = 9;
 
 /// Releases below this level fail the requests that a coordinator is serving when it moves.
 const FIRST_LEVEL_WITH_COORDINATOR_HANDOVER: u32 = 4;
@@ -156,7 +156,13 @@ async fn committed(cluster: &Cluster, node: usize) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak: needs a build of the previous release"]
 async fn a_cluster_rolls_forward_and_back_and_is_finalized() {
-    roll("PILGRIMAGE_PREVIOUS_BINARY", 7).await;
+    roll("PILGRIMAGE_PREVIOUS_BINARY", 8).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: needs a build of version 0.6.0"]
+async fn a_cluster_rolls_from_level_7_too() {
+    roll("PILGRIMAGE_LEVEL_7_BINARY", 7).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -47,7 +47,7 @@ async fn the_level_rises_when_an_operator_finalizes_with_all_nodes_there() {
     };
     let (_, said) = cluster("status");
     assert!(
-        said.contains("2; all nodes support 8: run `pilgrimage cluster finalize`"),
+        said.contains("2; all nodes support 9: run `pilgrimage cluster finalize`"),
         "{said}"
     );
 
@@ -111,20 +111,20 @@ async fn the_level_rises_when_an_operator_finalizes_with_all_nodes_there() {
 
     let browser = Browser::start().await;
     browser.open(&format!("{url}/#/cluster")).await;
-    shows(&browser, "td[data-label=Levels]", &["2 to 8"; 3]).await;
+    shows(&browser, "td[data-label=Levels]", &["2 to 9"; 3]).await;
     browser.click("p button", Some("Finalize upgrade")).await;
     browser.click("dialog button[type=submit]", None).await;
     browser
-        .find("p span", Some("The cluster is at level 8."))
+        .find("p span", Some("The cluster is at level 9."))
         .await;
     assert_eq!(browser.troubles().await, [""; 0]);
     for node in &nodes {
         let level = node.client().cluster_level().await.unwrap();
-        assert_eq!((level.level, level.available), (8, None));
+        assert_eq!((level.level, level.available), (9, None));
     }
     untier(Method::PUT, "private").await.expect(201);
     assert_eq!(
         cluster("finalize"),
-        (true, "The cluster is at level 8.\n".into())
+        (true, "The cluster is at level 9.\n".into())
     );
 }
