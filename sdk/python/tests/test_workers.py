@@ -9,7 +9,7 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -82,6 +82,15 @@ def outlasts_its_lock(queue):
     return (queue.acquire(), counts(queue)) == ([], {"in_flight": 1})
 
 
+def standbys(process):
+    found = set()
+    for file in Path("/proc").glob("[0-9]*/cmdline"):
+        with suppress(OSError):
+            if b"-c" not in (words := file.read_bytes().split(b"\0")) and any(word.startswith(b"/proc/%d/fd/" % process.pid) for word in words):
+                found.add(int(file.parent.name))
+    return found
+
+
 def test_locks_are_renewed_whatever_a_handler_does(node, client, name):
     programs = {
         "loop": ("work_async(block_loop)", WITHOUT_STANDBY),
@@ -115,18 +124,16 @@ def test_the_standby_process_has_the_clients_password_and_authorities(name, tmp_
 
 @pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
 def test_the_standby_process_outlasts_signals_and_is_replaced_if_it_dies(node, client, name):
-    def children():
-        return [int(pid) for file in Path(f"/proc/{process.pid}/task").glob("*/children") for pid in file.read_text().split()]
-
     queue = one_job(client, name, "2s")
     before = "import pilgrimage._standby as s; s._RESTART_INTERVAL = 0.5"
     with started("Client(url).queue(name).work(block, stop=stop)", node.url, name, before) as process:
-        [first] = children()
+        [first] = wait_until(lambda: standbys(process))
         status = dict(line.split(":", 1) for line in Path(f"/proc/{first}/status").read_text().splitlines())
         assert all(int(status["SigBlk"], 16) >> (number - 1) & 1 for number in (signal.SIGINT, signal.SIGTERM))
         os.kill(first, signal.SIGKILL)
-        [second] = wait_until(lambda: set(children()) - {first})
-        assert (finished(process), counts(queue), Path(f"/proc/{second}").exists()) == (0, {}, False)
+        wait_until(lambda: standbys(process) - {first})
+        assert (finished(process), counts(queue)) == (0, {})
+        wait_until(lambda: not standbys(process))
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, *([signal.SIGSTOP] if sys.platform == "linux" else [])])

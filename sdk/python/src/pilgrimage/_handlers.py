@@ -40,6 +40,14 @@ def check_handler(handler: object) -> None:
         raise TypeError("a handler must be a function, and not a generator")
 
 
+def is_unstarted_generator(result: object) -> bool:
+    if inspect.isgenerator(result):
+        # That of an executor's `map` only collects results.
+        is_of_executor = result.gi_frame is not None and result.gi_frame.f_globals.get("__package__") == "concurrent.futures"
+        return inspect.getgeneratorstate(result) == inspect.GEN_CREATED and not is_of_executor
+    return inspect.isasyncgen(result) and result.ag_frame is not None
+
+
 class Runner(ABC):
     """Calls one consumer's handler, runs its concurrent jobs, and knows when it must stop."""
 
@@ -76,13 +84,21 @@ class Runner(ABC):
         """Whether the running handlers will never report their end."""
         return False
 
+    def withdraw(self) -> list[Record]:
+        """Lets no further handler begin, and returns the records whose handlers were started but have not begun."""
+        return []
+
+    def is_stranded(self) -> bool:
+        """Whether no handler could run any more if the program ended now."""
+        return False
+
     async def call(self, record: Record, *arguments: object) -> None:
         """Calls the handler. Whatever that raises becomes an `Exception`, unless the consumer itself is cancelled."""
         halt_if_inherited()
         try:
             with trace_of(record.header_pairs):
                 result = await self._call((record, *arguments))
-            if inspect.isgenerator(result) or inspect.isasyncgen(result):
+            if is_unstarted_generator(result):
                 raise TypeError("the handler returned a generator, whose code has not run")
         except Exception:
             raise
@@ -121,6 +137,12 @@ class Runner(ABC):
             for consumers in registries:
                 consumers.discard(self)
             await self._shutdown.terminate_if_due(self.transport.sleep)
+
+    def drained(self) -> None:
+        """Called in a thread of a consumer that has finished its work. A postponed SIGTERM must not wait for an event loop that is blocked."""
+        if self._shutdown.is_terminating:
+            self._shutdown.consumers.discard(self)
+            finish(self._shutdown.terminate_if_due(self.transport.blocking().sleep))
 
     @contextmanager
     def _outcome(self) -> Iterator[None]:
@@ -176,6 +198,9 @@ class TaskRunner(Runner):
         """The first cancellation lets the consumer finish its work, and the second does not."""
         self._loop = asyncio.get_running_loop()
         self._tasks: set[asyncio.Task[None]] = set()
+        # By `id`: the records whose handlers have not been called yet. `_mutex` guards both.
+        self._unbegun: dict[int, Record] = {}
+        self._mutex, self._is_withdrawn = threading.Lock(), False
         # asyncio turns SIGINT into a cancellation.
         with self._outcome(), self._shutdown.watching(signal.SIGTERM):
             self._consumer = asyncio.create_task(self._supervise(consumer))
@@ -197,12 +222,28 @@ class TaskRunner(Runner):
     def has_dropped_handlers(self) -> bool:
         return self.is_abandoned or self._loop.is_closed()
 
+    def withdraw(self) -> list[Record]:
+        with self._mutex:
+            self._is_withdrawn = True
+            return list(self._unbegun.values())
+
+    def is_stranded(self) -> bool:
+        return not self.can_finish()
+
+    def _begin(self, record: object) -> None:
+        with self._mutex:
+            if id(record) in self._unbegun and (self._is_withdrawn or self._consumer.cancelling()):
+                raise asyncio.CancelledError
+            self._unbegun.pop(id(record), None)
+
     def prepare(self, concurrency: int) -> None:
         # On the event loop, a blocking handler would hold up the application.
         if not inspect.iscoroutinefunction(self._handler):
             self._threads = Threads(concurrency, "pilgrimage-handler")
 
     def start(self, record: Record, ended: Ended) -> None:
+        with self._mutex:
+            self._unbegun[id(record)] = record
         self._call_soon(partial(self._start_task, record, ended))
 
     def wait_until_responsive(self) -> None:
@@ -217,7 +258,7 @@ class TaskRunner(Runner):
             self._loop.call_soon_threadsafe(callback)
 
     def _start_task(self, record: Record, ended: Ended) -> None:
-        if self.is_abandoned:
+        if self.is_abandoned or self._is_withdrawn:
             return
         is_reported = False
 
@@ -230,7 +271,10 @@ class TaskRunner(Runner):
             self._tasks.discard(task)
             # A task that is cancelled before its first step runs none of its code.
             if not is_reported and not self._consumer.cancelling():
-                ended(_failure(asyncio.CancelledError()))
+                if id(record) in self._unbegun:
+                    self._start_task(record, ended)
+                else:
+                    ended(_failure(asyncio.CancelledError()))
 
         task = self._loop.create_task(self._run_handler(record, report))
         self._tasks.add(task)
@@ -241,6 +285,7 @@ class TaskRunner(Runner):
 
     async def _call(self, arguments: tuple[object, ...]) -> object:
         if self._threads is None:
+            self._begin(arguments[0])
             result = self._handler(*arguments)
         else:
             result, error = await asyncio.wrap_future(self._threads.submit(lambda: self._call_blocking(arguments)))
@@ -250,6 +295,7 @@ class TaskRunner(Runner):
 
     def _call_blocking(self, arguments: tuple[object, ...]) -> tuple[object, BaseException | None]:
         try:
+            self._begin(arguments[0])
             return self._handler(*arguments), None
         except BaseException as error:
             # A future cannot carry every exception.
@@ -258,7 +304,7 @@ class TaskRunner(Runner):
     def _ends_consumer(self, error: BaseException) -> bool:
         if isinstance(error, asyncio.CancelledError):
             # Otherwise only this handler was cancelled, or something that it waited for.
-            return self._consumer.cancelling() > 0
+            return self._is_withdrawn or self._consumer.cancelling() > 0
         return isinstance(error, GeneratorExit)
 
 

@@ -11,7 +11,14 @@ from functools import partial
 
 from . import _wire
 from ._errors import AuthError, NotFoundError, PilgrimageError
-from ._handlers import LAST_TIMEOUT, POLL_WAIT, Runner, awaited, check_handler
+from ._handlers import (
+    LAST_TIMEOUT,
+    POLL_WAIT,
+    Runner,
+    awaited,
+    check_handler,
+    is_unstarted_generator,
+)
 from ._job_check import check_jobs
 from ._job_info import job_id
 from ._outcomes import Outcome, Reject, Retry, Snooze, is_failure, outcome_of
@@ -50,7 +57,7 @@ def adapted(handler: Callable[[RunningJob], object]) -> Callable[[RunningJob], o
 
 def _keep(attempt: Attempt, result: object) -> object:
     """Encodes a result in the handler's own thread, because that may run its code. The runner refuses a generator."""
-    if not inspect.isgenerator(result) and not inspect.isasyncgen(result):
+    if not is_unstarted_generator(result):
         try:
             attempt.result = to_json(result)
         except (TypeError, ValueError, RecursionError) as error:

@@ -28,7 +28,7 @@ class Shutdown:
     def __init__(self) -> None:
         self.consumers: set[Consumer] = set()
         self._exit: BaseException | None = None
-        self._is_blocked = self._is_terminating = False
+        self._is_blocked = self.is_terminating = False
         self._watchers = 0
 
     def is_exiting(self) -> bool:
@@ -36,7 +36,7 @@ class Shutdown:
         return self._exit is not None and (self._is_blocked or not threading.main_thread().is_alive())
 
     def has_begun(self) -> bool:
-        return self._is_terminating or self.is_exiting()
+        return self.is_terminating or self.is_exiting()
 
     @contextmanager
     def watching(self, *numbers: int) -> Iterator[None]:
@@ -89,13 +89,13 @@ class Shutdown:
         # A newer handler of the program may call the one that it has replaced. It then decides itself when to exit.
         elif signal.getsignal(number) is _handle:
             signal.signal(number, _DEFAULTS[number])
-            self._is_terminating = self._is_terminating or number == signal.SIGTERM
+            self.is_terminating = self.is_terminating or number == signal.SIGTERM
             if number != signal.SIGTERM or not are_busy(self.consumers):
                 signal.raise_signal(number)
 
     async def terminate_if_due(self, sleep: Callable[[float], Awaitable[None]]) -> None:
         """Called by each consumer that has ended. It does not return after a postponed SIGTERM."""
-        if not self._is_terminating:
+        if not self.is_terminating:
             return
         while are_busy(self.consumers):
             await sleep(SHUTDOWN_POLL_INTERVAL)

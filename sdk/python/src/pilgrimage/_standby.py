@@ -5,7 +5,6 @@ Workers do not depend on it: if it fails, they log that and go on.
 """
 
 import os
-import signal
 import socket
 import ssl
 import sys
@@ -17,6 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from . import _detached
 from ._forks import halt_if_inherited
 from ._records import to_json
 from ._threads import PerProcess
@@ -25,15 +25,16 @@ from ._transport import Transport, log
 _PROGRAM = Path(__file__).absolute().with_name("_standby_process.py")
 _SEND_TIMEOUT = 5.0
 _RESTART_INTERVAL = 10.0
+_OUTPUT_INTERVAL = 1.0
 
 
-def _interpreter() -> Path:
+def _interpreter() -> Path | None:
     """In a host such as uWSGI, or in a frozen program, `sys.executable` is not Python."""
     if hasattr(os, "posix_spawn") and not getattr(sys, "frozen", False) and _PROGRAM.exists():
         for file in (Path(sys.executable or ""), Path(sys.base_exec_prefix, "bin", f"python3.{sys.version_info.minor}")):
             if file.name.lower().startswith(("python", "pypy")) and file.exists():
                 return file
-    raise OSError("this host cannot start another Python interpreter")
+    return None
 
 
 def _trust(context: ssl.SSLContext) -> dict[str, Any]:
@@ -55,14 +56,14 @@ class Standby:
     def hold(self, durations: Mapping[str, float], since: float) -> None:
         """These locks began, or were renewed, at the monotonic time `since`."""
         if durations:
-            _CHILD.get().update(self, {token: (duration, since) for token, duration in durations.items()})
+            _PROCESS.get().update(self, {token: (duration, since) for token, duration in durations.items()})
 
     def drop(self, tokens: Iterable[str]) -> None:
         if locks := dict.fromkeys(tokens):
-            _CHILD.get().update(self, locks)
+            _PROCESS.get().update(self, locks)
 
     def close(self) -> None:
-        _CHILD.get().leave(self)
+        _PROCESS.get().leave(self)
 
     def target(self) -> dict[str, Any]:
         """Where and how renewals are sent."""
@@ -74,20 +75,20 @@ class Standby:
         return {"urls": urls, "headers": headers, "trust": _trust(options["verify"]) if is_secure else None}
 
 
-class _Child:
+class _Process:
     """The standby process. All workers share it, from their first message until the last of them ends."""
 
     def __init__(self) -> None:
         self._mutex = threading.Lock()
         self._input: socket.socket | None = None
-        self._pid = 0
         self._workers: set[Standby] = set()
-        self._restart_at, self._has_warned = 0.0, False
+        self._restart_at, self._read_at, self._has_warned = 0.0, 0.0, False
+        self._python = _interpreter()
 
     def update(self, worker: Standby, locks: Mapping[str, object]) -> None:
         halt_if_inherited()
         with self._mutex:
-            while self._input is not None or self._restart_at <= time.monotonic():
+            while self._python is not None and (self._input is not None or self._restart_at <= time.monotonic()):
                 try:
                     if self._input is None:
                         self._start()
@@ -95,6 +96,8 @@ class _Child:
                         self._send(worker, "open", worker.target())
                         self._workers.add(worker)
                     self._send(worker, "update", locks)
+                    if self._read_at <= time.monotonic():
+                        self._log_output()
                     return
                 except Exception as error:
                     self._end()
@@ -116,34 +119,32 @@ class _Child:
 
     def _start(self) -> None:
         self._restart_at = time.monotonic() + _RESTART_INTERVAL
-        command = [str(_interpreter()), "-P", "-S", str(_PROGRAM), str(os.getpid())]
         self._input, theirs = socket.socketpair()
         self._input.settimeout(_SEND_TIMEOUT)
         with theirs:
-            os.set_blocking(theirs.fileno(), True)
-            # A terminal or a service manager signals both processes, and the jobs still need their locks.
-            self._pid = os.posix_spawn(
-                command[0],
-                command,
-                os.environ,
-                file_actions=[(os.POSIX_SPAWN_DUP2, theirs.fileno(), 0)],
-                setsigmask=(signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT),
-            )
+            link, target = f"{os.path.realpath('/proc/self')}/fd/{self._input.fileno()}", ""
+            with suppress(OSError):
+                target = os.readlink(link)
+            _detached.start(str(self._python), [str(_PROGRAM), str(os.getpid()), link, target], self._input, theirs, _SEND_TIMEOUT)
+
+    def _log_output(self) -> None:
+        self._read_at = time.monotonic() + _OUTPUT_INTERVAL
+        if self._input is not None and (output := _detached.available(self._input, 2**16).strip(b".\n")):
+            log.warning("the standby process reports: %s", output.decode(errors="replace"))
 
     def _send(self, worker: Standby, action: str, argument: object) -> None:
         assert self._input is not None
         self._input.sendall(to_json([id(worker), action, argument]) + b"\n", getattr(socket, "MSG_NOSIGNAL", 0))
 
     def _end(self) -> None:
-        # If the program has reaped the process, its id may be another's by now.
-        with suppress(OSError):
-            if self._pid and os.waitpid(self._pid, os.WNOHANG)[0] == 0:
-                os.kill(self._pid, signal.SIGKILL)
-                os.waitpid(self._pid, 0)
+        self._log_output()
         if self._input is not None:
+            # Unlike `close`, this ends its input even if a forked process has a copy.
+            with suppress(OSError):
+                self._input.shutdown(socket.SHUT_RDWR)
             self._input.close()
-        self._input, self._pid = None, 0
+        self._input = None
         self._workers.clear()
 
 
-_CHILD = PerProcess(_Child)
+_PROCESS = PerProcess(_Process)

@@ -1,4 +1,4 @@
-"""A program that renews the locks whose renewal its parent has missed, as when a handler holds the GIL.
+"""A program that renews the locks whose renewal a worker has missed, as when a handler holds the GIL.
 
 It uses only the standard library, so that it is small and starts quickly. Each line of its input is `[worker, action, argument]`.
 """
@@ -11,7 +11,7 @@ import threading
 import time
 from collections import deque
 from http.client import HTTPException
-from typing import Any
+from typing import Any, NamedTuple
 from urllib import request
 from urllib.parse import urlsplit
 
@@ -19,13 +19,33 @@ _POLL_INTERVAL = 0.1
 _MAX_RENEWALS = 1000
 
 
-def _is_stopped(process: int) -> bool:
-    """A worker that is suspended must lose its messages to the others."""
-    try:
-        with open(f"/proc/{process}/stat", "rb") as status:
-            return status.read().rpartition(b")")[2].split()[0] == b"T"
-    except OSError:
-        return False
+class Owner(NamedTuple):
+    """The process of the workers. Where there is a /proc, `link` is its end of the input, and points to `target`."""
+
+    pid: int
+    link: str
+    target: str
+
+    def is_stopped(self) -> bool:
+        """A worker that is suspended must lose its messages to the others."""
+        return self._state() == b"T"
+
+    def is_gone(self) -> bool:
+        """The input can stay open after its death or its `exec`, because other processes may have its descriptors."""
+        try:
+            os.kill(self.pid, 0)
+            return bool(self.target) and os.readlink(self.link) != self.target
+        except PermissionError:
+            return self._state() == b"Z"
+        except OSError:
+            return True
+
+    def _state(self) -> bytes:
+        try:
+            with open(f"{self.link.partition('/fd/')[0]}/stat", "rb") as status:
+                return status.read().rpartition(b")")[2].split()[0]
+        except OSError:
+            return b""
 
 
 def _tls_context(trust: dict[str, Any]) -> ssl.SSLContext:
@@ -42,8 +62,8 @@ def _tls_context(trust: dict[str, Any]) -> ssl.SSLContext:
 class Renewer:
     """The locks of one worker."""
 
-    def __init__(self, parent: int, urls: list[str], headers: dict[str, str], trust: dict[str, Any] | None) -> None:
-        self._parent, self._urls, self._headers, self._trust = parent, deque(urls), headers, trust
+    def __init__(self, owner: Owner, urls: list[str], headers: dict[str, str], trust: dict[str, Any] | None) -> None:
+        self._owner, self._urls, self._headers, self._trust = owner, deque(urls), headers, trust
         self._context: ssl.SSLContext | None = None
         self._mutex = threading.Lock()
         # By token: the duration, and when it began.
@@ -61,13 +81,12 @@ class Renewer:
 
     def run(self) -> None:
         while not self.closed.wait(_POLL_INTERVAL):
-            # The input stays open after the parent's death if it has forked.
-            if os.getppid() != self._parent:
+            if self._owner.is_gone():
                 os._exit(0)
             now = time.monotonic()
             with self._mutex:
                 due = [(token, duration) for token, (duration, since) in self._locks.items() if since + duration / 2 <= now]
-            if due and not _is_stopped(self._parent):
+            if due and not self._owner.is_stopped():
                 self._renew(dict(due[:_MAX_RENEWALS]), now)
 
     def _renew(self, durations: dict[str, float], now: float) -> None:
@@ -77,7 +96,7 @@ class Renewer:
             lost = self._post(self._urls[0], {"renew": renewals}, timeout)["lost"]
         except (OSError, HTTPException, ValueError, KeyError, TypeError) as error:
             if not self._has_warned:
-                print(f"pilgrimage: the standby process could not renew locks at {self._urls[0]}: {error}", file=sys.stderr)
+                print(f"it could not renew locks at {self._urls[0]}: {error}", file=sys.stderr)
             self._has_warned = True
             self._urls.rotate(-1)
             self.closed.wait(timeout / 10)
@@ -100,14 +119,12 @@ class Renewer:
             return json.load(response)
 
 
-def main(parent: int) -> None:
-    # A server's listening socket may have been inherited.
-    os.closerange(3, 2**16)
+def main(owner: Owner) -> None:
     renewers: dict[int, Renewer] = {}
     while (line := sys.stdin.buffer.readline()).endswith(b"\n"):
         worker, action, argument = json.loads(line)
         if action == "open":
-            renewers[worker] = Renewer(parent, **argument)
+            renewers[worker] = Renewer(owner, **argument)
             threading.Thread(target=renewers[worker].run, daemon=True).start()
         elif action == "update":
             renewers[worker].update(argument)
@@ -116,4 +133,4 @@ def main(parent: int) -> None:
 
 
 if __name__ == "__main__":
-    main(int(sys.argv[1]))
+    main(Owner(int(sys.argv[1]), *sys.argv[2:]))

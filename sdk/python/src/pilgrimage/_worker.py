@@ -4,10 +4,12 @@ It has its own threads and blocking connections under both clients, so it needs 
 """
 
 import asyncio
+import atexit
 import math
 import threading
 import time
 from collections.abc import Callable
+from concurrent import futures
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -16,11 +18,11 @@ from . import _wire
 from ._errors import PilgrimageError
 from ._forks import halt_if_inherited
 from ._handlers import LAST_TIMEOUT, POLL_WAIT, Runner
-from ._locks import MAX_ACKNOWLEDGEMENTS, Locks, finished, renewal
-from ._outcomes import Outcome, Retry, is_failure, outcome_of
+from ._locks import MAX_ACKNOWLEDGEMENTS, Locks, finished, renewal, snooze
+from ._outcomes import Outcome, Retry, Snooze, is_failure, outcome_of
 from ._records import Message, decode_message
 from ._standby import Standby
-from ._threads import finish, in_thread
+from ._threads import PerProcess, finish, in_thread
 from ._time import Duration, duration_text, seconds
 from ._transport import STOP_CHECK_INTERVAL, log
 
@@ -29,6 +31,8 @@ _MAX_CONCURRENCY = 10_000
 _MIN_CARRIED_LOCK = 10.0
 # How long results are sent separately after such an acquire has failed. Older nodes refuse all of them.
 _CARRY_BACKOFF = 60.0
+# For the last acquire of an abandoned worker, and for giving its messages back.
+_ABANDON_TIMEOUT = POLL_WAIT + LAST_TIMEOUT
 
 
 class Worker:
@@ -55,35 +59,46 @@ class Worker:
         self._carries_from, self._shortest_lock = 0.0, 0.0
         self._is_acknowledging = self._handled_since_acquire = self._drained = False
         self._failure: BaseException | None = None
+        self._deadline = math.inf
 
     async def run(self) -> None:
         self._runner.prepare(self._concurrency + self._SPARE_THREADS)
         serving = in_thread(self._serve, "pilgrimage-acquire")
+        workers = _SERVING.get()
+        workers[self] = serving
+        serving.add_done_callback(lambda _: workers.pop(self))
         try:
             await self._runner.result(serving)
         except asyncio.CancelledError:
             self._runner.abandon()
-            self._to_acquire.set()
-            # What is finished should not be delivered again.
+            self._hurry()
+            # What is finished should not be delivered again, and what has not begun should.
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._runner.result(serving), LAST_TIMEOUT)
+                await asyncio.wait_for(self._runner.result(serving), _ABANDON_TIMEOUT)
             raise
         if self._failure is not None:
             raise self._failure
+
+    def _hurry(self) -> None:
+        self._runner.is_abandoned = True
+        self._deadline = min(self._deadline, time.monotonic() + _ABANDON_TIMEOUT)
+        self._to_acquire.set()
 
     def _serve(self) -> None:
         acknowledger = in_thread(partial(self._stop_on_error, self._acknowledge_all), "pilgrimage-acknowledge")
         self._stop_on_error(self._acquire_all)
         self._will_carry = False
         self._to_acknowledge.set()
-        self._wait_for_handlers()
+        self._stop_on_error(self._wait_for_handlers)
         self._drained = True
         self._to_acknowledge.set()
         acknowledger.exception()
         self._standby.close()
+        self._runner.drained()
 
     def _wait_for_handlers(self) -> None:
         self._until(lambda: not self._running or self._runner.has_dropped_handlers())
+        self._put_back([message.token for message in self._runner.withdraw() if isinstance(message, Message)])
 
     def _stop_on_error(self, loop: Callable[[], None]) -> None:
         try:
@@ -193,16 +208,29 @@ class Worker:
         return [message for message in messages if message["token"] in durations]
 
     def _give_back(self, messages: list[_wire.Message]) -> list[_wire.Message]:
-        """Releases messages that arrived during the shutdown. Returns those that must run, since a release could make them dead letters."""
+        """Puts back messages that arrived during the shutdown. Returns those at their last delivery, which an older node would make dead letters."""
         try:
             queue: _wire.Queue = finish(self._transport.json("GET", self._route, timeout=LAST_TIMEOUT, retry_for=0))
         except PilgrimageError:
             return messages
-        with self._mutex:
-            for message in messages:
-                if message["attempt"] < queue["max_deliveries"]:
-                    self._locks.handled(message["token"], Retry(0))
+        self._put_back([message["token"] for message in messages if message["attempt"] < queue["max_deliveries"]])
         return [message for message in messages if message["attempt"] >= queue["max_deliveries"]]
+
+    def _put_back(self, tokens: list[str]) -> None:
+        """Snoozes messages whose handlers never began, which uses up no delivery. Older nodes refuse that, and get a release."""
+        with self._mutex:
+            for token in tokens:
+                self._locks.forget(token)
+        for first in range(0, len(tokens), MAX_ACKNOWLEDGEMENTS):
+            batch = tokens[first : first + MAX_ACKNOWLEDGEMENTS]
+            self._standby.drop(batch)
+            request: _wire.AcknowledgeRequest = {"snooze": [snooze(token, Snooze()) for token in batch]}
+            try:
+                finish(self._transport.json("POST", f"{self._route}/acknowledge", request, timeout=LAST_TIMEOUT, retry_for=LAST_TIMEOUT))
+            except PilgrimageError as error:
+                with self._mutex:
+                    for token in batch:
+                        self._locks.handled(token, Snooze() if error.retryable else Retry(0))
 
     def _handled(self, message: Message, error: Exception | None) -> None:
         """Runs in the handler's thread. The message is settled even if the exception's own code, or a logging handler, fails."""
@@ -262,3 +290,16 @@ class Worker:
     def _lost(self, tokens: list[str]) -> None:
         for token in tokens:
             log.warning("the lock of message %s was lost, so it may be processed twice", token)
+
+
+_SERVING: PerProcess[dict[Worker, futures.Future[None]]] = PerProcess(dict)
+
+
+@atexit.register
+def _end_stranded_workers() -> None:
+    """An event loop can end without cancelling its workers, or without waiting for them. Their threads go on acquiring."""
+    stranded = {worker: serving for worker, serving in _SERVING.get().copy().items() if worker._runner.is_stranded()}
+    for worker in stranded:
+        worker._hurry()
+    for worker, serving in stranded.items():
+        futures.wait([serving], max(worker._deadline - time.monotonic(), 0))
