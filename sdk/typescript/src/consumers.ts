@@ -15,6 +15,28 @@ const caller = hooks && new hooks.AsyncLocalStorage();
 
 const isGenerator = (value: unknown): boolean => /^\[object (Async)?Generator(Function)?]$/.test(Object.prototype.toString.call(value));
 
+/** The consumers of a signal share one listener, because Node.js warns of a leak at the eleventh. */
+const followers = new WeakMap<AbortSignal, { controllers: Set<AbortController>; abort: () => void }>();
+
+/** Aborts `controller` with `signal`, until the returned function is called. */
+function follow(signal: AbortSignal, controller: AbortController): () => void {
+  if (signal.aborted) controller.abort(signal.reason);
+  if (!followers.has(signal)) {
+    const controllers = new Set<AbortController>();
+    const abort = () => controllers.forEach((each) => each.abort(signal.reason));
+    followers.set(signal, { controllers, abort });
+    signal.addEventListener("abort", abort);
+  }
+  const { controllers, abort } = followers.get(signal)!;
+  controllers.add(controller);
+  return () => {
+    controllers.delete(controller);
+    if (controllers.size > 0) return;
+    signal.removeEventListener("abort", abort);
+    followers.delete(signal);
+  };
+}
+
 /** Each resolves once those consumers have finished their work. */
 export interface Stopped {
   withGrace: Promise<unknown>;
@@ -38,9 +60,7 @@ export class Consumers {
       return result;
     };
     const controller = new AbortController();
-    const abort = () => controller.abort(signal?.reason);
-    if (signal?.aborted) abort();
-    signal?.addEventListener("abort", abort);
+    const unfollow = signal && follow(signal, controller);
     try {
       const consuming = consume(checked, controller.signal);
       // In workerd, a consumer belongs to its request, and others can neither stop nor await it.
@@ -48,7 +68,7 @@ export class Consumers {
       await consuming;
     } finally {
       this.#running.delete(controller);
-      signal?.removeEventListener("abort", abort);
+      unfollow?.();
     }
   }
 

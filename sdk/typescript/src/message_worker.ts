@@ -1,11 +1,11 @@
 import { lockLost } from "./errors.js";
-import { isFailure, outcomeOf, Retry } from "./outcomes.js";
+import { isFailure, outcomeOf, Retry, Snooze, snooze } from "./outcomes.js";
 import { inTraceOf } from "./trace.js";
 import type { Transport } from "./transport.js";
 import type * as wire from "./wire.js";
-import { acquiredMessage, type Held, type Message, type Verdict, Worker } from "./worker.js";
+import { acquiredMessage, type Completion, type Held, type Message, type Verdict, Worker } from "./worker.js";
 
-const DESCRIBE_TIMEOUT = 2000;
+const LAST_CALL = { timeout: 2000, retryFor: 0 };
 
 /** The worker of `queue.work`. It accepts a message when its handler returns, and lets handlers finish at a shutdown. */
 export class MessageWorker<T> extends Worker {
@@ -35,11 +35,15 @@ export class MessageWorker<T> extends Worker {
     }
   }
 
-  /** A message goes back, unless the release could make it a dead letter. */
-  protected async turnAway(messages: wire.Message[], wait: number): Promise<Array<Verdict | undefined>> {
+  /** A snooze uses up no delivery. Older nodes refuse it and get a release, so a message at its last delivery is handled instead. */
+  protected async turnAway(messages: wire.Message[], wait: number): Promise<Array<Completion | undefined>> {
     if (wait === 0) return [];
-    const queue = await this.transport.json<wire.Queue>("GET", this.path, { timeout: DESCRIBE_TIMEOUT, retryFor: 0 }).catch(() => undefined);
-    return messages.map(({ attempt }) => (attempt < (queue?.max_deliveries ?? 0) ? new Retry(0) : undefined));
+    const queue = await this.transport.json<wire.Queue>("GET", this.path, LAST_CALL).catch(() => undefined);
+    const goesBack = ({ attempt }: wire.Message) => attempt < (queue?.max_deliveries ?? 0);
+    if (!messages.some(goesBack)) return [];
+    const body: wire.AcknowledgeRequest = { snooze: messages.filter(goesBack).map(({ token }) => snooze(token, new Snooze())) };
+    const snoozed = this.transport.send("POST", `${this.path}/acknowledge`, { ...LAST_CALL, body }).then(() => undefined, () => new Retry(0));
+    return messages.map((message) => (goesBack(message) ? () => snoozed : undefined));
   }
 
   protected onLost({ token, controller }: Held): void {

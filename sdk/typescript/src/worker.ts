@@ -105,7 +105,7 @@ export abstract class Worker {
   protected abstract handle(message: wire.Message, held: Held): Promise<Verdict | Completion>;
 
   /** The verdicts on the messages that an acquire with this wait has returned during a shutdown. One without a verdict is handled. */
-  protected abstract turnAway(messages: wire.Message[], wait: number): Promise<Array<Verdict | undefined>>;
+  protected abstract turnAway(messages: wire.Message[], wait: number): Promise<Array<Verdict | Completion | undefined>>;
 
   /** Called when the node reports a lock as lost, for a renewal and again for the verdict. */
   protected abstract onLost(held: Held): void;
@@ -149,8 +149,8 @@ export abstract class Worker {
         const held = messages.map((message) => [message, this.#hold(message)] as const);
         const verdicts = messages.length > 0 && signal?.aborted ? await this.turnAway(messages, wait) : [];
         for (const [index, [message, entry]] of held.entries()) {
-          entry.verdict = verdicts[index];
-          if (!entry.verdict) void this.#handle(message, entry);
+          const verdict = verdicts[index];
+          void (verdict ? this.#settle(entry, verdict) : this.#handle(message, entry));
         }
         wait = messages.length === wanted ? this.backlogWait : ACQUIRE_WAIT;
         this.#changed.notify();
@@ -199,6 +199,10 @@ export abstract class Worker {
     this.#running++;
     const outcome = await this.handle(message, held);
     this.#running--;
+    await this.#settle(held, outcome);
+  }
+
+  async #settle(held: Held, outcome: Verdict | Completion): Promise<void> {
     if (typeof outcome === "function") {
       this.#changed.notify();
       held.verdict = await outcome();

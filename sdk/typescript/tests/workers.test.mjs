@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { getEventListeners } from "node:events";
 import { readFileSync } from "node:fs";
 import { before, describe, test } from "node:test";
 import { isDeepStrictEqual } from "node:util";
@@ -129,6 +130,30 @@ describe("workers", { concurrency: 4 }, () => {
       assert.deepEqual([seen, left.map(({ value }) => value)], [handled, returned]);
     });
   }
+
+  for (const canSnooze of [true, false]) {
+    test(`a message that arrives during a shutdown keeps its deliveries where the node can snooze: ${canSnooze}`, async () => {
+      const [name, stop] = [`spared-${canSnooze}`, new AbortController()];
+      const queue = client.queue(name);
+      await queue.configure({ maxDeliveries: 2, lock: "1h" });
+      const fetch = intercepting(async ({ body }, forward) => {
+        if (parseInt(body?.wait) > 0) await client.publish(name, "late").then(() => stop.abort());
+        return body?.snooze && !canSnooze ? new Response("", { status: 400 }) : forward();
+      });
+      await new Client(node.url, { fetch }).queue(name).work(() => {}, { signal: stop.signal });
+      await queue.release((await queue.acquire({ wait: "30s" }))[0], { delay: 0 });
+      await until("the next delivery or the dead letter", async () => (canSnooze ? await queue.acquire() : await queue.deadLetters()).length === 1);
+    });
+  }
+
+  test("many workers share a signal without a warning of a leak", async () => {
+    const stop = new AbortController();
+    const working = Promise.all(range(12).map(() => client.queue("shared").work(() => {}, { signal: stop.signal })));
+    const during = getEventListeners(stop.signal, "abort").length;
+    stop.abort();
+    await working;
+    assert.deepEqual([during, getEventListeners(stop.signal, "abort").length], [1, 0]);
+  });
 
   test("acquired messages are settled without a worker", async () => {
     await fill(client, "plain", range(3));
