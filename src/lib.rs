@@ -87,8 +87,8 @@ pub mod cluster {
 /// The tasks that own consumer groups, queues and transactions.
 pub mod coordinator {
     pub use pilgrimage_node::coordinator::{
-        Coordinator, DeletesBy, Desk, Entry, Held, Keeping, Lost, Subject, TOPIC, Table,
-        Transaction, TransactionAppend, spawn,
+        Context as Desk, Coordinator, DeletesBy, Entry, Lost, PendingCommit as Keeping, Subject,
+        SubjectState as Held, TOPIC, Table, Transaction, TransactionAppend, spawn,
     };
 }
 

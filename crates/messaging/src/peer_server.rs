@@ -139,7 +139,7 @@ pub async fn serve(messaging: &Messaging, path: &str, bytes: Bytes) -> Served {
 }
 
 /// Lists a crate's requests to coordinators, and defines `serve_coordinator` for them. One that is missing from the
-/// list is no [`Question`](crate::coordinators::Question), so it cannot be sent. One that can create or enlarge a group
+/// list is no [`CoordinatorRequest`](crate::coordinators::CoordinatorRequest), so it cannot be sent. One that can create or enlarge a group
 /// or a queue is followed by its [`GrowthOf`](crate::coordinators::GrowthOf).
 #[macro_export]
 macro_rules! carried {
@@ -154,10 +154,10 @@ macro_rules! carried {
             path: &str,
             bytes: bytes::Bytes,
         ) -> $crate::peer_server::Served {
-            use $crate::coordinators::{Question, Received};
+            use $crate::coordinators::{CoordinatorRequest, Received};
             let _serving = $crate::peer_server::serving(writer);
             let received = match path {
-                $(<$question as Question>::PATH => Received::decode::<$question>(bytes),)*
+                $(<$question as CoordinatorRequest>::PATH => Received::decode::<$question>(bytes),)*
                 _ => return None,
             };
             let served = async { coordinators.serve(received?).await };
@@ -175,7 +175,7 @@ carried!(
     Forget,
     consumers::ListGroups,
     consumers::ListQueues,
-    queues::Configure => |asked, desk| Growth::of_queue(desk, &asked.queue, &asked.change.settings),
+    queues::Configure => |asked, context| Growth::of_queue(context, &asked.queue, &asked.change.settings),
     queues::SwapSettings,
     queues::Reserve,
     queues::Take,
@@ -246,7 +246,7 @@ carried!(
     chosen::RemoveLetters,
     stable_offset::Incomplete,
     Judge,
-    Decide => |asked, desk| asked.judge.commit.as_ref()?.growth(desk),
+    Decide => |asked, context| asked.judge.commit.as_ref()?.growth(context),
     Finish,
     two_phase::Prepare,
     two_phase::Settle,

@@ -216,8 +216,8 @@ impl Subscriptions {
         }
         let (hosted, mut held) = (self.coordinators.hosted(), Vec::<GroupName>::new());
         for (_, coordinator) in hosted.values() {
-            let names = coordinator.ask(|desk| {
-                let names = desk.groups().map(|(name, _)| name);
+            let names = coordinator.ask(|context| {
+                let names = context.groups().map(|(name, _)| name);
                 let names = names.filter(|name| name.subscription().is_some());
                 names.cloned().collect::<Vec<_>>()
             });

@@ -352,7 +352,7 @@ impl Subscriptions {
             each.push(async move {
                 let described = self
                     .coordinators
-                    .consult(queue, DescribeQueue(queue.clone()));
+                    .request(queue, DescribeQueue(queue.clone()));
                 let (_, standings) = timeout_at(deadline, described).await.ok()?.ok()?;
                 Some((queue.clone(), standings))
             });

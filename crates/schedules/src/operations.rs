@@ -145,7 +145,7 @@ impl UserSchedules<'_> {
         let read = async {
             let group = of?.name.schedule_group().ok()?;
             let coordinators = &self.schedules.coordinators;
-            let read = coordinators.consult(&group, ReadProgress(group.clone()));
+            let read = coordinators.request(&group, ReadProgress(group.clone()));
             Some(read.await.ok()?.0.through)
         };
         let read = timeout_at(Instant::now() + DESCRIBE_TIMEOUT, read).await;
@@ -315,7 +315,7 @@ impl UserSchedules<'_> {
             deadline,
             schedules
                 .coordinators
-                .consult(&group, ReadProgress(group.clone())),
+                .request(&group, ReadProgress(group.clone())),
         );
         let read = read.await.ok().and_then(|read| read.ok());
         let progress = read.map(|(stored, _)| progress_for(&of, stored));

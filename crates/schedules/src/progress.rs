@@ -9,9 +9,9 @@ use pilgrimage_engine::group::{ScheduleProgress, of_schedule, schedule_of};
 use pilgrimage_engine::queue::Undecided;
 use pilgrimage_messaging::definitions::Owned;
 use pilgrimage_messaging::transactions::requests::{Decide, Decided, Judge};
-use pilgrimage_messaging::{GroupError, question};
+use pilgrimage_messaging::{GroupError, coordinator_request};
 use pilgrimage_metadata::Catalog;
-use pilgrimage_node::coordinator::{Desk, Held, Subject};
+use pilgrimage_node::coordinator::{Context, Subject, SubjectState};
 
 /// How long the progress of a deleted schedule is kept after its last time. A node whose clock is behind may create
 /// the schedule again, and must not repeat that time.
@@ -29,7 +29,7 @@ pub(super) async fn rewind(schedules: &Schedules, group: GroupName) -> Result<()
     for _ in 0..REWIND_ATTEMPTS {
         let (seen, _) = schedules
             .coordinators
-            .consult(&group, ReadProgress(group.clone()))
+            .request(&group, ReadProgress(group.clone()))
             .await?;
         let now = schedules.node.now();
         if !is_ahead(seen.through, now) {
@@ -46,14 +46,14 @@ pub(super) async fn rewind(schedules: &Schedules, group: GroupName) -> Result<()
             seen,
             write: None,
         };
-        schedules.coordinators.consult(&group, request).await?;
+        schedules.coordinators.request(&group, request).await?;
     }
     Ok(())
 }
 
-fn progress_of(desk: &mut Desk<'_>, group: &GroupName) -> ScheduleProgress {
-    match desk.held(&Subject::Group(group.clone())) {
-        Some(Held::Group(group)) => schedule_of(group).cloned().unwrap_or_default(),
+fn progress_of(context: &mut Context<'_>, group: &GroupName) -> ScheduleProgress {
+    match context.get(&Subject::Group(group.clone())) {
+        Some(SubjectState::Group(group)) => schedule_of(group).cloned().unwrap_or_default(),
         _ => ScheduleProgress::default(),
     }
 }
@@ -62,15 +62,15 @@ fn progress_of(desk: &mut Desk<'_>, group: &GroupName) -> ScheduleProgress {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReadProgress(pub(super) GroupName);
 
-question!(
+coordinator_request!(
     ReadProgress,
     "/schedule/progress",
     (ScheduleProgress, Option<Decided>),
-    |asked, desk| {
-        let progress = progress_of(desk, &asked.0);
+    |asked, context| {
+        let progress = progress_of(context, &asked.0);
         let last = progress.transaction.map(Subject::Transaction);
-        let open = match last.and_then(|last| desk.held(&last)) {
-            Some(Held::Transaction(last)) if !last.is_over() => Some(Decided::of(last)),
+        let open = match last.and_then(|last| context.get(&last)) {
+            Some(SubjectState::Transaction(last)) if !last.is_over() => Some(Decided::of(last)),
             _ => None,
         };
         Ok((progress, open))
@@ -87,8 +87,8 @@ pub(crate) struct Advance {
     pub(super) write: Option<(Decided, Partition)>,
 }
 
-question!(Advance, "/schedule/advance", bool, |asked, desk| {
-    if progress_of(desk, &asked.group) != asked.seen {
+coordinator_request!(Advance, "/schedule/advance", bool, |asked, context| {
+    if progress_of(context, &asked.group) != asked.seen {
         return Ok(false);
     }
     if let Some((decided, decider)) = asked.write {
@@ -102,10 +102,10 @@ question!(Advance, "/schedule/advance", bool, |asked, desk| {
             commit: None,
             acknowledge: None,
         };
-        Decide { judge, decided }.answer(desk)?;
+        Decide { judge, decided }.apply(context)?;
     }
-    let group = Held::Group(Box::new(of_schedule(asked.progress)));
-    desk.put(Subject::Group(asked.group), group);
+    let group = SubjectState::Group(Box::new(of_schedule(asked.progress)));
+    context.put(Subject::Group(asked.group), group);
     Ok(true)
 });
 
@@ -113,8 +113,8 @@ question!(Advance, "/schedule/advance", bool, |asked, desk| {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Written(pub(super) u128);
 
-question!(Written, "/schedule/written", (), |asked, desk| {
-    desk.remove(Subject::Transaction(asked.0));
+coordinator_request!(Written, "/schedule/written", (), |asked, context| {
+    context.remove(Subject::Transaction(asked.0));
     Ok(())
 });
 
@@ -138,16 +138,16 @@ pub(super) async fn sweep(schedules: &Schedules) {
         let Ok(catalog) = store::confirmed(schedules).await else {
             return;
         };
-        let swept = coordinator.ask(move |desk| {
-            let orphans = desk.groups().filter_map(|(group, held)| {
-                let (name, Held::Group(held)) = (group.schedule()?, held) else {
+        let swept = coordinator.ask(move |context| {
+            let orphans = context.groups().filter_map(|(group, held)| {
+                let (name, SubjectState::Group(held)) = (group.schedule()?, held) else {
                     return None;
                 };
                 let is_old = schedule_of(held)?.through < before;
                 (is_old && catalog.get(&Definition::key_of(name)).is_none()).then(|| group.clone())
             });
             for group in orphans.collect::<Vec<_>>() {
-                desk.remove(Subject::Group(group));
+                context.remove(Subject::Group(group));
             }
         });
         // The next sweep finds what this one could not delete.

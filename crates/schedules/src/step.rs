@@ -78,7 +78,7 @@ pub(super) async fn run(
     let (topic, partition) = schedules.coordinators.coordinator_of(&group).await?;
     let read = schedules
         .coordinators
-        .consult_at(&topic, partition, ReadProgress(group.clone()));
+        .request_at(&topic, partition, ReadProgress(group.clone()));
     let (stored, open) = read.await?;
     let mut step = Step {
         schedules,
@@ -217,7 +217,7 @@ impl Step<'_> {
         if !self
             .schedules
             .coordinators
-            .consult(&self.group, request)
+            .request(&self.group, request)
             .await?
         {
             let detail = "another node is running the schedule".to_owned();
@@ -235,7 +235,7 @@ impl Step<'_> {
             .await?;
         self.schedules
             .coordinators
-            .consult(&self.group, Written(decided.id))
+            .request(&self.group, Written(decided.id))
             .await?;
         let part = PartOf {
             coordinator: self.partition,

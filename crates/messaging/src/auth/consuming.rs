@@ -39,7 +39,7 @@ impl Authenticated {
         let describing = self
             .access
             .coordinators
-            .consult(group, DescribeGroup(group.clone()));
+            .request(group, DescribeGroup(group.clone()));
         // The request itself reports the error, and what a poll returns is checked in any case.
         let Ok(described) = Box::pin(describing).await else {
             return Ok(());

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Consumers;
 use crate::GroupError;
-use crate::coordinators::question;
+use crate::coordinators::coordinator_request;
 use crate::queues::message_error::{MessageError, require_single_messages};
 use crate::queues::{find, keep};
 use pilgrimage_core::record::{StoredRecord, due};
@@ -57,20 +57,20 @@ pub struct DelayedPage {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Cancel(GroupName, Position);
 
-question!(
+coordinator_request!(
     Cancel,
     "/queue/cancel",
     Cancellation,
-    |asked, desk| {
-        let (now, level) = (desk.now, desk.level);
-        let queue = find(desk, &asked.0)?;
+    |asked, context| {
+        let (now, level) = (context.now, context.level);
+        let queue = find(context, &asked.0)?;
         let (outcome, changes) = match Capability::FinalCancellations.level() <= level {
             true => queue.cancel_permanently(asked.1, now)?,
             false => queue.cancel(asked.1, now)?,
         };
         // The next message of its key may be free now.
-        let stirs = queue.settings().key_ordered && !changes.is_empty();
-        keep(desk, asked.0, changes, stirs);
+        let notifies = queue.settings().key_ordered && !changes.is_empty();
+        keep(context, asked.0, changes, notifies);
         Ok(outcome)
     },
     confirmed
@@ -79,20 +79,18 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindDelayed(GroupName, Position);
 
-question!(
+coordinator_request!(
     FindDelayed,
     "/queue/delayed",
     Option<Outlook>,
-    |asked, desk| {
-        let (now, wall) = (desk.now, desk.wall);
-        Ok(
-            find(desk, &asked.0)?.outlook(
-                asked.1,
-                threshold("page_stretch", 1, STRETCH),
-                now,
-                wall,
-            ),
-        )
+    |asked, context| {
+        let (now, wall) = (context.now, context.wall);
+        Ok(find(context, &asked.0)?.outlook(
+            asked.1,
+            threshold("page_stretch", 1, STRETCH),
+            now,
+            wall,
+        ))
     }
 );
 
@@ -200,7 +198,7 @@ impl QueueMessages {
         match self
             .consumers
             .coordinators
-            .consult(&self.queue, cancel)
+            .request(&self.queue, cancel)
             .await?
         {
             Cancellation::Cancelled => {
@@ -322,7 +320,7 @@ impl QueueMessages {
         page: &mut DelayedPage,
     ) -> Result<(Offset, usize), MessageError> {
         let (consumers, request) = (&self.consumers, FindDelayed(self.queue.clone(), from));
-        let outlook = consumers.coordinators.consult(&self.queue, request).await?;
+        let outlook = consumers.coordinators.request(&self.queue, request).await?;
         let first = outlook.as_ref().and_then(Outlook::first);
         let Some((outlook, first)) = outlook.zip(first.filter(|first| *first < end)) else {
             return Ok((end, 0));

@@ -18,7 +18,7 @@ use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 
 use self::history::ConsumerHistory;
-use crate::coordinators::{Coordinators, question};
+use crate::coordinators::{Coordinators, coordinator_request};
 use crate::dead_letters::DeadLetters;
 use crate::groups::Groups;
 use crate::groups::offsets::{AT_ONCE, lag, places};
@@ -34,7 +34,7 @@ use pilgrimage_engine::group::{
     Description, Group, Phase, REDRIVE, abandoned_topics, is_kafka_group,
 };
 use pilgrimage_engine::queue::{Standing, pass_excluded};
-use pilgrimage_node::coordinator::Held;
+use pilgrimage_node::coordinator::SubjectState;
 use pilgrimage_node::node::Node;
 
 /// A part of a list by name. The default is all of it.
@@ -69,16 +69,18 @@ impl Page {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct ListGroups(Page);
 
-question!(
+coordinator_request!(
     ListGroups,
     "/group/list",
     Vec<(GroupName, Description)>,
-    |asked, desk| {
-        let groups = desk.groups().filter(|(name, _)| asked.0.has(name));
+    |asked, context| {
+        let groups = context.groups().filter(|(name, _)| asked.0.has(name));
         let groups = groups.filter(|(name, _)| !name.is_reserved());
         let groups = groups.filter_map(|(name, held)| match held {
-            Held::Group(group) => Some((name.clone(), group.describe())),
-            Held::Queue(_) | Held::Transaction(_) | Held::Aborted(_) => None,
+            SubjectState::Group(group) => Some((name.clone(), group.describe())),
+            SubjectState::Queue(_) | SubjectState::Transaction(_) | SubjectState::Aborted(_) => {
+                None
+            }
         });
         Ok(groups.take(asked.0.asked()).collect())
     }
@@ -103,19 +105,21 @@ impl ListQueues {
     }
 }
 
-question!(
+coordinator_request!(
     ListQueues,
     "/queue/list",
     Vec<(GroupName, Vec<Standing>)>,
-    |asked, desk| {
-        let (now, wall) = (desk.now, desk.wall);
+    |asked, context| {
+        let (now, wall) = (context.now, context.wall);
         let is_shown = |name: &GroupName| asked.with_subscriptions || name.subscription().is_none();
-        let queues = desk
+        let queues = context
             .groups()
             .filter(|(name, _)| asked.page.has(name) && is_shown(name));
         let queues = queues.filter_map(|(name, held)| match held {
-            Held::Queue(queue) => Some((name.clone(), queue.describe(now, wall))),
-            Held::Group(_) | Held::Transaction(_) | Held::Aborted(_) => None,
+            SubjectState::Queue(queue) => Some((name.clone(), queue.describe(now, wall))),
+            SubjectState::Group(_) | SubjectState::Transaction(_) | SubjectState::Aborted(_) => {
+                None
+            }
         });
         Ok(queues.take(asked.page.asked()).collect())
     }
@@ -191,7 +195,7 @@ impl Consumers {
             more,
         } = page.cut(
             self.coordinators
-                .consult_all(ListGroups(page.clone()))
+                .request_all(ListGroups(page.clone()))
                 .await,
         );
         let view = self.node.view();
@@ -226,7 +230,7 @@ impl Consumers {
     ) {
         let groups = self
             .coordinators
-            .consult_each(ListGroups::default(), true)
+            .request_each(ListGroups::default(), true)
             .await
             .all;
         let view = self.node.view();
@@ -245,9 +249,9 @@ impl Consumers {
         let (hosted, mut all) = (self.coordinators.hosted(), BTreeMap::new());
         for (handle, coordinator) in hosted.values() {
             if handle.role().leads {
-                let picked = coordinator.begin(move |desk| {
-                    let groups = desk.groups().filter_map(|(name, held)| match held {
-                        Held::Group(group) => pick(group).map(|it| (name.clone(), it)),
+                let picked = coordinator.begin(move |context| {
+                    let groups = context.groups().filter_map(|(name, held)| match held {
+                        SubjectState::Group(group) => pick(group).map(|it| (name.clone(), it)),
                         _ => None,
                     });
                     groups.collect::<Vec<_>>()
@@ -386,7 +390,7 @@ impl Consumers {
             page: page.clone(),
             with_subscriptions: false,
         };
-        let listed = self.coordinators.consult_all(request).await;
+        let listed = self.coordinators.request_all(request).await;
         self.with_bounds(page.cut(listed)).await
     }
 
@@ -395,7 +399,7 @@ impl Consumers {
     pub async fn queues_with_own_topic(&self) -> Result<Vec<GroupName>, GroupError> {
         self.node.latest_catalog().await;
         let (listed, view) = (
-            self.coordinators.consult_all(ListQueues::default()).await,
+            self.coordinators.request_all(ListQueues::default()).await,
             self.node.view(),
         );
         let own = listed.all.into_iter().filter(|(name, standings)| {
@@ -414,7 +418,7 @@ impl Consumers {
     pub async fn queues_here(&self) -> Vec<ListedQueue> {
         let listed = self
             .coordinators
-            .consult_each(ListQueues::default(), true)
+            .request_each(ListQueues::default(), true)
             .await;
         self.with_bounds(listed).await.all
     }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Consumers;
 use crate::GroupError;
-use crate::coordinators::question;
+use crate::coordinators::coordinator_request;
 use crate::queues::{QueuePartition, find};
 use pilgrimage_core::health::{HealthState, Lane, Sample};
 use pilgrimage_core::tasks::boxed;
@@ -16,13 +16,13 @@ use pilgrimage_engine::queue::{Counts, Settings};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindObstacles(GroupName);
 
-question!(
+coordinator_request!(
     FindObstacles,
     "/queue/obstacles",
     (Vec<String>, u64),
-    |asked, desk| {
-        let wall = desk.wall;
-        let queue = find(desk, &asked.0)?;
+    |asked, context| {
+        let wall = context.wall;
+        let queue = find(context, &asked.0)?;
         Ok((queue.retried(), queue.behind_delays(wall)))
     }
 );
@@ -31,13 +31,13 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReadKeptFor(GroupName);
 
-question!(
+coordinator_request!(
     ReadKeptFor,
     "/queue/kept-for",
     Option<u64>,
-    |asked, desk| {
-        let now = desk.now;
-        Ok(find(desk, &asked.0)?.kept_for(now))
+    |asked, context| {
+        let now = context.now;
+        Ok(find(context, &asked.0)?.kept_for(now))
     }
 );
 
@@ -45,13 +45,13 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReadOldestLock(GroupName);
 
-question!(
+coordinator_request!(
     ReadOldestLock,
     "/queue/oldest-lock",
     Option<u64>,
-    |asked, desk| {
-        let now = desk.now;
-        Ok(find(desk, &asked.0)?.oldest_lock(now))
+    |asked, context| {
+        let now = context.now;
+        Ok(find(context, &asked.0)?.oldest_lock(now))
     }
 );
 
@@ -59,9 +59,9 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct IsPolled(GroupName);
 
-question!(IsPolled, "/queue/is-polled", bool, |asked, desk| {
-    let now = desk.now;
-    Ok(find(desk, &asked.0)?.is_polled(now))
+coordinator_request!(IsPolled, "/queue/is-polled", bool, |asked, context| {
+    let now = context.now;
+    Ok(find(context, &asked.0)?.is_polled(now))
 });
 
 impl Consumers {
@@ -79,7 +79,7 @@ impl Consumers {
             return Ok(None);
         }
         let request = ReadOldestLock(queue.clone());
-        self.coordinators.consult(queue, request).await
+        self.coordinators.request(queue, request).await
     }
 
     /// None if retention threatens none of the queue's messages, or the queue does not protect them.
@@ -100,7 +100,7 @@ impl Consumers {
             return Ok(None);
         }
         self.coordinators
-            .consult(queue, ReadKeptFor(queue.clone()))
+            .request(queue, ReadKeptFor(queue.clone()))
             .await
     }
 
@@ -138,7 +138,7 @@ impl Consumers {
             {
                 let (retried, blocked) = self
                     .coordinators
-                    .consult(queue, FindObstacles(queue.clone()))
+                    .request(queue, FindObstacles(queue.clone()))
                     .await?;
                 (sample.retried, lane.backlog) = (retried, lane.backlog.saturating_sub(blocked));
             }
@@ -152,7 +152,7 @@ impl Consumers {
                     sample.is_limited = state.is_limited;
                     // A fair queue reads ahead, so its waiting messages do not show that it has a consumer.
                     let request = IsPolled(queue.clone());
-                    lane.has_consumer = self.coordinators.consult(queue, request).await?;
+                    lane.has_consumer = self.coordinators.request(queue, request).await?;
                 }
             }
             // A subscription also renews the locks of records that it cannot send.
@@ -171,7 +171,7 @@ impl Consumers {
                 && self.node.allows(Capability::PolledQueues)
                 && self
                     .coordinators
-                    .consult(queue, IsPolled(queue.clone()))
+                    .request(queue, IsPolled(queue.clone()))
                     .await?;
             match is_starved {
                 true => lane.has_consumer = true,

@@ -92,7 +92,7 @@ impl Consumers {
                 seen: seen.map(|seen| seen.group.offsets.clone()),
                 truncated: false,
             };
-            self.coordinators.consult(group, reset).await?;
+            self.coordinators.request(group, reset).await?;
         }
         Ok(resets)
     }
@@ -200,8 +200,8 @@ impl Consumers {
     #[boxed]
     pub async fn set_back_all(&self, ends: &Offsets) -> bool {
         let (groups, queues) = tokio::join!(
-            self.coordinators.consult_all(ListGroups::default()),
-            self.coordinators.consult_all(ListQueues::all())
+            self.coordinators.request_all(ListGroups::default()),
+            self.coordinators.request_all(ListQueues::all())
         );
         let missing = groups.missing.as_ref().or(queues.missing.as_ref());
         if let Some(error) = missing {
@@ -248,7 +248,7 @@ impl Consumers {
                 };
                 (
                     group.clone(),
-                    self.coordinators.consult(&group, reset).await,
+                    self.coordinators.request(&group, reset).await,
                 )
             })
         });
@@ -262,7 +262,7 @@ impl Consumers {
                     queue: queue.clone(),
                     positions,
                 };
-                (queue.clone(), self.coordinators.consult(&queue, cut).await)
+                (queue.clone(), self.coordinators.request(&queue, cut).await)
             })
         });
         let (groups, queues): (Vec<_>, Vec<_>) = (groups.collect(), queues.collect());

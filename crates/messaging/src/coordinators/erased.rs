@@ -6,14 +6,14 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::error::Denial;
-use super::{Question, released};
+use super::{CoordinatorRequest, released};
 use crate::objects::{Creator, Growth, creator};
 use pilgrimage_cluster::{Body, WireError, body_of, decode};
 use pilgrimage_metadata::Catalog;
-use pilgrimage_node::coordinator::{Desk, Lost};
+use pilgrimage_node::coordinator::{Context, Lost};
 use pilgrimage_node::node::rpc::{AskError, NotLeader, PartitionKey, PeerError, decode_response};
 
-/// The [`Question::Answer`] of a request.
+/// The [`CoordinatorRequest::Response`] of a request.
 pub(super) struct AnyResponse(Box<dyn Any + Send>);
 
 impl AnyResponse {
@@ -49,7 +49,7 @@ pub struct Received {
 }
 
 impl Received {
-    pub fn decode<Q: Question>(frame: Bytes) -> Result<Self, WireError> {
+    pub fn decode<Q: CoordinatorRequest>(frame: Bytes) -> Result<Self, WireError> {
         let (
             ToCoordinator::<Q> {
                 key,
@@ -67,20 +67,20 @@ impl Received {
     }
 }
 
-/// A [`Question`] of any type.
+/// A [`CoordinatorRequest`] of any type.
 pub(super) trait AnyRequest: Send + Sync {
     fn path(&self) -> &'static str;
     fn is_confirmed(&self) -> bool;
     fn may_grow(&self) -> bool;
-    fn growth_at(&self, desk: &mut Desk<'_>) -> Option<Growth>;
+    fn growth_at(&self, context: &mut Context<'_>) -> Option<Growth>;
     fn duplicate(&self) -> Box<dyn AnyRequest>;
-    fn run(self: Box<Self>, desk: &mut Desk<'_>) -> Result<AnyResponse, Denial>;
+    fn run(self: Box<Self>, context: &mut Context<'_>) -> Result<AnyResponse, Denial>;
     fn encode(&self, key: PartitionKey) -> Result<Body, WireError>;
     fn encode_outcome(&self, outcome: Outcome, catalog: &Catalog) -> Result<Body, WireError>;
     fn decode_outcome(&self, frame: Bytes) -> Result<Outcome, AskError>;
 }
 
-impl<Q: Question> AnyRequest for Q {
+impl<Q: CoordinatorRequest> AnyRequest for Q {
     fn path(&self) -> &'static str {
         Q::PATH
     }
@@ -93,16 +93,16 @@ impl<Q: Question> AnyRequest for Q {
         Q::GROWTH.is_some()
     }
 
-    fn growth_at(&self, desk: &mut Desk<'_>) -> Option<Growth> {
-        Q::GROWTH?(self, desk)
+    fn growth_at(&self, context: &mut Context<'_>) -> Option<Growth> {
+        Q::GROWTH?(self, context)
     }
 
     fn duplicate(&self) -> Box<dyn AnyRequest> {
         Box::new(self.clone())
     }
 
-    fn run(self: Box<Self>, desk: &mut Desk<'_>) -> Result<AnyResponse, Denial> {
-        Ok(AnyResponse(Box::new(self.answer(desk)?)))
+    fn run(self: Box<Self>, context: &mut Context<'_>) -> Result<AnyResponse, Denial> {
+        Ok(AnyResponse(Box::new(self.apply(context)?)))
     }
 
     fn encode(&self, key: PartitionKey) -> Result<Body, WireError> {
@@ -118,13 +118,13 @@ impl<Q: Question> AnyRequest for Q {
     }
 
     fn encode_outcome(&self, outcome: Outcome, catalog: &Catalog) -> Result<Body, WireError> {
-        let typed: Outcome<Q::Answer> = outcome.map(|response| response?.downcast());
+        let typed: Outcome<Q::Response> = outcome.map(|response| response?.downcast());
         let sent = typed.map(|response| response.map_err(|it| SentDenial::new(it, catalog)));
         body_of(&sent, &[])
     }
 
     fn decode_outcome(&self, frame: Bytes) -> Result<Outcome, AskError> {
-        let (typed, _) = decode_response::<Outcome<Q::Answer, SentDenial>>(frame)?;
+        let (typed, _) = decode_response::<Outcome<Q::Response, SentDenial>>(frame)?;
         Ok(typed.map(|response| {
             Ok(AnyResponse(Box::new(
                 response.map_err(SentDenial::into_error)?,

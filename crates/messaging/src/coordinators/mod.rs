@@ -36,7 +36,7 @@ use pilgrimage_core::types::{
 };
 use pilgrimage_engine::queue::ParkingBudget;
 use pilgrimage_metadata::{ApplyError, Command, NodeEntry, NodeStatus, Rejected};
-use pilgrimage_node::coordinator::{self, Coordinator, Desk, Keeping, Lost};
+use pilgrimage_node::coordinator::{self, Context, Coordinator, Lost, PendingCommit};
 use pilgrimage_node::node::rpc::NotLeader;
 use pilgrimage_node::node::{Node, Round, Route, Site, Topic, TopicError};
 use pilgrimage_node::partition::{PartitionHandle, Role};
@@ -99,55 +99,57 @@ impl Coordinators {
     }
 }
 
-/// What is asked of a coordinator, and answered by the owner of its state.
-pub trait Question: Carried + Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
-    /// Path on the plane between nodes.
+/// A request that a coordinator applies to its state.
+pub trait CoordinatorRequest:
+    Carried + Clone + Serialize + DeserializeOwned + Send + Sync + 'static
+{
+    /// Its path in the protocol between nodes.
     const PATH: &'static str;
-    /// The answer counts only if this node still leads afterwards: one that was cut off, or slept, knows
-    /// nothing of what others have decided since. What changes something is confirmed by being kept.
+    /// Whether the response counts only if this node still leads afterwards. A leader that was cut off or paused may
+    /// have missed commits. The commit of a change confirms that by itself.
     const CONFIRMED: bool;
-    type Answer: Serialize + DeserializeOwned + Send + 'static;
-    fn answer(self, desk: &mut Desk<'_>) -> Result<Self::Answer, Denial>;
+    type Response: Serialize + DeserializeOwned + Send + 'static;
+    fn apply(self, context: &mut Context<'_>) -> Result<Self::Response, Denial>;
 }
 
-/// Ties a question to its path and its answer.
+/// Defines the path, the response and the effect of a request.
 #[macro_export]
-macro_rules! question {
-    ($question:ty, $path:literal, $answer:ty, |$asked:ident, $desk:ident| $body:expr) => {
-        $crate::question!($question, $path, $answer, |$asked, $desk| $body, false);
+macro_rules! coordinator_request {
+    ($request:ty, $path:literal, $response:ty, |$asked:ident, $context:ident| $body:expr) => {
+        $crate::coordinator_request!($request, $path, $response, |$asked, $context| $body, false);
     };
-    ($question:ty, $path:literal, $answer:ty, |$asked:ident, $desk:ident| $body:expr, confirmed) => {
-        $crate::question!($question, $path, $answer, |$asked, $desk| $body, true);
+    ($request:ty, $path:literal, $response:ty, |$asked:ident, $context:ident| $body:expr, confirmed) => {
+        $crate::coordinator_request!($request, $path, $response, |$asked, $context| $body, true);
     };
-    ($question:ty, $path:literal, $answer:ty, |$asked:ident, $desk:ident| $body:expr, $confirmed:literal) => {
-        impl $crate::coordinators::Question for $question {
+    ($request:ty, $path:literal, $response:ty, |$asked:ident, $context:ident| $body:expr, $confirmed:literal) => {
+        impl $crate::coordinators::CoordinatorRequest for $request {
             const PATH: &'static str = $path;
             const CONFIRMED: bool = $confirmed;
-            type Answer = $answer;
-            fn answer(
+            type Response = $response;
+            fn apply(
                 self,
-                $desk: &mut pilgrimage_node::coordinator::Desk<'_>,
-            ) -> Result<$answer, $crate::coordinators::error::Denial> {
+                $context: &mut pilgrimage_node::coordinator::Context<'_>,
+            ) -> Result<$response, $crate::coordinators::error::Denial> {
                 let $asked = self;
                 $body
             }
         }
     };
 }
-pub(super) use question;
+pub(super) use coordinator_request;
 
-/// Nodes answer one another such a question: only the list that they answer by gives it to a [`Question`].
+/// A request that nodes serve for each other. Only the list in `peer_server` implements this.
 pub trait Carried {
-    /// For a question that can create a group or a queue, or enlarge one: what it would add.
+    /// For a request that can create a group or a queue, or enlarge one: what it would add.
     const GROWTH: Option<GrowthOf<Self>> = None;
 }
 
-/// Says what a question would add to a coordinator.
-pub type GrowthOf<Q> = fn(&Q, &mut Desk<'_>) -> Option<Growth>;
+/// Says what a request would add to a coordinator.
+pub type GrowthOf<Q> = fn(&Q, &mut Context<'_>) -> Option<Growth>;
 
-/// What an answer that was given ahead counts by.
-pub(super) struct Standing {
-    keeping: Keeping,
+/// The conditions of an early response: its changes are committed, and this node still leads.
+pub(super) struct Unconfirmed {
+    commit: PendingCommit,
     /// Where and when this node must still have led.
     confirms: Option<(Round, PartitionHandle, Role, Coordinator)>,
 }
@@ -156,26 +158,29 @@ pub(super) struct Standing {
 const CONFIRM: Duration = Duration::from_secs(1);
 
 impl Coordinators {
-    /// Asks the coordinator of `group`, wherever it is.
-    pub async fn consult<Q: Question>(
+    /// Sends a request to the coordinator of `group`, on whichever node it is.
+    pub async fn request<Q: CoordinatorRequest>(
         &self,
         group: &GroupName,
-        question: Q,
-    ) -> Result<Q::Answer, GroupError> {
-        let (response, _) = self.send(group, &question, false).await?;
+        request: Q,
+    ) -> Result<Q::Response, GroupError> {
+        let (response, _) = self.send(group, &request, false).await?;
         response.downcast().map_err(GroupError::Denied)
     }
 
-    /// As [`consult`](Self::consult); if `early` and the coordinator is on this node, the answer comes
-    /// ahead of what it counts by.
-    pub(super) async fn consult_ahead<Q: Question>(
+    /// As [`request`](Self::request). If `early` and the coordinator is on this node, it returns before the
+    /// response is confirmed.
+    pub(super) async fn request_early<Q: CoordinatorRequest>(
         &self,
         group: &GroupName,
-        question: Q,
+        request: Q,
         early: bool,
-    ) -> Result<(Q::Answer, Option<Standing>), GroupError> {
-        let (response, standing) = self.send(group, &question, early).await?;
-        Ok((response.downcast().map_err(GroupError::Denied)?, standing))
+    ) -> Result<(Q::Response, Option<Unconfirmed>), GroupError> {
+        let (response, unconfirmed) = self.send(group, &request, early).await?;
+        Ok((
+            response.downcast().map_err(GroupError::Denied)?,
+            unconfirmed,
+        ))
     }
 
     #[boxed]
@@ -184,16 +189,16 @@ impl Coordinators {
         group: &GroupName,
         request: &dyn AnyRequest,
         early: bool,
-    ) -> Result<(AnyResponse, Option<Standing>), GroupError> {
+    ) -> Result<(AnyResponse, Option<Unconfirmed>), GroupError> {
         let (topic, partition) = self.coordinator_of(group).await?;
         let here = early
             .then(|| self.hosted().get(&partition).cloned())
             .flatten();
         if let Some((handle, coordinator)) = here.filter(|(handle, _)| handle.role().leads) {
             let lost = match self.begin(&handle, &coordinator, request).await {
-                Ok((Ok(answer), standing)) => return Ok((answer, Some(standing))),
+                Ok((Ok(response), unconfirmed)) => return Ok((response, Some(unconfirmed))),
                 // A refusal, too, may be for something that is never kept.
-                Ok((Err(denial), standing)) => match self.stands(Some(standing)).await {
+                Ok((Err(denial), unconfirmed)) => match self.confirm(Some(unconfirmed)).await {
                     Ok(()) => return Err(self.explain(denial)),
                     Err(lost) => lost,
                 },
@@ -206,22 +211,22 @@ impl Coordinators {
         Ok((self.send_to(&topic, partition, request).await?, None))
     }
 
-    /// Asks a coordinator of this node. The answer counts once [`stands`](Self::stands) says so.
+    /// Sends a request to a coordinator of this node. The response counts once [`confirm`](Self::confirm) says so.
     async fn begin(
         &self,
         handle: &PartitionHandle,
         coordinator: &Coordinator,
         request: &dyn AnyRequest,
-    ) -> Result<(Result<AnyResponse, Denial>, Standing), Lost> {
+    ) -> Result<(Result<AnyResponse, Denial>, Unconfirmed), Lost> {
         let attempt = || self.begin_charged(handle, coordinator, request.duplicate());
-        let (mut answer, mut standing) = attempt().await?;
-        if answer.is_err() {
+        let (mut response, mut unconfirmed) = attempt().await?;
+        if response.is_err() {
             // Something may have been deleted since the last count.
             Box::pin(self.objects.count()).await;
-            (answer, standing) = attempt().await?;
+            (response, unconfirmed) = attempt().await?;
         }
         let refuse = |no_room| Err(Denial::no_room(&no_room, handle.name()));
-        Ok((answer.unwrap_or_else(refuse), standing))
+        Ok((response.unwrap_or_else(refuse), unconfirmed))
     }
 
     /// Runs the request, unless the memory budget is too small for what it adds.
@@ -230,53 +235,53 @@ impl Coordinators {
         handle: &PartitionHandle,
         coordinator: &Coordinator,
         request: Box<dyn AnyRequest>,
-    ) -> Result<(Result<Result<AnyResponse, Denial>, NoRoom>, Standing), Lost> {
+    ) -> Result<(Result<Result<AnyResponse, Denial>, NoRoom>, Unconfirmed), Lost> {
         let is_charged = request.may_grow() && self.objects.is_limited();
         let account = is_charged.then(|| (self.objects.clone(), creator()));
         let (partition, parking) = (handle.name().partition, self.parking.clone());
         let confirmed = request.is_confirmed();
-        let work = move |desk: &mut Desk<'_>| {
+        let work = move |context: &mut Context<'_>| {
             if let Some((objects, creator)) = account {
-                objects.charge(partition, creator.as_ref(), || request.growth_at(desk))?;
+                objects.charge(partition, creator.as_ref(), || request.growth_at(context))?;
             }
-            desk.parking = Some(parking);
-            Ok(request.run(desk))
+            context.parking = Some(parking);
+            Ok(request.run(context))
         };
         self.begin_work(handle, coordinator, confirmed, work).await
     }
 
-    /// As [`begin`](Self::begin), for a request that no other node sends. See [`Question::CONFIRMED`].
+    /// As [`begin`](Self::begin), for a request that no other node sends. See [`CoordinatorRequest::CONFIRMED`].
     pub(super) async fn begin_work<T: Send + 'static>(
         &self,
         handle: &PartitionHandle,
         coordinator: &Coordinator,
         confirmed: bool,
-        work: impl FnOnce(&mut Desk<'_>) -> T + Send + 'static,
-    ) -> Result<(T, Standing), Lost> {
+        work: impl FnOnce(&mut Context<'_>) -> T + Send + 'static,
+    ) -> Result<(T, Unconfirmed), Lost> {
         let role = handle.role();
-        let (answer, keeping) = coordinator.begin(work).await?;
-        if keeping.changes() {
+        let (response, commit) = coordinator.begin(work).await?;
+        if commit.changes() {
             self.objects.touch();
         }
-        let confirms = match confirmed && !keeping.changes() {
+        let confirms = match confirmed && !commit.changes() {
             true => {
                 let round = self.node.next_round().await;
                 Some((round, handle.clone(), role, coordinator.clone()))
             }
             false => None,
         };
-        Ok((answer, Standing { keeping, confirms }))
+        Ok((response, Unconfirmed { commit, confirms }))
     }
 
-    /// Returns once an answer counts that was given ahead, if there is one.
+    /// Returns once an early response counts, if there is one.
     ///
     /// # Errors
     /// See [`Lost`]: it does not.
-    pub(super) async fn stands(&self, standing: Option<Standing>) -> Result<(), Lost> {
-        let Some(Standing { keeping, confirms }) = standing else {
+    pub(super) async fn confirm(&self, unconfirmed: Option<Unconfirmed>) -> Result<(), Lost> {
+        let Some(Unconfirmed { commit, confirms }) = unconfirmed else {
             return Ok(());
         };
-        keeping.kept().await?;
+        commit.committed().await?;
         let Some((round, handle, role, coordinator)) = confirms else {
             return Ok(());
         };
@@ -304,13 +309,13 @@ impl Coordinators {
         Ok((topic, partition))
     }
 
-    pub async fn consult_at<Q: Question>(
+    pub async fn request_at<Q: CoordinatorRequest>(
         &self,
         topic: &Arc<Topic>,
         partition: Partition,
-        question: Q,
-    ) -> Result<Q::Answer, GroupError> {
-        let response = self.send_to(topic, partition, &question).await?;
+        request: Q,
+    ) -> Result<Q::Response, GroupError> {
+        let response = self.send_to(topic, partition, &request).await?;
         response.downcast().map_err(GroupError::Denied)
     }
 
@@ -359,11 +364,11 @@ impl Coordinators {
             return Err(NotLeader::default());
         };
         let answered = match self.begin(handle, coordinator, request).await {
-            Ok((answer, standing)) => self.stands(Some(standing)).await.map(|()| answer),
+            Ok((response, unconfirmed)) => self.confirm(Some(unconfirmed)).await.map(|()| response),
             Err(lost) => Err(lost),
         };
         match answered {
-            Ok(answer) => Ok(answer),
+            Ok(response) => Ok(response),
             Err(Lost::NotHere) => Err(NotLeader {
                 leader: None,
                 epoch: handle.role().epoch,
@@ -385,10 +390,10 @@ impl Coordinators {
     }
 
     /// Word of what others do to the group, if its coordinator is on this node.
-    pub fn stirred(&self, group: &GroupName) -> Option<watch::Receiver<u64>> {
-        let mut stirred = self.led(&self.hosted.load(), group)?.stirred();
-        stirred.mark_unchanged();
-        Some(stirred)
+    pub fn notifications(&self, group: &GroupName) -> Option<watch::Receiver<u64>> {
+        let mut notifications = self.led(&self.hosted.load(), group)?.notifications();
+        notifications.mark_unchanged();
+        Some(notifications)
     }
 
     fn find_groups_topic(&self) -> Option<Arc<Topic>> {
@@ -478,20 +483,20 @@ impl Coordinators {
     }
 
     /// Asks every coordinator, and puts what they have in the order of names.
-    pub(super) async fn consult_all<T, Q>(&self, question: Q) -> Listed<(GroupName, T)>
+    pub(super) async fn request_all<T, Q>(&self, request: Q) -> Listed<(GroupName, T)>
     where
-        Q: Question<Answer = Vec<(GroupName, T)>>,
+        Q: CoordinatorRequest<Response = Vec<(GroupName, T)>>,
     {
-        self.consult_each(question, false).await
+        self.request_each(request, false).await
     }
 
-    pub(super) async fn consult_each<T, Q>(
+    pub(super) async fn request_each<T, Q>(
         &self,
-        question: Q,
+        request: Q,
         only_here: bool,
     ) -> Listed<(GroupName, T)>
     where
-        Q: Question<Answer = Vec<(GroupName, T)>>,
+        Q: CoordinatorRequest<Response = Vec<(GroupName, T)>>,
     {
         let mut listed = Listed {
             all: Vec::new(),
@@ -504,10 +509,9 @@ impl Coordinators {
         let partitions = (0..topic.entry.settings.partitions).map(Partition);
         let is_here = |at: &Partition| matches!(topic.leading(*at), Ok(Some(_)));
         let partitions = partitions.filter(|at| !only_here || is_here(at));
-        let asked =
-            partitions.map(|partition| self.consult_at(&topic, partition, question.clone()));
-        for answer in join_all(asked).await {
-            match answer {
+        let asked = partitions.map(|partition| self.request_at(&topic, partition, request.clone()));
+        for response in join_all(asked).await {
+            match response {
                 Ok(of_one) => listed.all.extend(of_one),
                 Err(error) => listed.missing = Some(error.into()),
             }

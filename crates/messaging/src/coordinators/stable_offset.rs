@@ -15,7 +15,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{Coordinators, question};
+use super::{Coordinators, coordinator_request};
 use pilgrimage_core::record::PartOf;
 use pilgrimage_core::types::{Offset, Partition, TopicName};
 use pilgrimage_node::coordinator::{self, TransactionAppend};
@@ -41,12 +41,12 @@ ask!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Incomplete {}
 
-question!(
+coordinator_request!(
     Incomplete,
     "/transaction/incomplete",
     BTreeSet<u128>,
-    |_asked, desk| {
-        let incomplete = desk.unfinished();
+    |_asked, context| {
+        let incomplete = context.unfinished();
         let incomplete = incomplete.filter(|(_, known)| !known.appends.is_empty());
         Ok(incomplete.map(|(_, known)| known.id).collect())
     },
@@ -132,7 +132,7 @@ impl Coordinators {
             return;
         };
         let asked = coordinators.into_iter().map(|coordinator| {
-            let asked = self.consult_at(&topic, coordinator, Incomplete {});
+            let asked = self.request_at(&topic, coordinator, Incomplete {});
             async move { (coordinator, asked.await) }
         });
         let mut asked: FuturesUnordered<_> = asked.collect();

@@ -8,8 +8,8 @@ use super::handled::redrive_group;
 use super::headers::is_letter_of;
 use super::redrive::Redrive;
 use super::{DeadLetters, MayWrite};
+use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
-use crate::coordinators::question;
 use crate::queues::message_error::{MessageError, require_single_messages};
 use crate::{FetchError, GroupError};
 use pilgrimage_core::record::StoredRecord;
@@ -18,7 +18,7 @@ use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, TopicId, 
 use pilgrimage_engine::group::{
     Group, Offsets, REDRIVE, REMOVED_RUNS, forget_letters_from, remove_letters,
 };
-use pilgrimage_node::coordinator::{Held, Subject};
+use pilgrimage_node::coordinator::{Subject, SubjectState};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct RemoveLetters {
@@ -28,14 +28,14 @@ pub(crate) struct RemoveLetters {
     letters: Vec<(Partition, Offset)>,
 }
 
-question!(
+coordinator_request!(
     RemoveLetters,
     "/queue/remove-letters",
     usize,
-    |asked, desk| {
+    |asked, context| {
         let subject = Subject::Group(asked.group.clone());
-        let mut group = match desk.held(&subject) {
-            Some(Held::Group(group)) => group.clone(),
+        let mut group = match context.get(&subject) {
+            Some(SubjectState::Group(group)) => group.clone(),
             Some(_) => return Err(Denial::IsQueue(asked.group)),
             None => Box::<Group>::default(),
         };
@@ -44,9 +44,9 @@ question!(
             asked.topic,
             &asked.starts,
             &asked.letters,
-            desk.now,
+            context.now,
         )?;
-        desk.put(subject, Held::Group(group));
+        context.put(subject, SubjectState::Group(group));
         Ok(count)
     }
 );
@@ -55,13 +55,13 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct CutLetters(GroupName, Offsets);
 
-question!(CutLetters, "/queue/cut-letters", (), |asked, desk| {
+coordinator_request!(CutLetters, "/queue/cut-letters", (), |asked, context| {
     let subject = Subject::Group(asked.0);
-    if let Some(Held::Group(before)) = desk.held(&subject) {
+    if let Some(SubjectState::Group(before)) = context.get(&subject) {
         let mut group = before.clone();
         forget_letters_from(&mut group, &asked.1);
         if group != *before {
-            desk.put(subject, Held::Group(group));
+            context.put(subject, SubjectState::Group(group));
         }
     }
     Ok(())
@@ -88,7 +88,7 @@ impl DeadLetters {
             .keys()
             .filter_map(|id| Some((*id, ends.get(id)?.clone())));
         let request = CutLetters(group.clone(), ends.collect());
-        self.coordinators.consult(group, request).await
+        self.coordinators.request(group, request).await
     }
 
     /// Redrives these letters, and returns how many were sent.
@@ -156,7 +156,7 @@ impl DeadLetters {
             return Ok(0);
         }
         self.coordinators
-            .consult(&request.group.clone(), request)
+            .request(&request.group.clone(), request)
             .await
     }
 

@@ -52,15 +52,18 @@ pub(crate) async fn run(letters: Weak<DeadLetters>, coordinator: Coordinator) {
         lanes,
     };
     let start = |queue: GroupName| async move { (copier.copy_queue(&queue).await, queue) };
-    let mut stirred = copier.coordinator.stirred();
-    stirred.mark_changed();
-    let mut searches = pin!(stream::unfold(stirred, |mut stirred| async move {
-        tokio::select! {
-            changed = stirred.changed() => changed.ok()?,
-            () = sleep(POLL_INTERVAL).then(|()| copier.coordinator.chores()) => {}
+    let mut notifications = copier.coordinator.notifications();
+    notifications.mark_changed();
+    let mut searches = pin!(stream::unfold(
+        notifications,
+        |mut notifications| async move {
+            tokio::select! {
+                changed = notifications.changed() => changed.ok()?,
+                () = sleep(POLL_INTERVAL).then(|()| copier.coordinator.chores()) => {}
+            }
+            Some((copier.find_queues().await, notifications))
         }
-        Some((copier.find_queues().await, stirred))
-    }));
+    ));
     // For each running queue, whether a search has found it again.
     let mut found_again = BTreeMap::<GroupName, bool>::new();
     let (mut running, mut warn_at) = (FuturesUnordered::new(), Instant::now());
@@ -96,8 +99,8 @@ pub(crate) async fn run(letters: Weak<DeadLetters>, coordinator: Coordinator) {
 impl Copier {
     /// The queues that have messages to copy. There are none if another node coordinates them now.
     async fn find_queues(&self) -> Vec<GroupName> {
-        let found = self.coordinator.ask(|desk| {
-            let queues = desk.queues().filter(|(_, queue)| queue.has_chores());
+        let found = self.coordinator.ask(|context| {
+            let queues = context.queues().filter(|(_, queue)| queue.has_chores());
             let queues = queues.filter(|(_, queue)| !queue.dying(1, &BTreeSet::new()).is_empty());
             Vec::from_iter(queues.map(|(name, _)| name.clone()))
         });
@@ -134,8 +137,8 @@ impl Copier {
     ) -> Option<(TopicName, Vec<DeadLetter>)> {
         // The lane keeps thousands of queues from filling the coordinator's mailbox.
         let (_lane, queue) = (self.lanes.enter().await, queue.clone());
-        let batch = self.coordinator.ask(move |desk| {
-            let queue = find(desk, &queue).ok()?;
+        let batch = self.coordinator.ask(move |context| {
+            let queue = find(context, &queue).ok()?;
             let to = queue.settings().dead_letter.clone()?;
             let dead = queue.dying(threshold("letter_batch", 1, BATCH), &skipped);
             (!dead.is_empty()).then_some((to, dead))
@@ -158,12 +161,12 @@ impl Copier {
         let result = lane.run_background(copying).await;
         let reason = result.as_ref().err().map(ToString::to_string);
         let (queue, has_copied) = (queue.clone(), !copied.is_empty());
-        let recording = self.coordinator.ask(move |desk| {
-            let now = desk.now;
-            if let Ok(found) = find(desk, &queue) {
+        let recording = self.coordinator.ask(move |context| {
+            let now = context.now;
+            if let Ok(found) = find(context, &queue) {
                 let changes = found.buried(&copied, now);
                 found.note_copy(reason);
-                keep(desk, queue, changes, false);
+                keep(context, queue, changes, false);
             }
         });
         let is_recorded = recording.await.is_ok();

@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use super::DeadLetters;
 use crate::GroupError;
+use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
-use crate::coordinators::question;
 use crate::groups::requests::DescribeGroup;
 use pilgrimage_core::types::{Capability, GroupName, InvalidName, Offset, Partition, TopicId};
 use pilgrimage_engine::group::{REDRIVE, Removed, removed_letters};
-use pilgrimage_node::coordinator::{Held, Subject};
+use pilgrimage_node::coordinator::{Subject, SubjectState};
 
 /// Which letters of a topic are removed, and up to where all are redriven.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -19,12 +19,12 @@ pub(crate) struct FindRemoved(GroupName, TopicId);
 
 type Handled = (Removed, BTreeMap<Partition, Offset>);
 
-question!(
+coordinator_request!(
     FindRemoved,
     "/queue/removed-letters",
     Handled,
-    |asked, desk| {
-        let Some(Held::Group(group)) = desk.held(&Subject::Group(asked.0)) else {
+    |asked, context| {
+        let Some(SubjectState::Group(group)) = context.get(&Subject::Group(asked.0)) else {
             return Ok(Handled::default());
         };
         let redriven = group.describe().offsets.remove(&asked.1);
@@ -74,11 +74,11 @@ impl DeadLetters {
         };
         if self.node.allows_by_now(Capability::SingleMessages).await {
             let request = FindRemoved(group.clone(), topic);
-            let (removed, redriven) = self.coordinators.consult(&group, request).await?;
+            let (removed, redriven) = self.coordinators.request(&group, request).await?;
             return Ok(HandledLetters { removed, redriven });
         }
         let request = DescribeGroup(group.clone());
-        let redriven = match self.coordinators.consult(&group, request).await {
+        let redriven = match self.coordinators.request(&group, request).await {
             Err(GroupError::Denied(Denial::NotFound(_))) => None,
             described => described?.offsets.remove(&topic),
         };

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::DeadLetters;
 use crate::GroupError;
-use crate::coordinators::{Coordinators, question};
+use crate::coordinators::{Coordinators, coordinator_request};
 use crate::queues::{find, keep};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code, GroupName, Offset, Partition, TopicId, TopicName};
@@ -21,12 +21,12 @@ const COPY_TIMEOUT: Duration = Duration::from_millis(250);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindSources(TopicName);
 
-question!(
+coordinator_request!(
     FindSources,
     "/queue/letter-sources",
     Vec<(GroupName, ())>,
-    |asked, desk| {
-        let sources = desk.queues().filter(|(name, queue)| {
+    |asked, context| {
+        let sources = context.queues().filter(|(name, queue)| {
             let settings = queue.settings();
             settings.dead_letter.as_ref() == Some(&asked.0)
                 && settings
@@ -42,13 +42,13 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindFinished(GroupName, (TopicId, Partition), Range<u64>);
 
-question!(
+coordinator_request!(
     FindFinished,
     "/queue/finished",
     (Ranges, bool),
-    |asked, desk| {
-        let now = desk.now;
-        Ok(find(desk, &asked.0)?.finished_among(asked.1, asked.2, now))
+    |asked, context| {
+        let now = context.now;
+        Ok(find(context, &asked.0)?.finished_among(asked.1, asked.2, now))
     },
     confirmed
 );
@@ -57,10 +57,10 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Withdraw(GroupName, Position);
 
-question!(Withdraw, "/queue/withdraw", (), |asked, desk| {
-    let now = desk.now;
-    let (_, changes) = find(desk, &asked.0)?.cancel(asked.1, now)?;
-    keep(desk, asked.0, changes, true);
+coordinator_request!(Withdraw, "/queue/withdraw", (), |asked, context| {
+    let now = context.now;
+    let (_, changes) = find(context, &asked.0)?.cancel(asked.1, now)?;
+    keep(context, asked.0, changes, true);
     Ok(())
 });
 
@@ -92,7 +92,7 @@ impl<'a> LetterQueue<'a> {
         offsets: Range<u64>,
     ) -> Result<(Ranges, bool), GroupError> {
         let request = FindFinished(self.name.clone(), (self.topic, partition), offsets);
-        or_default_if_deleted(self.coordinators.consult(&self.name, request).await)
+        or_default_if_deleted(self.coordinators.request(&self.name, request).await)
     }
 
     /// Takes a letter out of the queue.
@@ -107,7 +107,7 @@ impl<'a> LetterQueue<'a> {
             offset,
         };
         let request = Withdraw(self.name.clone(), at);
-        or_default_if_deleted(self.coordinators.consult(&self.name, request).await)
+        or_default_if_deleted(self.coordinators.request(&self.name, request).await)
     }
 }
 
@@ -122,7 +122,7 @@ impl DeadLetters {
     /// The queues whose letters go to this topic and that SQS can address, by name.
     pub async fn sources(&self, topic: &TopicName) -> Result<Vec<GroupName>, GroupError> {
         let request = FindSources(topic.clone());
-        let listed = self.coordinators.consult_all(request).await;
+        let listed = self.coordinators.request_all(request).await;
         let names = listed.all.into_iter().map(|it| it.0).collect();
         listed.missing.map_or(Ok(names), |error| Err(error.into()))
     }

@@ -130,7 +130,7 @@ impl Groups {
         self.check_ends(places).await?;
         let group = group.clone();
         self.coordinators
-            .consult(
+            .request(
                 &group.clone(),
                 Commit {
                     group,
@@ -223,7 +223,7 @@ impl Groups {
     pub async fn leave_group(&self, group: &GroupName, member: MemberId) -> Result<(), GroupError> {
         let group = group.clone();
         self.coordinators
-            .consult(&group.clone(), Leave { group, member })
+            .request(&group.clone(), Leave { group, member })
             .await
     }
 
@@ -245,7 +245,7 @@ impl Groups {
         }
         let described = self
             .coordinators
-            .consult(group, DescribeGroup(group.clone()))
+            .request(group, DescribeGroup(group.clone()))
             .await?;
         let view = self.node.view();
         let all = places(&described, &view);
@@ -292,7 +292,7 @@ impl Groups {
         };
         let group = group.clone();
         self.coordinators
-            .consult(&group.clone(), Forget { group, topic })
+            .request(&group.clone(), Forget { group, topic })
             .await
     }
 }

@@ -13,7 +13,7 @@ use super::poll_response::Polled;
 use super::read_budget::Allowance;
 use super::requests::{Commit, PollGroup};
 use crate::budget::Share;
-use crate::coordinators::Standing;
+use crate::coordinators::Unconfirmed;
 use crate::read::any_changed;
 use crate::{FetchError, From, GroupError};
 use pilgrimage_core::record::largest_compressed_in;
@@ -154,7 +154,7 @@ impl Groups {
             let _turn = turn(&polled).await;
             into(polled)
         };
-        match self.coordinators.stands(standing).await {
+        match self.coordinators.confirm(standing).await {
             Ok(()) => Ok((made, std::mem::take(&mut allowance.share))),
             // Nothing was kept: whoever coordinates the group now is asked.
             Err(Lost::NotHere) => {
@@ -174,7 +174,7 @@ impl Groups {
         group: &GroupName,
         poll: &Poll,
         ahead: bool,
-    ) -> Result<(Polled, Option<Standing>, Allowance), GroupError> {
+    ) -> Result<(Polled, Option<Unconfirmed>, Allowance), GroupError> {
         // While it waits this node speaks for the member, which may have died meanwhile.
         let until = Instant::now() + poll.wait.min(poll.session);
         // What it had of a topic that was deleted is no reason to keep it from the others.
@@ -220,7 +220,7 @@ impl Groups {
         'asked: loop {
             let asked = self
                 .coordinators
-                .consult_ahead(group, question.clone(), early);
+                .request_early(group, question.clone(), early);
             // Where the commit ends, or where the member says, it most likely reads on: this is read meanwhile.
             let places = std::mem::take(&mut places);
             let allowance = self.reading.allow(max_bytes);
@@ -294,7 +294,7 @@ impl Groups {
                     return Ok((polled, standing, own));
                 }
                 drop(own);
-                match self.coordinators.stands(standing.take()).await {
+                match self.coordinators.confirm(standing.take()).await {
                     Ok(()) => {}
                     Err(Lost::NotHere) => {
                         early = false;
@@ -387,7 +387,7 @@ impl Groups {
                 offsets: begun,
                 begins: Offsets::new(),
             };
-            self.coordinators.consult(group, commit).await?;
+            self.coordinators.request(group, commit).await?;
         }
         Ok(cursors)
     }

@@ -2,44 +2,46 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
-use crate::coordinators::question;
 use crate::objects::Growth;
 use pilgrimage_core::types::{GroupName, TopicId};
 use pilgrimage_engine::group::{
     self, Change, Group, MemberId, Offsets, Refusal, Topics, footprint,
 };
-use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
+use pilgrimage_node::coordinator::{Context, Entry, Subject, SubjectState};
 
 /// The group of that name.
-fn find<'a>(desk: &'a mut Desk<'_>, name: &GroupName) -> Result<&'a mut Group, Denial> {
-    match desk.held(&Subject::Group(name.clone())) {
-        Some(Held::Group(group)) => Ok(group),
-        Some(Held::Queue(_)) => Err(Denial::IsQueue(name.clone())),
-        Some(Held::Transaction(_) | Held::Aborted(_)) | None => Err(Denial::NotFound(name.clone())),
+fn find<'a>(context: &'a mut Context<'_>, name: &GroupName) -> Result<&'a mut Group, Denial> {
+    match context.get(&Subject::Group(name.clone())) {
+        Some(SubjectState::Group(group)) => Ok(group),
+        Some(SubjectState::Queue(_)) => Err(Denial::IsQueue(name.clone())),
+        Some(SubjectState::Transaction(_) | SubjectState::Aborted(_)) | None => {
+            Err(Denial::NotFound(name.clone()))
+        }
     }
 }
 
 /// B3: the members in a restored backup may have read records that are lost, and must not commit their offsets.
-fn remove_restored_members(desk: &mut Desk<'_>, name: &GroupName) -> Result<(), Denial> {
-    let (restored_at, now) = (desk.restored_at, desk.now);
-    let changes = group::raise_generation(find(desk, name)?, restored_at, now);
+fn remove_restored_members(context: &mut Context<'_>, name: &GroupName) -> Result<(), Denial> {
+    let (restored_at, now) = (context.restored_at, context.now);
+    let changes = group::raise_generation(find(context, name)?, restored_at, now);
     if !changes.is_empty() {
-        desk.stir();
-        desk.write(Subject::Group(name.clone()), Entry::Group(changes));
+        context.notify();
+        context.write(Subject::Group(name.clone()), Entry::Group(changes));
     }
     Ok(())
 }
 
 /// Has a group act, and what it changed written down; who waits is told of all that concerns others.
 fn act<T>(
-    desk: &mut Desk<'_>,
+    context: &mut Context<'_>,
     name: GroupName,
     act: impl FnOnce(&mut Group, &Topics, u64) -> Result<(T, Vec<Change>), Refusal>,
 ) -> Result<T, Denial> {
-    remove_restored_members(desk, &name)?;
-    let (topics, now) = (desk.topics.clone(), desk.now);
-    let group = find(desk, &name)?;
+    remove_restored_members(context, &name)?;
+    let (topics, now) = (context.topics.clone(), context.now);
+    let group = find(context, &name)?;
     let (answer, changes) = match act(group, &topics, now) {
         Err(Refusal::NotEmpty(_)) if group::has_kafka_members(group) => {
             return Err(Denial::HasKafkaMembers(name));
@@ -50,27 +52,27 @@ fn act<T>(
         .iter()
         .all(|change| matches!(change, Change::Committed(_)))
     {
-        desk.stir();
+        context.notify();
     }
-    desk.write(Subject::Group(name), Entry::Group(changes));
+    context.write(Subject::Group(name), Entry::Group(changes));
     Ok(answer)
 }
 
 /// The same, and makes the group if there is none. A refusal leaves none behind.
 fn act_or_make<T>(
-    desk: &mut Desk<'_>,
+    context: &mut Context<'_>,
     name: GroupName,
     acts: impl FnOnce(&mut Group, &Topics, u64) -> Result<(T, Vec<Change>), Refusal>,
 ) -> Result<T, Denial> {
     let subject = Subject::Group(name.clone());
-    if desk.held(&subject).is_some() {
-        return act(desk, name, acts);
+    if context.get(&subject).is_some() {
+        return act(context, name, acts);
     }
     let mut group = Group::default();
     // Otherwise its next request would take it for a group of the backup.
-    group::raise_generation(&mut group, desk.restored_at, desk.now);
-    let (answer, _) = acts(&mut group, &desk.topics, desk.now)?;
-    desk.put(subject, Held::Group(Box::new(group)));
+    group::raise_generation(&mut group, context.restored_at, context.now);
+    let (answer, _) = acts(&mut group, &context.topics, context.now)?;
+    context.put(subject, SubjectState::Group(Box::new(group)));
     Ok(answer)
 }
 
@@ -81,32 +83,32 @@ pub(crate) struct PollGroup {
     pub(crate) poll: group::Poll,
 }
 
-question!(
+coordinator_request!(
     PollGroup,
     "/group/poll",
     group::Answer,
-    |asked, desk| {
+    |asked, context| {
         let poll = |group: &mut Group, topics: &Topics, now| group.poll(&asked.poll, topics, now);
         // A member would start before the offsets that a Kafka transaction is about to commit.
-        if find(desk, &asked.group).is_ok_and(|it| {
+        if find(context, &asked.group).is_ok_and(|it| {
             !group::has_kafka_members(it) && group::pending_transactions(it).next().is_some()
         }) {
             return Err(Denial::EarlierUnfinished);
         }
         match asked.poll.generation {
-            0 => act_or_make(desk, asked.group, poll),
-            _ => act(desk, asked.group, poll),
+            0 => act_or_make(context, asked.group, poll),
+            _ => act(context, asked.group, poll),
         }
     },
     confirmed
 );
 
 impl PollGroup {
-    pub(crate) fn growth(&self, desk: &mut Desk<'_>) -> Option<Growth> {
+    pub(crate) fn growth(&self, context: &mut Context<'_>) -> Option<Growth> {
         let bytes = |group: &Group, topics: &Topics| footprint::of_poll(group, &self.poll, topics);
         match self.poll.generation {
-            0 => Growth::of_group(desk, &self.group, bytes),
-            _ => Growth::of_existing_group(desk, &self.group, bytes),
+            0 => Growth::of_group(context, &self.group, bytes),
+            _ => Growth::of_existing_group(context, &self.group, bytes),
         }
     }
 }
@@ -122,17 +124,17 @@ pub struct Commit {
     pub(crate) begins: Offsets,
 }
 
-question!(
+coordinator_request!(
     Commit,
     "/group/commit",
     (),
-    |asked, desk| {
+    |asked, context| {
         let offsets = &asked.offsets;
         match asked.member {
-            Some((id, generation)) => act(desk, asked.group, |group, _, now| {
+            Some((id, generation)) => act(context, asked.group, |group, _, now| {
                 Ok(((), group.commit(id, generation, offsets, now)?))
             }),
-            None => act_or_make(desk, asked.group, |group, _, now| {
+            None => act_or_make(context, asked.group, |group, _, now| {
                 Ok(((), group.commit_alone(offsets, now)?))
             }),
         }
@@ -142,11 +144,11 @@ question!(
 
 impl Commit {
     /// A member commits only partitions that were charged when they were assigned.
-    pub(crate) fn growth(&self, desk: &mut Desk<'_>) -> Option<Growth> {
+    pub(crate) fn growth(&self, context: &mut Context<'_>) -> Option<Growth> {
         let bytes = |group: &Group, _: &Topics| footprint::of_offsets(group, &self.offsets);
         match self.member {
             Some(_) => None,
-            None => Growth::of_group(desk, &self.group, bytes),
+            None => Growth::of_group(context, &self.group, bytes),
         }
     }
 
@@ -154,9 +156,9 @@ impl Commit {
     ///
     /// # Errors
     /// As the answer to the question.
-    pub(crate) fn check(&self, desk: &mut Desk<'_>) -> Result<(), Denial> {
-        let now = desk.now;
-        let group = match find(desk, &self.group) {
+    pub(crate) fn check(&self, context: &mut Context<'_>) -> Result<(), Denial> {
+        let now = context.now;
+        let group = match find(context, &self.group) {
             // It is made by who reads for a group without members.
             Err(Denial::NotFound(_)) if self.member.is_none() => return Ok(()),
             group => group?,
@@ -178,11 +180,11 @@ pub(crate) struct Leave {
     pub(crate) member: MemberId,
 }
 
-question!(
+coordinator_request!(
     Leave,
     "/group/leave",
     (),
-    |asked, desk| act(desk, asked.group, |group, _, now| {
+    |asked, context| act(context, asked.group, |group, _, now| {
         Ok(((), group.leave(asked.member, now)))
     }),
     confirmed
@@ -200,14 +202,14 @@ pub(crate) struct Reset {
 }
 
 impl Reset {
-    pub(crate) fn growth(&self, desk: &mut Desk<'_>) -> Option<Growth> {
+    pub(crate) fn growth(&self, context: &mut Context<'_>) -> Option<Growth> {
         let bytes = |group: &Group, _: &Topics| footprint::of_offsets(group, &self.offsets);
-        Growth::of_group(desk, &self.group, bytes)
+        Growth::of_group(context, &self.group, bytes)
     }
 }
 
-question!(Reset, "/group/reset", (), |asked, desk| {
-    act_or_make(desk, asked.group, |group, _, now| {
+coordinator_request!(Reset, "/group/reset", (), |asked, context| {
+    act_or_make(context, asked.group, |group, _, now| {
         // Kafka members would not hear of the reset, and their next commit would undo it.
         if group::has_kafka_members(group) && !asked.truncated {
             group.check_empty()?;
@@ -227,21 +229,21 @@ question!(Reset, "/group/reset", (), |asked, desk| {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct DescribeGroup(pub(crate) GroupName);
 
-question!(
+coordinator_request!(
     DescribeGroup,
     "/group/describe",
     group::Description,
-    |asked, desk| {
-        let mut described = find(desk, &asked.0)?.describe();
-        hide_unfinished(desk, &asked.0, &mut described.offsets);
+    |asked, context| {
+        let mut described = find(context, &asked.0)?.describe();
+        hide_unfinished(context, &asked.0, &mut described.offsets);
         Ok(described)
     },
     confirmed
 );
 
 /// Takes back the offsets of transactions whose records are not visible yet.
-pub(crate) fn hide_unfinished(desk: &Desk<'_>, name: &GroupName, offsets: &mut Offsets) {
-    for (_, transaction) in desk.unfinished() {
+pub(crate) fn hide_unfinished(context: &Context<'_>, name: &GroupName, offsets: &mut Offsets) {
+    for (_, transaction) in context.unfinished() {
         if let Some((group, before)) = &transaction.before
             && *group == *name
         {
@@ -263,13 +265,13 @@ pub(crate) struct Forget {
     pub(crate) topic: Option<TopicId>,
 }
 
-question!(Forget, "/group/forget", (), |asked, desk| {
+coordinator_request!(Forget, "/group/forget", (), |asked, context| {
     let Some(topic) = asked.topic else {
-        find(desk, &asked.group)?.check_empty()?;
-        desk.remove(Subject::Group(asked.group));
+        find(context, &asked.group)?.check_empty()?;
+        context.remove(Subject::Group(asked.group));
         return Ok(());
     };
-    act(desk, asked.group, |group, _, now| {
+    act(context, asked.group, |group, _, now| {
         Ok(((), group.forget(topic, now)?))
     })
 });

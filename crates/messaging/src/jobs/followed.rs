@@ -150,7 +150,7 @@ impl FollowedJob {
     pub(super) async fn refresh(&mut self) -> Result<(), JobError> {
         let Some(at) = self.at else { return Ok(()) };
         let request = ReadJobs(self.queue.clone(), vec![at]);
-        match self.jobs.coordinators.consult(&self.queue, request).await {
+        match self.jobs.coordinators.request(&self.queue, request).await {
             Ok(mut read) => {
                 self.status = read.statuses.pop().flatten();
                 (self.dead_letter, self.awaits_queue) = (read.dead_letter, false);

@@ -49,7 +49,7 @@ impl Jobs {
         }
         let begun = self
             .coordinators
-            .consult(queue, ListJobs(queue.clone(), first, limit + 1))
+            .request(queue, ListJobs(queue.clone(), first, limit + 1))
             .await?;
         let begun = begun.ok_or(JobError::InvalidPage)?;
         let names = self.node.names(begun.iter().map(|(at, _)| at.topic));
@@ -126,7 +126,7 @@ impl FollowedJob {
         loop {
             match jobs
                 .coordinators
-                .consult(&self.queue, CancelJob(self.queue.clone(), at))
+                .request(&self.queue, CancelJob(self.queue.clone(), at))
                 .await?
             {
                 Cancellation::Cancelled => metrics::counter!(QUEUE_CANCELLED).increment(1),

@@ -101,7 +101,7 @@ impl Polls {
             for some in positions.chunks(threshold("polled_jobs", 1, JOBS_PER_REQUEST)) {
                 match self
                     .coordinators
-                    .consult(&queue, ReadJobs(queue.clone(), some.to_vec()))
+                    .request(&queue, ReadJobs(queue.clone(), some.to_vec()))
                     .await
                 {
                     Ok(read) => self.publish(&queue, some, read.statuses),

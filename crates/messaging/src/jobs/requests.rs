@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::output::{results_topic, transaction_key};
-use crate::coordinators::question;
+use crate::coordinators::coordinator_request;
 use crate::queues::{find, keep};
 use crate::transactions::Name;
 use pilgrimage_core::types::{GroupName, TopicName};
@@ -23,31 +23,36 @@ pub(crate) struct JobStatuses {
     pub(super) dead_letter: Option<TopicName>,
 }
 
-question!(ReadJobs, "/queue/read-jobs", JobStatuses, |asked, desk| {
-    let (ReadJobs(name, positions), now, wall) = (asked, desk.now, desk.wall);
-    let incomplete = BTreeSet::from_iter(desk.unfinished().map(|(key, _)| key));
-    let queue = find(desk, &name)?;
-    let awaits_result = |job: &JobStatus| {
-        let transaction = || Name::within(None, Some(&name), &transaction_key(job.token));
-        matches!(
-            job.status,
-            Status::Ended(Outcome::Accepted) | Status::AcceptedOrExcluded | Status::Forgotten
-        ) && !incomplete.is_empty()
-            && transaction().is_ok_and(|it| incomplete.contains(&it.number))
-    };
-    let statuses = positions.into_iter().map(|at| {
-        let mut job = queue.job_status(at, now, wall)?;
-        // A transaction accepts a job before its result can be read.
-        if awaits_result(&job) {
-            job.status = Status::InFlight(job.token.attempt());
-        }
-        Some(job)
-    });
-    Ok(JobStatuses {
-        statuses: statuses.collect(),
-        dead_letter: queue.settings().dead_letter.clone(),
-    })
-});
+coordinator_request!(
+    ReadJobs,
+    "/queue/read-jobs",
+    JobStatuses,
+    |asked, context| {
+        let (ReadJobs(name, positions), now, wall) = (asked, context.now, context.wall);
+        let incomplete = BTreeSet::from_iter(context.unfinished().map(|(key, _)| key));
+        let queue = find(context, &name)?;
+        let awaits_result = |job: &JobStatus| {
+            let transaction = || Name::within(None, Some(&name), &transaction_key(job.token));
+            matches!(
+                job.status,
+                Status::Ended(Outcome::Accepted) | Status::AcceptedOrExcluded | Status::Forgotten
+            ) && !incomplete.is_empty()
+                && transaction().is_ok_and(|it| incomplete.contains(&it.number))
+        };
+        let statuses = positions.into_iter().map(|at| {
+            let mut job = queue.job_status(at, now, wall)?;
+            // A transaction accepts a job before its result can be read.
+            if awaits_result(&job) {
+                job.status = Status::InFlight(job.token.attempt());
+            }
+            Some(job)
+        });
+        Ok(JobStatuses {
+            statuses: statuses.collect(),
+            dead_letter: queue.settings().dead_letter.clone(),
+        })
+    }
+);
 
 /// Lists up to so many running and retrying jobs.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -57,27 +62,27 @@ pub(crate) struct ListJobs(
     pub(super) usize,
 );
 
-question!(
+coordinator_request!(
     ListJobs,
     "/queue/list-jobs",
     Option<Vec<(Position, JobStatus)>>,
-    |asked, desk| {
-        let (now, wall) = (desk.now, desk.wall);
-        Ok(find(desk, &asked.0)?.begun_jobs(asked.1, asked.2, now, wall))
+    |asked, context| {
+        let (now, wall) = (context.now, context.wall);
+        Ok(find(context, &asked.0)?.begun_jobs(asked.1, asked.2, now, wall))
     }
 );
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct CancelJob(pub(super) GroupName, pub(super) Position);
 
-question!(
+coordinator_request!(
     CancelJob,
     "/queue/cancel-job",
     Cancellation,
-    |asked, desk| {
-        let now = desk.now;
-        let (outcome, changes) = find(desk, &asked.0)?.cancel_job(asked.1, now)?;
-        keep(desk, asked.0, changes, false);
+    |asked, context| {
+        let now = context.now;
+        let (outcome, changes) = find(context, &asked.0)?.cancel_job(asked.1, now)?;
+        keep(context, asked.0, changes, false);
         Ok(outcome)
     },
     confirmed
@@ -87,19 +92,19 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct CheckToken(pub(super) GroupName, pub(super) Position, pub(super) Token);
 
-question!(
+coordinator_request!(
     CheckToken,
     "/queue/check-token",
     (TokenCheck, bool),
-    |asked, desk| {
-        let wall = desk.wall;
-        let queue = find(desk, &asked.0)?;
+    |asked, context| {
+        let wall = context.wall;
+        let queue = find(context, &asked.0)?;
         let consumes_results =
             results_topic(&asked.0).is_ok_and(|it| queue.settings().topics.contains(&it));
         let check = queue.check_token(asked.1, asked.2, wall);
         // Readers and the result's transaction fence a token that turns out lost. Only a refusal must rest on a commit.
         if check == TokenCheck::Current {
-            desk.defer();
+            context.defer();
         }
         Ok((check, consumes_results))
     }
@@ -109,17 +114,17 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct SnoozeJobs(pub(super) GroupName, pub(super) Vec<Snooze>);
 
-question!(
+coordinator_request!(
     SnoozeJobs,
     "/queue/snooze",
     (Vec<Result<(), LockLost>>, bool),
-    |asked, desk| {
-        let (now, wall) = (desk.now, desk.wall);
-        let queue = find(desk, &asked.0)?;
+    |asked, context| {
+        let (now, wall) = (context.now, context.wall);
+        let queue = find(context, &asked.0)?;
         queue.note_consumer(now);
         let (answers, changes) = queue.snooze(&asked.1, now, wall);
-        let (stirs, is_fair) = (queue.has_chores(), !queue.fairness().is_off());
-        keep(desk, asked.0, changes, stirs);
+        let (notifies, is_fair) = (queue.has_chores(), !queue.fairness().is_off());
+        keep(context, asked.0, changes, notifies);
         Ok((answers, is_fair))
     },
     confirmed
@@ -129,20 +134,20 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct NoteFailures(pub(super) GroupName, pub(super) Vec<(Token, String)>);
 
-question!(
+coordinator_request!(
     NoteFailures,
     "/queue/note-failures",
     Vec<bool>,
-    |asked, desk| {
-        let wall = desk.wall;
-        let queue = find(desk, &asked.0)?;
+    |asked, context| {
+        let wall = context.wall;
+        let queue = find(context, &asked.0)?;
         let are_last = asked
             .1
             .iter()
             .map(|(token, reason)| queue.note_failure(*token, reason, wall));
         let are_last = are_last.collect();
         // The release that follows waits for a commit.
-        desk.defer();
+        context.defer();
         Ok(are_last)
     }
 );

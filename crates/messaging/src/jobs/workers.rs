@@ -31,7 +31,7 @@ impl Jobs {
         drop(memory);
         match self
             .coordinators
-            .consult(queue, CheckToken(queue.clone(), at, token))
+            .request(queue, CheckToken(queue.clone(), at, token))
             .await?
         {
             (TokenCheck::Foreign, _) => Err(JobError::ForeignToken(id.clone())),
@@ -114,7 +114,7 @@ impl Jobs {
         self.require_level("a snooze").await?;
         Ok(self
             .coordinators
-            .consult(queue, SnoozeJobs(queue.clone(), snoozes))
+            .request(queue, SnoozeJobs(queue.clone(), snoozes))
             .await?)
     }
 
@@ -138,7 +138,7 @@ impl Jobs {
         };
         let failures = failures.iter().map(|(token, reason)| (*token, cut(reason)));
         self.coordinators
-            .consult(queue, NoteFailures(queue.clone(), failures.collect()))
+            .request(queue, NoteFailures(queue.clone(), failures.collect()))
             .await
     }
 }

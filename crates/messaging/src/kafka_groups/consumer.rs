@@ -30,9 +30,9 @@ impl KafkaGroups<'_> {
         }
         let charger = self.charger(&name).await?;
         let may_mix = self.node.allows(Capability::MixedGroups);
-        let assigned = self.run(name, Leadership::Assumed, move |desk, name| {
+        let assigned = self.run(name, Leadership::Assumed, move |context, name| {
             if let Some(caller) = caller
-                && let Err(error) = apply_rights(&caller, find(desk, name)?, &mut heartbeat)
+                && let Err(error) = apply_rights(&caller, find(context, name)?, &mut heartbeat)
             {
                 return Some(Err(denied(error)));
             }
@@ -40,14 +40,14 @@ impl KafkaGroups<'_> {
                 |group: &Group, topics: &Topics| footprint::of_heartbeat(group, &heartbeat, topics);
             let charged = charger.charge(|| match heartbeat.epoch {
                 ..0 => None,
-                0 => Growth::of_group(desk, name, bytes),
-                1.. => Growth::of_existing_group(desk, name, bytes),
+                0 => Growth::of_group(context, name, bytes),
+                1.. => Growth::of_existing_group(context, name, bytes),
             });
             if let Err(error) = charged {
                 return Some(Err(error));
             }
-            let topics = desk.topics.clone();
-            desk.classic(name, |group| {
+            let topics = context.topics.clone();
+            context.classic(name, |group| {
                 if may_mix {
                     group.upgrade_for(&heartbeat, &topics)?;
                 }
@@ -65,8 +65,8 @@ impl KafkaGroups<'_> {
         group: &str,
     ) -> Result<Option<Described>, KafkaGroupError> {
         let name = self.authorize(Operation::Describe, group).await?;
-        let described = self.run(name, Leadership::Assumed, |desk, name| {
-            Some(find(desk, name)?.and_then(consumer::describe))
+        let described = self.run(name, Leadership::Assumed, |context, name| {
+            Some(find(context, name)?.and_then(consumer::describe))
         });
         let mut described = described.await?;
         if let Some(Described { names, .. }) = &mut described {

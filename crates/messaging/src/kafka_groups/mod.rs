@@ -26,7 +26,7 @@ use pilgrimage_engine::group::classic::{
     SyncRequest, Synced, Ticket,
 };
 use pilgrimage_engine::group::{Group, MemberId, Topics, footprint};
-use pilgrimage_node::coordinator::{Desk, Held, Lost, Subject};
+use pilgrimage_node::coordinator::{Context, Lost, Subject, SubjectState};
 use pilgrimage_node::node::{Node, Site};
 
 /// Whether a response that changes nothing waits for proof that this node still coordinates the group.
@@ -107,8 +107,8 @@ impl<'a> KafkaGroups<'a> {
     /// timeouts. Dropping the future leaves the member in the group. Needs `read` on the group.
     pub async fn join(&self, group: &str, join: Join) -> Result<Joined, KafkaGroupError> {
         let fresh = MemberId(Uuid::new_v4().as_u64_pair().1);
-        let growth = |desk: &mut Desk<'_>, name: &GroupName, join: &Join| {
-            Growth::of_group(desk, name, |group, topics| {
+        let growth = |context: &mut Context<'_>, name: &GroupName, join: &Join| {
+            Growth::of_group(context, name, |group, topics| {
                 footprint::of_join(group, join, topics)
             })
         };
@@ -128,8 +128,8 @@ impl<'a> KafkaGroups<'a> {
 
     /// Returns the member's assignment once the leader has sent it and it is stored. Needs `read` on the group.
     pub async fn sync(&self, group: &str, sync: SyncRequest) -> Result<Synced, KafkaGroupError> {
-        let growth = |desk: &mut Desk<'_>, name: &GroupName, sync: &SyncRequest| {
-            Growth::of_existing_group(desk, name, |group, _| footprint::of_sync(group, sync))
+        let growth = |context: &mut Context<'_>, name: &GroupName, sync: &SyncRequest| {
+            Growth::of_existing_group(context, name, |group, _| footprint::of_sync(group, sync))
         };
         let run = |group: &mut ClassicGroup<'_>, ticket, sync: &SyncRequest, topics: &Topics| {
             group.sync(ticket, sync, topics)
@@ -144,8 +144,8 @@ impl<'a> KafkaGroups<'a> {
     /// Renews a member's session. Needs `read` on the group.
     pub async fn heartbeat(&self, group: &str, sender: Sender) -> Result<(), KafkaGroupError> {
         let name = self.authorize(Operation::Read, group).await?;
-        let beat = self.run(name, Leadership::Assumed, move |desk, name| {
-            desk.classic(name, |group| group.heartbeat(&sender))
+        let beat = self.run(name, Leadership::Assumed, move |context, name| {
+            context.classic(name, |group| group.heartbeat(&sender))
         });
         Ok(beat.await??)
     }
@@ -160,8 +160,8 @@ impl<'a> KafkaGroups<'a> {
         if limits::GROUP_MEMBERS < members.len() {
             return Err(Refusal::Full.into());
         }
-        let left = self.run(name, Leadership::Assumed, move |desk, name| {
-            desk.classic(name, |group| group.leave(&members))
+        let left = self.run(name, Leadership::Assumed, move |context, name| {
+            context.classic(name, |group| group.leave(&members))
         });
         left.await
     }
@@ -169,8 +169,8 @@ impl<'a> KafkaGroups<'a> {
     /// The group and its members; none if it does not exist, which Kafka calls `Dead`. Needs `describe` on the group.
     pub async fn describe(&self, group: &str) -> Result<Option<Described>, KafkaGroupError> {
         let name = self.authorize(Operation::Describe, group).await?;
-        let described = self.run(name, Leadership::Assumed, |desk, name| {
-            Some(find(desk, name)?.map(classic::describe))
+        let described = self.run(name, Leadership::Assumed, |context, name| {
+            Some(find(context, name)?.map(classic::describe))
         });
         described.await
     }
@@ -178,13 +178,13 @@ impl<'a> KafkaGroups<'a> {
     /// Deletes a group without members, and its offsets. Needs `delete` on the group.
     pub async fn delete(&self, group: &str) -> Result<(), KafkaGroupError> {
         let name = self.authorize(Operation::Delete, group).await?;
-        let deleted = self.run(name, Leadership::Confirmed, |desk, name| {
-            let is_empty = find(desk, name)?.map(|group| group.check_empty().is_ok());
+        let deleted = self.run(name, Leadership::Confirmed, |context, name| {
+            let is_empty = find(context, name)?.map(|group| group.check_empty().is_ok());
             Some(match is_empty {
                 None => Err(Refusal::NotFound),
                 Some(false) => Err(Refusal::NotEmpty),
                 Some(true) => {
-                    desk.remove(Subject::Group(name.clone()));
+                    context.remove(Subject::Group(name.clone()));
                     Ok(())
                 }
             })
@@ -203,7 +203,7 @@ impl<'a> KafkaGroups<'a> {
         for handle in topic.hosted().filter(|handle| handle.role().leads) {
             let host = hosted.get(&handle.name().partition);
             let (_, coordinator) = host.ok_or(KafkaGroupError::CoordinatorLoading)?;
-            lists.push(coordinator.ask(|desk| summaries(desk)));
+            lists.push(coordinator.ask(|context| summaries(context)));
         }
         // Clients retry this error in a list, but not `NotCoordinator`.
         let lists = try_join_all(lists)
@@ -267,7 +267,7 @@ impl<'a> KafkaGroups<'a> {
         &self,
         name: GroupName,
         leadership: Leadership,
-        work: impl FnOnce(&mut Desk<'_>, &GroupName) -> Option<T> + Send + 'static,
+        work: impl FnOnce(&mut Context<'_>, &GroupName) -> Option<T> + Send + 'static,
     ) -> Result<T, KafkaGroupError> {
         self.check_level()?;
         let (topic, partition) = self.coordinators.coordinator_of(&name).await?;
@@ -278,8 +278,8 @@ impl<'a> KafkaGroups<'a> {
         };
         let hosted = self.coordinators.hosted();
         let (handle, coordinator) = hosted.get(&partition).ok_or_else(absent)?;
-        let work = move |desk: &mut Desk<'_>| {
-            work(desk, &name)
+        let work = move |context: &mut Context<'_>| {
+            work(context, &name)
                 .ok_or_else(|| KafkaGroupError::InvalidGroupId(Denial::IsQueue(name).to_string()))
         };
         let confirmed = leadership == Leadership::Confirmed;
@@ -291,7 +291,7 @@ impl<'a> KafkaGroups<'a> {
             Err(Lost::NotHere) => return Err(absent()),
             begun => begun?,
         };
-        self.coordinators.stands(Some(standing)).await?;
+        self.coordinators.confirm(Some(standing)).await?;
         response
     }
 
@@ -300,17 +300,18 @@ impl<'a> KafkaGroups<'a> {
         &self,
         group: &str,
         request: R,
-        growth: fn(&mut Desk<'_>, &GroupName, &R) -> Option<Growth>,
+        growth: fn(&mut Context<'_>, &GroupName, &R) -> Option<Growth>,
         run: impl FnOnce(&mut ClassicGroup<'_>, Ticket, &R, &Topics) + Send + 'static,
     ) -> Result<Reply, KafkaGroupError> {
         let name = self.authorize(Operation::Read, group).await?;
         let charger = self.charger(&name).await?;
-        let reply = self.run(name, Leadership::Assumed, move |desk, name| {
-            if let Err(error) = charger.charge(|| growth(desk, name, &request)) {
+        let reply = self.run(name, Leadership::Assumed, move |context, name| {
+            if let Err(error) = charger.charge(|| growth(context, name, &request)) {
                 return Some(Err(error));
             }
-            let topics = desk.topics.clone();
-            desk.classic_waiting(name, |group, ticket| run(group, ticket, &request, &topics))
+            let topics = context.topics.clone();
+            context
+                .classic_waiting(name, |group, ticket| run(group, ticket, &request, &topics))
                 .map(Ok)
         });
         reply
@@ -321,18 +322,20 @@ impl<'a> KafkaGroups<'a> {
 }
 
 /// The group of that name, if there is one; none if it is a queue.
-fn find<'a>(desk: &'a mut Desk<'_>, name: &GroupName) -> Option<Option<&'a Group>> {
-    match desk.held(&Subject::Group(name.clone())) {
-        Some(Held::Group(group)) => Some(Some(group)),
-        Some(Held::Queue(_) | Held::Transaction(_) | Held::Aborted(_)) => None,
+fn find<'a>(context: &'a mut Context<'_>, name: &GroupName) -> Option<Option<&'a Group>> {
+    match context.get(&Subject::Group(name.clone())) {
+        Some(SubjectState::Group(group)) => Some(Some(group)),
+        Some(SubjectState::Queue(_) | SubjectState::Transaction(_) | SubjectState::Aborted(_)) => {
+            None
+        }
         None => Some(None),
     }
 }
 
-fn summaries(desk: &Desk<'_>) -> Vec<(GroupName, Summary)> {
-    let groups = desk.groups().filter_map(|(name, held)| match held {
-        Held::Group(group) => Some((name.clone(), classic::summary(group))),
-        Held::Queue(_) | Held::Transaction(_) | Held::Aborted(_) => None,
+fn summaries(context: &Context<'_>) -> Vec<(GroupName, Summary)> {
+    let groups = context.groups().filter_map(|(name, held)| match held {
+        SubjectState::Group(group) => Some((name.clone(), classic::summary(group))),
+        SubjectState::Queue(_) | SubjectState::Transaction(_) | SubjectState::Aborted(_) => None,
     });
     groups.collect()
 }

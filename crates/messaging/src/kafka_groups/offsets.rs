@@ -51,12 +51,12 @@ impl KafkaGroups<'_> {
         }
         let has_details = self.node.allows(Capability::CommitDetails);
         let charger = self.charger(&name).await?;
-        let committed = self.run(name, Leadership::Confirmed, move |desk, name| {
+        let committed = self.run(name, Leadership::Confirmed, move |context, name| {
             let bytes = |group: &Group, _: &Topics| footprint::of_commits(group, &commits);
-            if let Err(error) = charger.charge(|| Growth::of_group(desk, name, bytes)) {
+            if let Err(error) = charger.charge(|| Growth::of_group(context, name, bytes)) {
                 return Some(Err(error));
             }
-            let committed = desk.classic(name, |group| {
+            let committed = context.classic(name, |group| {
                 if let Some(key) = transaction {
                     return group.commit_in(key, &sender, commits);
                 }
@@ -125,11 +125,11 @@ impl KafkaGroups<'_> {
             let topic = self.topic(Operation::Read, &topic_name).await;
             found.push((topic_name, topic, partitions));
         }
-        let deleted = self.run(name, Leadership::Confirmed, move |desk, name| {
-            if find(desk, name)?.is_none() {
+        let deleted = self.run(name, Leadership::Confirmed, move |context, name| {
+            if find(context, name)?.is_none() {
                 return Some(Err(Refusal::NotFound));
             }
-            desk.classic(name, |group| {
+            context.classic(name, |group| {
                 let topics = found.into_iter().map(|(name, topic, partitions)| {
                     let partitions = partitions.into_iter().map(|index| {
                         let deleted = topic.clone().and_then(|topic| {
@@ -180,13 +180,13 @@ impl KafkaGroups<'_> {
         topics: Option<BTreeSet<TopicId>>,
         requires_stable: bool,
     ) -> Result<Found, KafkaGroupError> {
-        let commits = self.run(name, Leadership::Confirmed, move |desk, name| {
-            let mut offsets = find(desk, name)?
+        let commits = self.run(name, Leadership::Confirmed, move |context, name| {
+            let mut offsets = find(context, name)?
                 .map(|group| group.describe().offsets)
                 .unwrap_or_default();
-            hide_unfinished(desk, name, &mut offsets);
+            hide_unfinished(context, name, &mut offsets);
             offsets.retain(|topic, _| topics.as_ref().is_none_or(|it| it.contains(topic)));
-            let group = find(desk, name)?;
+            let group = find(context, name)?;
             let commits = offsets
                 .iter()
                 .filter_map(|(topic, it)| Some(commits_in(group?, *topic, it)));

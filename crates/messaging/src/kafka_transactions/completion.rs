@@ -80,8 +80,9 @@ impl KafkaTransactions {
         while let Err(error) = self.tell_participants(&mut ending).await {
             tracing::debug!(%error, "a Kafka transaction is decided but not complete yet");
             tokio::time::sleep(INTERVAL).await;
-            let is_ending = self.run(key.id, move |desk| {
-                desk.transactional_id(key.id)
+            let is_ending = self.run(key.id, move |context| {
+                context
+                    .transactional_id(key.id)
                     .is_some_and(|it| it.is_active() && it.key() == key)
             });
             if is_ending.await != Ok(true) {
@@ -90,8 +91,8 @@ impl KafkaTransactions {
         }
         // If this is not committed, the transaction is found and completed again.
         let _ = self
-            .run(key.id, move |desk| {
-                desk.change_id(key.id, None, |it| it.on_complete(key))
+            .run(key.id, move |context| {
+                context.change_id(key.id, None, |it| it.on_complete(key))
             })
             .await;
     }
@@ -112,7 +113,7 @@ impl KafkaTransactions {
         result?;
         while let Some(group) = ending.groups.last() {
             self.coordinators
-                .consult(
+                .request(
                     group,
                     EndOffsets {
                         group: group.clone(),
@@ -156,17 +157,18 @@ impl KafkaTransactions {
 
 /// Completes what a timeout, an operator or an earlier coordinator has decided.
 pub(crate) async fn run(transactions: Weak<KafkaTransactions>, coordinator: Coordinator) {
-    let stirred = coordinator.stirred();
+    let notifications = coordinator.notifications();
     // Until the coordinator ends, as it does with its node.
-    while stirred.has_changed().is_ok() {
+    while notifications.has_changed().is_ok() {
         coordinator.chores().await;
         let Some(this) = transactions.upgrade() else {
             return;
         };
         let (stop, starter) = (this.node.tasks().stopping(), this.clone());
-        let unattended = coordinator.ask(move |desk| {
+        let unattended = coordinator.ask(move |context| {
             let running = this.completions.lock();
-            desk.active_ids()
+            context
+                .active_ids()
                 .filter_map(Ending::of)
                 .filter(|it| !running.contains_key(&it.key))
                 .collect::<Vec<_>>()

@@ -65,7 +65,7 @@ impl KafkaTransactions {
         name: &str,
     ) -> Result<Option<TransactionalId>, KafkaTransactionError> {
         let id = self.checked(name)?;
-        self.run(id, move |desk| desk.transactional_id(id).cloned())
+        self.run(id, move |context| context.transactional_id(id).cloned())
             .await
     }
 
@@ -89,9 +89,9 @@ impl KafkaTransactions {
                     hosted.get(&Partition(index)).ok_or(Lost::NotHere)?,
                     select.clone(),
                 );
-                let listed = coordinator.ask(move |desk| {
-                    let ids = desk.active_ids().chain(desk.idle_ids());
-                    ids.filter_map(|it| select(it, it.started.map(|at| desk.wall.0 - at.0)))
+                let listed = coordinator.ask(move |context| {
+                    let ids = context.active_ids().chain(context.idle_ids());
+                    ids.filter_map(|it| select(it, it.started.map(|at| context.wall.0 - at.0)))
                         .collect::<Vec<_>>()
                 });
                 all.extend(listed.await?);
@@ -111,7 +111,7 @@ impl KafkaTransactions {
                 tokio::time::timeout(
                     LIST_TIMEOUT,
                     self.coordinators
-                        .consult_at(&topic, Partition(index), ListActive(LISTED)),
+                        .request_at(&topic, Partition(index), ListActive(LISTED)),
                 )
             };
             for listed in join_all((0..topic.entry.settings.partitions).map(list)).await {
@@ -136,7 +136,7 @@ impl KafkaTransactions {
             let (topic, partition) = self.locate(id).await?;
             state = self
                 .coordinators
-                .consult_at(&topic, partition, Abort(id))
+                .request_at(&topic, partition, Abort(id))
                 .await?;
         }
         match state.map(|it| it.phase) {

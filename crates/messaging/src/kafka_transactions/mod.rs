@@ -21,7 +21,7 @@ use pilgrimage_core::transaction::{
     ID_BYTES, Init, Participants, ProducerEpoch, Refusal, TransactionalId, hash_id,
 };
 use pilgrimage_core::types::{Capability, NodeId, Partition};
-use pilgrimage_node::coordinator::{Desk, Lost};
+use pilgrimage_node::coordinator::{Context, Lost};
 use pilgrimage_node::node::{Node, Site, Topic};
 use pilgrimage_node::replica::Replicas;
 
@@ -139,7 +139,7 @@ impl KafkaTransactions {
     async fn run<T: Send + 'static>(
         &self,
         id: u128,
-        work: impl FnOnce(&mut Desk<'_>) -> T + Send + 'static,
+        work: impl FnOnce(&mut Context<'_>) -> T + Send + 'static,
     ) -> Result<T, KafkaTransactionError> {
         let (_, partition) = self.locate(id).await?;
         let hosted = self.coordinators.hosted();
@@ -148,7 +148,7 @@ impl KafkaTransactions {
             .coordinators
             .begin_work(handle, coordinator, true, work)
             .await?;
-        self.coordinators.stands(Some(standing)).await?;
+        self.coordinators.confirm(Some(standing)).await?;
         Ok(response)
     }
 
@@ -156,10 +156,14 @@ impl KafkaTransactions {
     async fn change<T: Send + 'static>(
         self: &Arc<Self>,
         id: u128,
-        work: impl FnOnce(&mut Desk<'_>) -> Option<Result<T, Refusal>> + Send + 'static,
+        work: impl FnOnce(&mut Context<'_>) -> Option<Result<T, Refusal>> + Send + 'static,
     ) -> Result<T, KafkaTransactionError> {
-        let work =
-            move |desk: &mut Desk<'_>| (work(desk), desk.transactional_id(id).and_then(Ending::of));
+        let work = move |context: &mut Context<'_>| {
+            (
+                work(context),
+                context.transactional_id(id).and_then(Ending::of),
+            )
+        };
         let (response, ending) = self.run(id, work).await?;
         if let Some(ending) = ending {
             let _ = tokio::time::timeout(COMPLETION_WAIT, self.complete(ending).cancelled()).await;
@@ -187,13 +191,14 @@ impl KafkaTransactions {
                     fresh,
                 },
             );
-            let started = self.change(id, move |desk| {
-                if desk.transactional_id(id).is_none() && !desk.make_room_for_id(&owner, idle_bytes)
+            let started = self.change(id, move |context| {
+                if context.transactional_id(id).is_none()
+                    && !context.make_room_for_id(&owner, idle_bytes)
                 {
                     return Some(Err(Refusal::TooMany));
                 }
-                let absent = TransactionalId::new(&name, desk.rollback());
-                desk.change_id(id, Some(&absent), |state| {
+                let absent = TransactionalId::new(&name, context.rollback());
+                context.change_id(id, Some(&absent), |state| {
                     let producer = state.init(init)?;
                     if producer.is_some() {
                         state.owner = owner;
@@ -232,9 +237,9 @@ impl KafkaTransactions {
         more: Participants,
     ) -> Result<(), KafkaTransactionError> {
         let (id, owner) = (self.checked(name)?, self.owner());
-        let added = self.change(id, move |desk| {
-            let (is_full, now) = (!desk.has_room_for_transaction(&owner), desk.wall);
-            desk.change_id(id, None, |state| match is_full && !state.is_active() {
+        let added = self.change(id, move |context| {
+            let (is_full, now) = (!context.has_room_for_transaction(&owner), context.wall);
+            context.change_id(id, None, |state| match is_full && !state.is_active() {
                 true => Err(Refusal::TooMany),
                 false => state.add(producer, more, now).map(|()| state.owner = owner),
             })
@@ -250,8 +255,8 @@ impl KafkaTransactions {
         decision: Decision,
     ) -> Result<(), KafkaTransactionError> {
         let id = self.checked(name)?;
-        self.change(id, move |desk| {
-            desk.change_id(id, None, |state| state.end(producer, decision))
+        self.change(id, move |context| {
+            context.change_id(id, None, |state| state.end(producer, decision))
         })
         .await
     }
@@ -266,7 +271,7 @@ impl KafkaTransactions {
         let (topic, partition) = self.locate(id).await?;
         Ok(self
             .coordinators
-            .consult_at(&topic, partition, Verify { id, producer })
+            .request_at(&topic, partition, Verify { id, producer })
             .await??)
     }
 }

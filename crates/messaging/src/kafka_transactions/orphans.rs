@@ -14,7 +14,7 @@ use pilgrimage_core::transaction::OpenTransaction;
 use pilgrimage_core::tuning;
 use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::group::pending_transactions;
-use pilgrimage_node::coordinator::Held;
+use pilgrimage_node::coordinator::SubjectState;
 use pilgrimage_node::partition::PartitionHandle;
 use pilgrimage_node::replica::{DamageState, open_range};
 use pilgrimage_storage::ReadError;
@@ -83,10 +83,10 @@ impl KafkaTransactions {
             if coordinator.chores().now_or_never().is_none() {
                 continue;
             }
-            let pending = coordinator.ask(|desk| {
+            let pending = coordinator.ask(|context| {
                 let mut pending = Vec::new();
-                for (name, held) in desk.groups() {
-                    if let Held::Group(group) = held {
+                for (name, held) in context.groups() {
+                    if let SubjectState::Group(group) = held {
                         pending.extend(pending_transactions(group).map(|key| (key, name.clone())));
                     }
                 }
@@ -104,7 +104,7 @@ impl KafkaTransactions {
         let (topic, partition) = self.locate(key.id).await.ok()?;
         let decision = self
             .coordinators
-            .consult_at(&topic, partition, DecideOrphan(key))
+            .request_at(&topic, partition, DecideOrphan(key))
             .await
             .ok()??;
         for holder in holders {
@@ -119,7 +119,7 @@ impl KafkaTransactions {
                         key,
                         decision: Decision::Abort,
                     };
-                    self.coordinators.consult(&group, end).await.ok()
+                    self.coordinators.request(&group, end).await.ok()
                 }
             };
         }

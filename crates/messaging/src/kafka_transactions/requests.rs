@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::coordinators::question;
+use crate::coordinators::coordinator_request;
 use pilgrimage_core::record::{Decision, TransactionKey};
 use pilgrimage_core::transaction::{Participants, ProducerEpoch, Refusal, TransactionalId};
 use pilgrimage_core::types::GroupName;
@@ -14,21 +14,21 @@ pub(crate) struct Verify {
     pub(super) producer: ProducerEpoch,
 }
 
-question!(Verify, "/kafka-transaction/verify", Result<(TransactionKey, Participants), Refusal>, |asked, desk| {
+coordinator_request!(Verify, "/kafka-transaction/verify", Result<(TransactionKey, Participants), Refusal>, |asked, context| {
     let verify = |it: &mut TransactionalId| Ok((it.verify(asked.producer)?, it.participants.clone()));
-    Ok(desk.change_id(asked.id, None, verify).unwrap_or(Err(Refusal::UnknownProducer)))
+    Ok(context.change_id(asked.id, None, verify).unwrap_or(Err(Refusal::UnknownProducer)))
 }, confirmed);
 
 /// Returns how to end a transaction; none if its coordinator still will.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct DecideOrphan(pub(super) TransactionKey);
 
-question!(
+coordinator_request!(
     DecideOrphan,
     "/kafka-transaction/orphan",
     Option<Decision>,
-    |asked, desk| {
-        let state = desk.transactional_id(asked.0.id);
+    |asked, context| {
+        let state = context.transactional_id(asked.0.id);
         Ok(state.map_or(Some(Decision::Abort), |it| it.decision_for_orphan(asked.0)))
     },
     confirmed
@@ -42,12 +42,12 @@ pub(crate) struct EndOffsets {
     pub(super) decision: Decision,
 }
 
-question!(
+coordinator_request!(
     EndOffsets,
     "/kafka-transaction/end-offsets",
     (),
-    |asked, desk| {
-        desk.classic(&asked.group, |group| {
+    |asked, context| {
+        context.classic(&asked.group, |group| {
             group.end_transaction(asked.key, asked.decision)
         });
         Ok(())
@@ -59,12 +59,12 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ListActive(pub(super) usize);
 
-question!(
+coordinator_request!(
     ListActive,
     "/kafka-transaction/list",
     Vec<TransactionalId>,
-    |asked, desk| {
-        let mut active: Vec<_> = desk.active_ids().collect();
+    |asked, context| {
+        let mut active: Vec<_> = context.active_ids().collect();
         active.sort_by_key(|it| it.started);
         Ok(active.into_iter().take(asked.0).cloned().collect())
     }
@@ -74,13 +74,13 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Abort(pub(super) u128);
 
-question!(
+coordinator_request!(
     Abort,
     "/kafka-transaction/abort",
     Option<TransactionalId>,
-    |asked, desk| {
-        desk.change_id(asked.0, None, TransactionalId::abort);
-        Ok(desk.transactional_id(asked.0).cloned())
+    |asked, context| {
+        context.change_id(asked.0, None, TransactionalId::abort);
+        Ok(context.transactional_id(asked.0).cloned())
     },
     confirmed
 );

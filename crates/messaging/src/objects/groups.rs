@@ -14,7 +14,7 @@ use pilgrimage_core::types::memory::cost;
 use pilgrimage_core::types::{GroupName, Partition, TopicName};
 use pilgrimage_engine::group::{self, Group, Topics, footprint};
 use pilgrimage_engine::queue::{Settings, released};
-use pilgrimage_node::coordinator::{Desk, Held, Subject};
+use pilgrimage_node::coordinator::{Context, Subject, SubjectState};
 
 /// How long a count waits for a coordinator. One that is late is counted when its turn comes.
 const COUNT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -32,14 +32,16 @@ pub struct Growth {
 impl Growth {
     /// For a request that adds `bytes` to a group, and creates it if there is none.
     pub(crate) fn of_group(
-        desk: &mut Desk<'_>,
+        context: &mut Context<'_>,
         name: &GroupName,
         bytes: impl FnOnce(&Group, &Topics) -> usize,
     ) -> Option<Self> {
-        let topics = desk.topics.clone();
-        let (bytes, is_new) = match desk.held(&Subject::Group(name.clone())) {
-            Some(Held::Group(group)) => (bytes(group, &topics), false),
-            Some(Held::Queue(_) | Held::Transaction(_) | Held::Aborted(_)) => return None,
+        let topics = context.topics.clone();
+        let (bytes, is_new) = match context.get(&Subject::Group(name.clone())) {
+            Some(SubjectState::Group(group)) => (bytes(group, &topics), false),
+            Some(
+                SubjectState::Queue(_) | SubjectState::Transaction(_) | SubjectState::Aborted(_),
+            ) => return None,
             None => (cost::GROUP + bytes(&Group::default(), &topics), true),
         };
         // The group that records a queue's redrives belongs to that queue.
@@ -49,24 +51,26 @@ impl Growth {
 
     /// The same, if the group exists.
     pub(crate) fn of_existing_group(
-        desk: &mut Desk<'_>,
+        context: &mut Context<'_>,
         name: &GroupName,
         bytes: impl FnOnce(&Group, &Topics) -> usize,
     ) -> Option<Self> {
-        desk.held(&Subject::Group(name.clone()))?;
-        Self::of_group(desk, name, bytes)
+        context.get(&Subject::Group(name.clone()))?;
+        Self::of_group(context, name, bytes)
     }
 
     /// For a request that gives a queue these settings, and creates it if there is none.
     pub(crate) fn of_queue(
-        desk: &mut Desk<'_>,
+        context: &mut Context<'_>,
         name: &GroupName,
         settings: &Settings,
     ) -> Option<Self> {
-        let topics = desk.topics.clone();
-        let before = match desk.held(&Subject::Group(name.clone())) {
-            Some(Held::Queue(queue)) => queue_cost(queue.settings(), &topics),
-            Some(Held::Group(_) | Held::Transaction(_) | Held::Aborted(_)) => return None,
+        let topics = context.topics.clone();
+        let before = match context.get(&Subject::Group(name.clone())) {
+            Some(SubjectState::Queue(queue)) => queue_cost(queue.settings(), &topics),
+            Some(
+                SubjectState::Group(_) | SubjectState::Transaction(_) | SubjectState::Aborted(_),
+            ) => return None,
             None => 0,
         };
         let bytes = queue_cost(settings, &topics).saturating_sub(before);
@@ -173,7 +177,7 @@ impl Objects {
         }
         let counts = led.into_iter().map(|(&partition, (_, coordinator))| {
             let objects = self.clone();
-            let count = coordinator.begin(move |desk| objects.count_desk(partition, desk));
+            let count = coordinator.begin(move |context| objects.count_desk(partition, context));
             tokio::time::timeout(COUNT_TIMEOUT, count)
         });
         if !(join_all(counts).await.iter()).all(|count| matches!(count, Ok(Ok(_)))) {
@@ -182,7 +186,7 @@ impl Objects {
     }
 
     /// If the node has too many outcomes, the queues that have more than their fair share forget their older ones.
-    fn bound_outcomes(&self, desk: &mut Desk<'_>, creators: &BTreeMap<GroupName, Arc<str>>) {
+    fn bound_outcomes(&self, context: &mut Context<'_>, creators: &BTreeMap<GroupName, Arc<str>>) {
         let size = self.outcomes.size();
         let Some(books) = self.books().filter(|_| size < self.outcomes.used()) else {
             return;
@@ -190,7 +194,7 @@ impl Objects {
         let counts = books.coordinators.values();
         let limits = queue_limits(counts.flat_map(|it| &it.queue_outcomes), size);
         drop(books);
-        let mut excessive = Vec::from_iter(desk.queues().filter_map(|(name, queue)| {
+        let mut excessive = Vec::from_iter(context.queues().filter_map(|(name, queue)| {
             let (bytes, limit) = (
                 queue.outcome_bytes(),
                 limits.get(&creators.get(name).cloned())?,
@@ -199,41 +203,41 @@ impl Objects {
         }));
         excessive.sort_unstable();
         for (_, name) in excessive.into_iter().rev().take(HALVED_QUEUES) {
-            desk.halve_outcomes(name);
+            context.halve_outcomes(name);
         }
     }
 
-    pub(crate) fn count_desk(&self, partition: Partition, desk: &mut Desk<'_>) {
+    pub(crate) fn count_desk(&self, partition: Partition, context: &mut Context<'_>) {
         // Only this coordinator's task uses its creators, so the lock is not held for the count.
         let creators = self.books().map(|mut books| {
             std::mem::take(&mut books.coordinators.entry(partition).or_default().creators)
         });
         let mut creators = creators.unwrap_or_default();
         let (mut tally, mut counted) = (Tally::default(), Counted::default());
-        counted._idle_ids = Some(Charge::new(&self.idle_ids, desk.idle_id_bytes()));
-        self.bound_outcomes(desk, &creators);
-        let outcomes = desk
+        counted._idle_ids = Some(Charge::new(&self.idle_ids, context.idle_id_bytes()));
+        self.bound_outcomes(context, &creators);
+        let outcomes = context
             .queues()
             .map(|(name, it)| (creators.get(name).cloned(), it.outcome_bytes()));
         counted.queue_outcomes = outcomes.filter(|(_, bytes)| *bytes != 0).collect();
         let outcome_bytes = counted.queue_outcomes.iter().map(|(_, bytes)| bytes).sum();
         counted._outcomes = Some(Charge::new(&self.outcomes, outcome_bytes));
-        for (name, held) in desk.groups() {
+        for (name, held) in context.groups() {
             let bytes = match held {
-                Held::Group(group) => {
+                SubjectState::Group(group) => {
                     match footprint::assigned_topics(group) {
                         Some(topics) => counted.follow(topics, cost::GROUP_PARTITION),
                         None => counted.per_any_partition += cost::GROUP_PARTITION,
                     }
                     footprint::of_group(group)
                 }
-                Held::Queue(queue) => {
+                SubjectState::Queue(queue) => {
                     counted.follow(&queue.settings().topics, cost::QUEUE_PARTITION);
-                    queue_cost(queue.settings(), &desk.topics)
+                    queue_cost(queue.settings(), &context.topics)
                         + released::inner(queue).cancellation_bytes()
                         + released::inner(queue).replay_bytes()
                 }
-                Held::Transaction(_) | Held::Aborted(_) => continue,
+                SubjectState::Transaction(_) | SubjectState::Aborted(_) => continue,
             };
             let known = creators.remove_entry(name);
             tally.add(known.as_ref().map(|(_, creator)| creator), bytes);

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Acknowledge, Deliveries, find, keep};
 use crate::GroupError;
-use crate::coordinators::question;
+use crate::coordinators::coordinator_request;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName};
 use pilgrimage_engine::queue::{Action, LockLost, Token};
@@ -20,15 +20,15 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct TryAcknowledge(Acknowledge);
 
-question!(
+coordinator_request!(
     TryAcknowledge,
     "/queue/try-acknowledge",
     Option<Vec<Result<(), LockLost>>>,
-    |asked, desk| {
-        let now = desk.now;
-        match find(desk, &asked.0.queue)?.defers_deaths(now) {
+    |asked, context| {
+        let now = context.now;
+        match find(context, &asked.0.queue)?.defers_deaths(now) {
             true => Ok(None),
-            false => asked.0.answer(desk).map(Some),
+            false => asked.0.apply(context).map(Some),
         }
     },
     confirmed
@@ -38,10 +38,10 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Expire(GroupName, Vec<Token>);
 
-question!(Expire, "/queue/expire", (), |asked, desk| {
-    let (now, wall) = (desk.now, desk.wall);
-    let changes = find(desk, &asked.0)?.expire(&asked.1, now, wall);
-    keep(desk, asked.0, changes, true);
+coordinator_request!(Expire, "/queue/expire", (), |asked, context| {
+    let (now, wall) = (context.now, context.wall);
+    let changes = find(context, &asked.0)?.expire(&asked.1, now, wall);
+    keep(context, asked.0, changes, true);
     Ok(())
 });
 
@@ -49,10 +49,10 @@ question!(Expire, "/queue/expire", (), |asked, desk| {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Exclude(GroupName, Vec<Token>);
 
-question!(Exclude, "/queue/exclude", (), |asked, desk| {
-    let (now, wall) = (desk.now, desk.wall);
-    let changes = find(desk, &asked.0)?.exclude(&asked.1, now, wall);
-    keep(desk, asked.0, changes, false);
+coordinator_request!(Exclude, "/queue/exclude", (), |asked, context| {
+    let (now, wall) = (context.now, context.wall);
+    let changes = find(context, &asked.0)?.exclude(&asked.1, now, wall);
+    keep(context, asked.0, changes, false);
     Ok(())
 });
 
@@ -69,7 +69,7 @@ impl Deliveries {
         // The coordinator may have heard of the level before this node, and would take an acceptance for evidence.
         if self.node.allows_by_now(Capability::EndReasons).await {
             let request = Exclude(queue.clone(), tokens);
-            return self.coordinators.consult(queue, request).await;
+            return self.coordinators.request(queue, request).await;
         }
         let accepted = tokens.into_iter().map(|it| (it, Action::Accept)).collect();
         self.acknowledge(queue, accepted).await.map(drop)
@@ -88,7 +88,7 @@ impl Deliveries {
         };
         match may_kill(&acknowledge.actions) {
             true => self.acknowledge_failures(acknowledge).await,
-            false => self.coordinators.consult(queue, acknowledge).await,
+            false => self.coordinators.request(queue, acknowledge).await,
         }
     }
 
@@ -101,12 +101,12 @@ impl Deliveries {
         let (queue, began) = (request.queue.clone(), Instant::now());
         while self.queues.has_exits() && began.elapsed() < DEFERRAL_TIMEOUT {
             let attempt = TryAcknowledge(request.clone());
-            if let Some(results) = self.coordinators.consult(&queue, attempt).await? {
+            if let Some(results) = self.coordinators.request(&queue, attempt).await? {
                 return Ok(results);
             }
             sleep(RETRY_INTERVAL).await;
         }
-        self.coordinators.consult(&queue, request).await
+        self.coordinators.request(&queue, request).await
     }
 
     /// Finishes delivered messages that have outlived their retention. Below level 5 they count as accepted.
@@ -115,7 +115,7 @@ impl Deliveries {
         if self.queues.has_exits() {
             return self
                 .coordinators
-                .consult(queue, Expire(queue.clone(), tokens))
+                .request(queue, Expire(queue.clone(), tokens))
                 .await;
         }
         let accepted = tokens.into_iter().map(|it| (it, Action::Accept)).collect();

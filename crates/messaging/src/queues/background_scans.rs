@@ -10,7 +10,7 @@ use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::timeout;
 
 use super::Queues;
-use crate::coordinators::question;
+use crate::coordinators::coordinator_request;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId};
 use pilgrimage_engine::queue::Position;
 
@@ -26,15 +26,15 @@ type SlowTurns = BTreeMap<GroupName, oneshot::Receiver<bool>>;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindScanPositions;
 
-question!(
+coordinator_request!(
     FindScanPositions,
     "/queue/scan-positions",
     Vec<(GroupName, (Vec<Position>, bool))>,
-    |_asked, desk| {
+    |_asked, context| {
         // It visits each, so that those without a consumer are charged to the node's budget too.
-        let names = Vec::from_iter(desk.queues().map(|(name, _)| name.clone()));
+        let names = Vec::from_iter(context.queues().map(|(name, _)| name.clone()));
         let queues = names.into_iter().filter_map(|name| {
-            let queue = desk.queue(&name)?;
+            let queue = context.queue(&name)?;
             let is_rebuilding = queue.is_rebuilding();
             let scans = queue.is_latest_per_key() || is_rebuilding;
             scans.then(|| (name, (queue.scan_positions(), is_rebuilding)))
@@ -65,7 +65,7 @@ pub(crate) async fn run(weak: Weak<Queues>) {
 async fn scan_each(queues: &Arc<Queues>, slow: &mut SlowTurns) -> bool {
     let were_slow = BTreeSet::from_iter(slow.keys().cloned());
     slow.retain(|_, turn| turn.try_recv() == Err(TryRecvError::Empty));
-    let listed = queues.coordinators.consult_each(FindScanPositions, true);
+    let listed = queues.coordinators.request_each(FindScanPositions, true);
     let (mut ends, mut topics, mut has_more) = (BTreeMap::new(), BTreeSet::new(), false);
     for (queue, (positions, mut is_behind)) in listed.await.all {
         for at in positions {

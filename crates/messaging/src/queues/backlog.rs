@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::due_summaries::{Allowance, DueSummaries};
 use super::look::deliver_at;
 use super::{QueuePartition, find, keep};
-use crate::coordinators::{Coordinators, question};
+use crate::coordinators::{Coordinators, coordinator_request};
 use crate::groups::offsets::AT_ONCE;
 use crate::read::{Reader, RecordCursor, report_corrupt};
 use pilgrimage_core::record::{BatchError, RedrivenCopy};
@@ -48,17 +48,17 @@ pub(crate) struct DescribeRetained {
     log_starts: Vec<Position>,
 }
 
-question!(
+coordinator_request!(
     DescribeRetained,
     "/queue/describe-retained",
     Vec<Standing>,
-    |asked, desk| {
-        let (now, wall) = (desk.now, desk.wall);
-        let queue = find(desk, &asked.queue)?;
+    |asked, context| {
+        let (now, wall) = (context.now, context.wall);
+        let queue = find(context, &asked.queue)?;
         let changes = queue.expire_deleted(&asked.log_starts, now);
         let standings = queue.describe_retained(&asked.log_starts, now, wall);
         if !changes.is_empty() {
-            keep(desk, asked.queue, changes, true);
+            keep(context, asked.queue, changes, true);
         }
         Ok(standings)
     }
@@ -68,13 +68,13 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindUnseen(GroupName, TopicId, Partition);
 
-question!(
+coordinator_request!(
     FindUnseen,
     "/queue/unseen",
     Option<Ranges>,
-    |asked, desk| {
-        let wall = desk.wall;
-        Ok(find(desk, &asked.0)?.unseen(asked.1, asked.2, wall))
+    |asked, context| {
+        let wall = context.wall;
+        Ok(find(context, &asked.0)?.unseen(asked.1, asked.2, wall))
     }
 );
 
@@ -210,7 +210,7 @@ impl Backlogs {
             queue: backlog.queue.clone(),
             log_starts: std::mem::take(&mut backlog.trimmed),
         };
-        let Ok(standings) = self.coordinators.consult(&backlog.queue, request).await else {
+        let Ok(standings) = self.coordinators.request(&backlog.queue, request).await else {
             return;
         };
         let key = |standing: &Standing| (standing.topic, standing.partition);
@@ -236,7 +236,7 @@ impl Backlogs {
             let request = FindUnseen(queue.clone(), standing.topic, standing.partition);
             only = self
                 .coordinators
-                .consult(queue, request)
+                .request(queue, request)
                 .await
                 .ok()
                 .flatten();

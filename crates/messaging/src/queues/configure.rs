@@ -3,13 +3,13 @@
 use serde::{Deserialize, Serialize};
 
 use super::{ConfigState, QueueChange, QueueConfig, Queues, exits, fair, find, store_whole};
+use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
-use crate::coordinators::question;
 use crate::{From, GroupError};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, limits};
 use pilgrimage_engine::queue::{Fairness, Position, Queue, Refusal, Settings, released};
-use pilgrimage_node::coordinator::{Desk, Held, Subject};
+use pilgrimage_node::coordinator::{Context, Subject, SubjectState};
 
 /// Creates or changes a queue.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -50,7 +50,7 @@ impl Configure {
         }
     }
 
-    fn create(self, desk: &mut Desk<'_>) -> Result<(), Denial> {
+    fn create(self, context: &mut Context<'_>) -> Result<(), Denial> {
         let QueueConfig {
             settings,
             latest_per_key,
@@ -58,22 +58,22 @@ impl Configure {
             urgent,
         } = self.change.apply(&ConfigState::default())?;
         // An earlier queue of this name has had other tokens: it began at another time.
-        let (generation, topics) = (desk.wall.0.unsigned_abs(), desk.topics.clone());
+        let (generation, topics) = (context.wall.0.unsigned_abs(), context.topics.clone());
         let mut queue = Queue::new(generation, settings, &topics, &self.starts)?
             .with_latest_per_key(latest_per_key)
-            .with_outcomes(desk.level);
+            .with_outcomes(context.level);
         queue.set_fairness(fairness);
         queue.set_urgent(urgent, &topics);
-        queue.resume(desk.now, desk.wall);
-        desk.put(
+        queue.resume(context.now, context.wall);
+        context.put(
             Subject::Group(self.queue),
-            Held::Queue(released::wrap(queue)),
+            SubjectState::Queue(released::wrap(queue)),
         );
         Ok(())
     }
 
-    fn update(self, desk: &mut Desk<'_>) -> Result<(), Denial> {
-        let state = ConfigState::of(find(desk, &self.queue)?);
+    fn update(self, context: &mut Context<'_>) -> Result<(), Denial> {
+        let state = ConfigState::of(find(context, &self.queue)?);
         if self.only_make {
             return Ok(());
         }
@@ -87,22 +87,22 @@ impl Configure {
         let enables_order = settings.key_ordered && !state.config.settings.key_ordered;
         // The other settings go first, because they may have to wait for dead letters.
         settings.key_ordered &= !enables_order;
-        exits::reconfigure(desk, self.queue.clone(), settings, &self.starts)?;
+        exits::reconfigure(context, self.queue.clone(), settings, &self.starts)?;
         if enables_order || enables_latest {
-            find(desk, &self.queue)?.enable_key_modes(enables_order, enables_latest);
-            store_whole(desk, &self.queue)?;
+            find(context, &self.queue)?.enable_key_modes(enables_order, enables_latest);
+            store_whole(context, &self.queue)?;
         }
-        fair::store(desk, &self.queue, fairness, urgent)
+        fair::store(context, &self.queue, fairness, urgent)
     }
 }
 
 // The response is whether the queue is new, or none if it is not as expected.
-question!(
+coordinator_request!(
     Configure,
     "/queue/configure",
     Option<bool>,
-    |asked, desk| {
-        let current = find(desk, &asked.queue)
+    |asked, context| {
+        let current = find(context, &asked.queue)
             .ok()
             .map(|it| it.settings().clone());
         if asked
@@ -112,10 +112,10 @@ question!(
         {
             return Ok(None);
         }
-        let is_new = desk.held(&Subject::Group(asked.queue.clone())).is_none();
+        let is_new = context.get(&Subject::Group(asked.queue.clone())).is_none();
         match is_new {
-            true => asked.create(desk)?,
-            false => asked.update(desk)?,
+            true => asked.create(context)?,
+            false => asked.update(context)?,
         }
         Ok(Some(is_new))
     }
@@ -125,14 +125,19 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct SwapSettings(GroupName, Settings, Settings);
 
-question!(SwapSettings, "/queue/swap-settings", bool, |asked, desk| {
-    let queue = find(desk, &asked.0)?;
-    if *queue.settings() != asked.1 {
-        return Ok(false);
+coordinator_request!(
+    SwapSettings,
+    "/queue/swap-settings",
+    bool,
+    |asked, context| {
+        let queue = find(context, &asked.0)?;
+        if *queue.settings() != asked.1 {
+            return Ok(false);
+        }
+        exits::reconfigure(context, asked.0, asked.2, &[])?;
+        Ok(true)
     }
-    exits::reconfigure(desk, asked.0, asked.2, &[])?;
-    Ok(true)
-});
+);
 
 impl Queues {
     /// Creates or changes a queue, and returns whether it is new.

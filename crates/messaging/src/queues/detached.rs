@@ -5,33 +5,33 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{Queues, find, store_whole};
+use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
-use crate::coordinators::question;
 use crate::{From, GroupError};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code, GroupName, InvalidSettings, TopicName};
 use pilgrimage_engine::group::Offsets;
 use pilgrimage_engine::queue::Position;
-use pilgrimage_node::coordinator::Held;
+use pilgrimage_node::coordinator::SubjectState;
 
 /// Tells a coordinator's queues that logs were truncated to these ends, and returns those that have forgotten
 /// cancellations in a removed topic. From cluster level 6.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct CutDetached(Offsets);
 
-question!(
+coordinator_request!(
     CutDetached,
     "/queue/cut-detached",
     Vec<(GroupName, ())>,
-    |asked, desk| {
-        let queues = desk
+    |asked, context| {
+        let queues = context
             .groups()
-            .filter(|(_, held)| matches!(held, Held::Queue(_)));
+            .filter(|(_, held)| matches!(held, SubjectState::Queue(_)));
         let (names, mut cut) = (Vec::from_iter(queues.map(|it| it.0.clone())), Vec::new());
         for name in names {
-            let queue = find(desk, &name)?;
+            let queue = find(context, &name)?;
             if queue.cut_detached(&asked.0) {
-                store_whole(desk, &name)?;
+                store_whole(context, &name)?;
                 cut.push((name, ()));
             }
         }
@@ -43,11 +43,11 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindForgotten(GroupName);
 
-question!(
+coordinator_request!(
     FindForgotten,
     "/queue/forgotten-cancellations",
     Vec<Position>,
-    |asked, desk| Ok(find(desk, &asked.0)?.forgotten_cancellations())
+    |asked, context| Ok(find(context, &asked.0)?.forgotten_cancellations())
 );
 
 impl Queues {
@@ -56,7 +56,7 @@ impl Queues {
         if !self.node.allows(Capability::DetachedTopics) {
             return Ok(());
         }
-        let cut = self.coordinators.consult_all(CutDetached(ends.clone()));
+        let cut = self.coordinators.request_all(CutDetached(ends.clone()));
         cut.await.missing.map_or(Ok(()), |error| Err(error.into()))
     }
 
@@ -99,7 +99,7 @@ impl Queues {
         start: From,
     ) -> Result<(), GroupError> {
         let request = FindForgotten(queue.clone());
-        let forgotten = self.coordinators.consult(queue, request).await?;
+        let forgotten = self.coordinators.request(queue, request).await?;
         let names = self.node.names(forgotten.iter().map(|at| at.topic));
         for at in forgotten {
             if let Some(topic) = names.get(&at.topic).filter(|it| added.contains(*it))

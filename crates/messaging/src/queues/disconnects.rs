@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 
 use super::{MessageReader, Take};
 use crate::GroupError;
-use crate::coordinators::Question;
+use crate::coordinators::CoordinatorRequest;
 use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::queue::Reservation;
 use pilgrimage_node::node::Node;
@@ -52,22 +52,22 @@ pub(super) struct Reserving<T> {
 
 impl MessageReader {
     /// Sends such a request. Safe to cancel.
-    pub(super) async fn reserve<Q: Question>(
+    pub(super) async fn reserve<Q: CoordinatorRequest>(
         &self,
         queue: &GroupName,
         request: Q,
-        reservation_of: fn(&Q::Answer) -> Option<&Reservation>,
-    ) -> Result<Reserving<Q::Answer>, GroupError> {
+        reservation_of: fn(&Q::Response) -> Option<&Reservation>,
+    ) -> Result<Reserving<Q::Response>, GroupError> {
         let (node, coordinators) = (self.node.clone(), self.coordinators.clone());
         let queue = queue.clone();
         let reserving = async move {
-            let response = coordinators.consult(&queue, request).await?;
+            let response = coordinators.request(&queue, request).await?;
             let work = reservation_of(&response).cloned().map(|reservation| {
                 let giving_back = async move {
                     let mut take = Take::new(&queue, reservation);
                     take.unread.extend(0..take.reservation.reads.len());
                     // If this fails, the reservation has ended or will expire.
-                    let _ = coordinators.consult(&queue, take).await;
+                    let _ = coordinators.request(&queue, take).await;
                 };
                 giving_back.boxed()
             });

@@ -9,7 +9,7 @@ use super::disconnects::Reserving;
 use super::{Acknowledge, Acquire, Deliveries, Message, Nothing, Receiver, Reserve, find};
 use crate::GroupError;
 use crate::budget::Share;
-use crate::coordinators::question;
+use crate::coordinators::coordinator_request;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName};
 use pilgrimage_engine::queue::{Action, LockLost, Reservation, Token};
@@ -27,25 +27,25 @@ pub(crate) struct Applied {
     reserved: Result<Reservation, Nothing>,
 }
 
-question!(
+coordinator_request!(
     AcknowledgeAndReserve,
     "/queue/acknowledge-and-reserve",
     Option<Applied>,
-    |asked, desk| {
+    |asked, context| {
         let AcknowledgeAndReserve(actions, reserve) = asked;
-        let (now, queue) = (desk.now, reserve.queue.clone());
-        if may_kill(&actions) && find(desk, &queue)?.defers_deaths(now) {
+        let (now, queue) = (context.now, reserve.queue.clone());
+        if may_kill(&actions) && find(context, &queue)?.defers_deaths(now) {
             return Ok(None);
         }
-        let results = Acknowledge { queue, actions }.answer(desk)?;
+        let results = Acknowledge { queue, actions }.apply(context)?;
         // Without a change, no commit would show that this node still leads.
-        if !desk.changes() {
+        if !context.changes() {
             return Ok(None);
         }
         Ok(Some(Applied {
-            state_id: desk.state_id,
+            state_id: context.state_id,
             results,
-            reserved: reserve.answer(desk)?,
+            reserved: reserve.apply(context)?,
         }))
     }
 );
@@ -54,11 +54,11 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct CommitDeferred(u64);
 
-question!(
+coordinator_request!(
     CommitDeferred,
     "/queue/commit-deferred",
     bool,
-    |asked, desk| Ok(asked.0 == desk.state_id)
+    |asked, context| Ok(asked.0 == context.state_id)
 );
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -219,7 +219,7 @@ impl Deliveries {
     ) -> Result<(), GroupError> {
         let is_committed = match std::mem::replace(&mut acks.stage, Stage::Unconfirmed) {
             Stage::Unconfirmed => false,
-            Stage::Applied(id) => self.coordinators.consult(queue, CommitDeferred(id)).await?,
+            Stage::Applied(id) => self.coordinators.request(queue, CommitDeferred(id)).await?,
             Stage::Committed => true,
         };
         if !is_committed {

@@ -7,46 +7,46 @@ use serde::{Deserialize, Serialize};
 use super::{Configure, Queues, find, keep, store_whole};
 use crate::GroupError;
 use crate::coordinators::error::Denial;
-use crate::coordinators::{Question, question};
+use crate::coordinators::{CoordinatorRequest, coordinator_request};
 use crate::topics::letters::{CopyWait, drain};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName};
 use pilgrimage_engine::queue::{Exits, Extent, Position, Settings, Uncopied};
-use pilgrimage_node::coordinator::{Desk, Subject};
+use pilgrimage_node::coordinator::{Context, Subject};
 
 pub(super) fn check_copied(
-    desk: &mut Desk<'_>,
+    context: &mut Context<'_>,
     name: &GroupName,
     extents: &[Extent],
 ) -> Result<(), Denial> {
-    Ok(drain(desk, name, extents).check(name)?)
+    Ok(drain(context, name, extents).check(name)?)
 }
 
 /// Changes the settings of a queue, unless that would destroy letters.
 pub(super) fn reconfigure(
-    desk: &mut Desk<'_>,
+    context: &mut Context<'_>,
     name: GroupName,
     settings: Settings,
     starts: &[Position],
 ) -> Result<(), Denial> {
-    let (topics, now) = (desk.topics.clone(), desk.now);
-    let current = find(desk, &name)?.settings();
+    let (topics, now) = (context.topics.clone(), context.now);
+    let current = find(context, &name)?.settings();
     let extents = if current.dead_letter.is_some() && settings.dead_letter.is_none() {
         vec![Extent::All]
     } else {
         let removed = current.topics.difference(&settings.topics);
         Vec::from_iter(removed.filter_map(|it| Some(Extent::Topic(topics.get(it)?.id))))
     };
-    check_copied(desk, &name, &extents)?;
-    let may_keep = Capability::DetachedTopics.level() <= desk.level;
-    let queue = find(desk, &name)?;
+    check_copied(context, &name, &extents)?;
+    let may_keep = Capability::DetachedTopics.level() <= context.level;
+    let queue = find(context, &name)?;
     let (changes, has_kept) = match may_keep {
         true => queue.configure_keeping_cancellations(settings, &topics, starts, now)?,
         false => (queue.configure(settings, &topics, starts, now)?, false),
     };
-    keep(desk, name.clone(), changes, true);
+    keep(context, name.clone(), changes, true);
     if has_kept {
-        store_whole(desk, &name)?;
+        store_whole(context, &name)?;
     }
     Ok(())
 }
@@ -58,14 +58,17 @@ pub(crate) struct ResetQueue {
     positions: Vec<Position>,
 }
 
-question!(ResetQueue, "/queue/reset", (), |asked, desk| {
+coordinator_request!(ResetQueue, "/queue/reset", (), |asked, context| {
     // A reset keeps the letters before its positions.
     let rest = |at: &Position| Extent::Offsets(at.topic, at.partition, at.offset.0..u64::MAX);
-    let (now, extents) = (desk.now, Vec::from_iter(asked.positions.iter().map(rest)));
-    find(desk, &asked.queue)?.check_reset(&asked.positions)?;
-    check_copied(desk, &asked.queue, &extents)?;
-    let changes = find(desk, &asked.queue)?.reset(asked.positions, now)?;
-    keep(desk, asked.queue, changes, true);
+    let (now, extents) = (
+        context.now,
+        Vec::from_iter(asked.positions.iter().map(rest)),
+    );
+    find(context, &asked.queue)?.check_reset(&asked.positions)?;
+    check_copied(context, &asked.queue, &extents)?;
+    let changes = find(context, &asked.queue)?.reset(asked.positions, now)?;
+    keep(context, asked.queue, changes, true);
     Ok(())
 });
 
@@ -76,12 +79,12 @@ pub(crate) struct CutQueue {
     pub(crate) positions: Vec<Position>,
 }
 
-question!(CutQueue, "/queue/cut", (), |asked, desk| {
-    let now = desk.now;
-    let queue = find(desk, &asked.queue)?;
+coordinator_request!(CutQueue, "/queue/cut", (), |asked, context| {
+    let now = context.now;
+    let queue = find(context, &asked.queue)?;
     queue.truncate(asked.positions, now);
-    store_whole(desk, &asked.queue)?;
-    desk.stir();
+    store_whole(context, &asked.queue)?;
+    context.notify();
     Ok(())
 });
 
@@ -89,21 +92,21 @@ question!(CutQueue, "/queue/cut", (), |asked, desk| {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct DeleteQueue(GroupName);
 
-question!(DeleteQueue, "/queue/delete", (), |asked, desk| {
-    check_copied(desk, &asked.0, &[Extent::All])?;
-    ForceDelete(asked.0).answer(desk)
+coordinator_request!(DeleteQueue, "/queue/delete", (), |asked, context| {
+    check_copied(context, &asked.0, &[Extent::All])?;
+    ForceDelete(asked.0).apply(context)
 });
 
 /// Deletes any queue. From cluster level 5.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ForceDelete(GroupName);
 
-question!(ForceDelete, "/queue/force-delete", (), |asked, desk| {
-    let letters = find(desk, &asked.0)?.uncopied(&[Extent::All]).count;
+coordinator_request!(ForceDelete, "/queue/force-delete", (), |asked, context| {
+    let letters = find(context, &asked.0)?.uncopied(&[Extent::All]).count;
     if letters != 0 {
         tracing::warn!(queue = %asked.0, letters, "deleting a queue with its uncopied dead letters");
     }
-    desk.remove(Subject::Group(asked.0));
+    context.remove(Subject::Group(asked.0));
     Ok(())
 });
 
@@ -111,10 +114,10 @@ question!(ForceDelete, "/queue/force-delete", (), |asked, desk| {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ExpireBelow(pub(super) GroupName, pub(super) Vec<Position>);
 
-question!(ExpireBelow, "/queue/expire-below", (), |asked, desk| {
-    let now = desk.now;
-    let changes = find(desk, &asked.0)?.expire_below(&asked.1, now);
-    keep(desk, asked.0, changes, true);
+coordinator_request!(ExpireBelow, "/queue/expire-below", (), |asked, context| {
+    let now = context.now;
+    let changes = find(context, &asked.0)?.expire_below(&asked.1, now);
+    keep(context, asked.0, changes, true);
     Ok(())
 });
 
@@ -122,12 +125,12 @@ question!(ExpireBelow, "/queue/expire-below", (), |asked, desk| {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReadExits(GroupName);
 
-question!(
+coordinator_request!(
     ReadExits,
     "/queue/exits",
     (Exits, Uncopied),
-    |asked, desk| {
-        let queue = find(desk, &asked.0)?;
+    |asked, context| {
+        let queue = find(context, &asked.0)?;
         Ok((queue.exits(), queue.uncopied(&[Extent::All])))
     }
 );
@@ -138,14 +141,14 @@ impl Queues {
     }
 
     /// Repeats a request while the coordinator refuses it for uncopied letters, and they get fewer.
-    pub(super) async fn after_letters<Q: Question>(
+    pub(super) async fn after_letters<Q: CoordinatorRequest>(
         &self,
         queue: &GroupName,
         request: Q,
-    ) -> Result<Q::Answer, GroupError> {
+    ) -> Result<Q::Response, GroupError> {
         let mut wait = CopyWait::new();
         loop {
-            let error = match self.coordinators.consult(queue, request.clone()).await {
+            let error = match self.coordinators.request(queue, request.clone()).await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
@@ -240,7 +243,7 @@ impl Queues {
             false => self.after_letters(queue, DeleteQueue(queue.clone())).await,
             true if self.has_exits() => {
                 self.coordinators
-                    .consult(queue, ForceDelete(queue.clone()))
+                    .request(queue, ForceDelete(queue.clone()))
                     .await
             }
             true => Err(GroupError::Denied(Denial::CannotForce(
@@ -264,7 +267,7 @@ impl Queues {
         match self.has_exits() {
             true => self
                 .coordinators
-                .consult(queue, ReadExits(queue.clone()))
+                .request(queue, ReadExits(queue.clone()))
                 .await
                 .map(Some),
             false => Ok(None),

@@ -39,7 +39,7 @@ pub struct Feed {
     is_early: bool,
     progress: Vec<watch::Receiver<u64>>,
     /// Word from the coordinator, while a message that waits for a timer may hold back others of its key.
-    stirred: Option<watch::Receiver<u64>>,
+    notifications: Option<watch::Receiver<u64>>,
     /// Whether the queue may not know the ends of its partitions.
     is_stale: bool,
     /// Whether the ends of some partitions could not be learned.
@@ -59,7 +59,7 @@ impl Feed {
             topics,
             is_early: !limits_keys,
             progress: Vec::new(),
-            stirred: None,
+            notifications: None,
             is_stale: true,
             is_incomplete: false,
             due: Instant::now(),
@@ -86,8 +86,9 @@ impl Feed {
     pub async fn acquire(&mut self, max: usize) -> Result<(Vec<Message>, Share), GroupError> {
         let (mut ends, mut is_refreshed) = (Vec::new(), false);
         loop {
-            let stirred = (!self.is_early).then(|| self.queues.coordinators.stirred(&self.queue));
-            let stirred = stirred.flatten();
+            let notifications =
+                (!self.is_early).then(|| self.queues.coordinators.notifications(&self.queue));
+            let notifications = notifications.flatten();
             let reserve = Reserve {
                 queue: self.queue.clone(),
                 max,
@@ -109,7 +110,7 @@ impl Feed {
                 _ => {
                     let coordinators = &self.queues.coordinators;
                     coordinators
-                        .consult_ahead(&self.queue, reserve, true)
+                        .request_early(&self.queue, reserve, true)
                         .await?
                         .0
                 }
@@ -135,7 +136,7 @@ impl Feed {
                         false => IDLE_INTERVAL,
                     };
                     // That message may be cancelled.
-                    self.stirred = stirred.filter(|_| nothing.due_in_ms.is_some());
+                    self.notifications = notifications.filter(|_| nothing.due_in_ms.is_some());
                     let timer = nothing.due_in_ms.map_or(longest, Duration::from_millis);
                     self.due = Instant::now() + timer.clamp(TIMER_MIN, longest);
                     return Ok(Default::default());
@@ -169,10 +170,11 @@ impl Feed {
 
     /// After an empty [`acquire`](Self::acquire), returns when there may be messages. Safe to cancel.
     pub async fn changed(&mut self) {
-        let stirred = OptionFuture::from(self.stirred.as_mut().map(watch::Receiver::changed));
+        let notifications =
+            OptionFuture::from(self.notifications.as_mut().map(watch::Receiver::changed));
         tokio::select! {
             _ = tokio::time::timeout_at(self.due, any_changed(&mut self.progress)) => {}
-            Some(Ok(())) = stirred => {}
+            Some(Ok(())) = notifications => {}
         }
         self.is_stale = true;
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::record_cursor::RecordCursor;
 use super::{DescribeQueue, MessageReader, find};
 use crate::GroupError;
-use crate::coordinators::question;
+use crate::coordinators::coordinator_request;
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName, Offset, TopicName};
@@ -17,12 +17,12 @@ use pilgrimage_engine::queue::{Position, Read};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindRedundant(GroupName, Vec<(Position, Offset)>);
 
-question!(
+coordinator_request!(
     FindRedundant,
     "/queue/redundant-copies",
     Vec<bool>,
-    |asked, desk| {
-        let (queue, copies) = (find(desk, &asked.0)?, asked.1.into_iter());
+    |asked, context| {
+        let (queue, copies) = (find(context, &asked.0)?, asked.1.into_iter());
         Ok(copies
             .map(|(original, copy)| queue.has_finished_original(original, copy))
             .collect())
@@ -80,11 +80,11 @@ async fn finished(
         );
         return messages
             .coordinators
-            .consult(queue, FindRedundant(queue.clone(), pairs))
+            .request(queue, FindRedundant(queue.clone(), pairs))
             .await;
     }
     let request = DescribeQueue(queue.clone());
-    let (_, all) = messages.coordinators.consult(queue, request).await?;
+    let (_, all) = messages.coordinators.request(queue, request).await?;
     let standing = all
         .iter()
         .find(|at| (at.topic, at.partition) == (topic, partition));

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Acknowledge, Deliveries, find, store_whole};
 use crate::GroupError;
-use crate::coordinators::question;
+use crate::coordinators::coordinator_request;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName};
 use pilgrimage_engine::queue::{Action, LockLost, Token};
@@ -13,13 +13,13 @@ use pilgrimage_engine::queue::{Action, LockLost, Token};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct AcknowledgeInTime(Acknowledge);
 
-question!(
+coordinator_request!(
     AcknowledgeInTime,
     "/queue/acknowledge-in-time",
     Vec<Result<(), LockLost>>,
-    |asked, desk| {
-        let (now, mut request) = (desk.now, asked.0);
-        let queue = find(desk, &request.queue)?;
+    |asked, context| {
+        let (now, mut request) = (context.now, asked.0);
+        let queue = find(context, &request.queue)?;
         let late = Vec::from_iter(
             request
                 .actions
@@ -27,7 +27,7 @@ question!(
                 .map(|it| queue.has_expired(&it.0, now)),
         );
         request.actions.retain(|it| !queue.has_expired(&it.0, now));
-        let mut timely = request.answer(desk)?.into_iter();
+        let mut timely = request.apply(context)?.into_iter();
         let results = late.into_iter().map(|is_late| match is_late {
             true => Err(LockLost),
             false => timely.next().unwrap_or(Err(LockLost)),
@@ -41,21 +41,26 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct SpareOverdue(GroupName);
 
-question!(SpareOverdue, "/queue/spare-overdue", (), |asked, desk| {
-    let queue = find(desk, &asked.0)?;
-    if queue.spare_overdue() {
-        store_whole(desk, &asked.0)?;
+coordinator_request!(
+    SpareOverdue,
+    "/queue/spare-overdue",
+    (),
+    |asked, context| {
+        let queue = find(context, &asked.0)?;
+        if queue.spare_overdue() {
+            store_whole(context, &asked.0)?;
+        }
+        Ok(())
     }
-    Ok(())
-});
+);
 
 /// Asks whether a delivery was accepted.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindAccepted(GroupName, Token);
 
-question!(FindAccepted, "/queue/accepted", bool, |asked, desk| {
-    let wall = desk.wall;
-    Ok(find(desk, &asked.0)?.was_accepted(&asked.1, wall))
+coordinator_request!(FindAccepted, "/queue/accepted", bool, |asked, context| {
+    let wall = context.wall;
+    Ok(find(context, &asked.0)?.was_accepted(&asked.1, wall))
 });
 
 impl Deliveries {
@@ -66,7 +71,7 @@ impl Deliveries {
             return false;
         }
         let request = FindAccepted(queue.clone(), token);
-        matches!(self.coordinators.consult(queue, request).await, Ok(true))
+        matches!(self.coordinators.request(queue, request).await, Ok(true))
     }
 
     /// From now on, a message whose last lock has expired can be accepted until the next acquire.
@@ -75,7 +80,7 @@ impl Deliveries {
             return Ok(());
         }
         let request = SpareOverdue(queue.clone());
-        self.coordinators.consult(queue, request).await
+        self.coordinators.request(queue, request).await
     }
 
     /// As [`acknowledge`](Self::acknowledge), but an expired lock is lost even if its message was not delivered again.
@@ -92,6 +97,6 @@ impl Deliveries {
             queue: queue.clone(),
             actions,
         });
-        self.coordinators.consult(queue, request).await
+        self.coordinators.request(queue, request).await
     }
 }

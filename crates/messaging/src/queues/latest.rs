@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::{MessageReader, Queues, Take, find};
 use crate::GroupError;
-use crate::coordinators::question;
+use crate::coordinators::coordinator_request;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName, TopicName};
 use pilgrimage_engine::queue::{Fairness, Reservation, Token};
@@ -21,13 +21,13 @@ const SCAN_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReserveScans(GroupName, bool);
 
-question!(
+coordinator_request!(
     ReserveScans,
     "/queue/scan",
     Option<Reservation>,
-    |asked, desk| {
-        let now = desk.now;
-        Ok(find(desk, &asked.0)?.reserve_scans(asked.1, now))
+    |asked, context| {
+        let now = context.now;
+        Ok(find(context, &asked.0)?.reserve_scans(asked.1, now))
     }
 );
 
@@ -56,9 +56,9 @@ pub struct State {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReadState(GroupName);
 
-question!(ReadState, "/queue/state", State, |asked, desk| {
-    let (now, wall) = (desk.now, desk.wall);
-    let queue = find(desk, &asked.0)?;
+coordinator_request!(ReadState, "/queue/state", State, |asked, context| {
+    let (now, wall) = (context.now, context.wall);
+    let queue = find(context, &asked.0)?;
     Ok(State {
         latest_per_key: queue.is_latest_per_key(),
         is_full: queue.is_full(),
@@ -101,7 +101,7 @@ impl MessageReader {
             return Ok(State::default());
         }
         self.coordinators
-            .consult(queue, ReadState(queue.clone()))
+            .request(queue, ReadState(queue.clone()))
             .await
     }
 
@@ -124,7 +124,7 @@ impl MessageReader {
             reserving.give_back.dismiss();
             let state = self
                 .coordinators
-                .consult(queue, ReadState(queue.clone()))
+                .request(queue, ReadState(queue.clone()))
                 .await?;
             // Deliveries need not wait for the index, but counts are right only with it.
             let has_more = state.is_scanning || (state.is_rebuilding && !only_in_flight);

@@ -90,7 +90,7 @@ impl MessageReader {
         early: bool,
     ) -> Result<(Vec<Message>, Share), GroupError> {
         let queue = take.queue.clone();
-        let leases = match self.coordinators.consult_ahead(&queue, take, early).await {
+        let leases = match self.coordinators.request_early(&queue, take, early).await {
             // Reservations are not stored, so a new coordinator does not know this one.
             Err(GroupError::Denied(Denial::Queue(Refusal::ReservationOver))) => Vec::new(),
             taken => taken?.0,

@@ -58,7 +58,7 @@ use self::read_cache::ReadCache;
 use self::read_failures::ReadFailures;
 use super::GroupError;
 use super::coordinators::error::Denial;
-use super::coordinators::{Question, question};
+use super::coordinators::{CoordinatorRequest, coordinator_request};
 use crate::coordinators::Coordinators;
 use crate::read::Reader;
 use crate::topics::Topics;
@@ -71,29 +71,37 @@ use pilgrimage_engine::queue::{
     Action, Change, Found, KeyHistory, Lease, LockLost, Parking, Position, Queue, ReadKind,
     Refusal, Reservation, Settings, Standing, Token, released,
 };
-use pilgrimage_node::coordinator::{Desk, Entry, Held, Subject};
+use pilgrimage_node::coordinator::{Context, Entry, Subject, SubjectState};
 use pilgrimage_node::node::Node;
 
-pub(super) fn find<'a>(desk: &'a mut Desk<'_>, name: &GroupName) -> Result<&'a mut Queue, Denial> {
-    if let Some(Held::Group(_)) = desk.held(&Subject::Group(name.clone())) {
+pub(super) fn find<'a>(
+    context: &'a mut Context<'_>,
+    name: &GroupName,
+) -> Result<&'a mut Queue, Denial> {
+    if let Some(SubjectState::Group(_)) = context.get(&Subject::Group(name.clone())) {
         return Err(Denial::IsGroup(name.clone()));
     }
-    let queue = desk.queue(name);
+    let queue = context.queue(name);
     queue.ok_or_else(|| Denial::NoQueue(name.clone()))
 }
 
-/// Has changes written down. A stir wakes subscriptions and the copier of dead letters; acquires need none.
-pub(super) fn keep(desk: &mut Desk<'_>, name: GroupName, changes: Vec<Change>, stirs: bool) {
-    if stirs {
-        desk.stir();
+/// Proposes changes. A notification wakes subscriptions and the copier of dead letters; acquires need none.
+pub(super) fn keep(
+    context: &mut Context<'_>,
+    name: GroupName,
+    changes: Vec<Change>,
+    notifies: bool,
+) {
+    if notifies {
+        context.notify();
     }
-    desk.write_queue(name, changes);
+    context.write_queue(name, changes);
 }
 
-/// Has the whole queue written down, after a change that no [`Change`] describes.
-pub(super) fn store_whole(desk: &mut Desk<'_>, name: &GroupName) -> Result<(), Denial> {
-    let whole = Held::Queue(released::wrap(find(desk, name)?.stored()));
-    desk.write(Subject::Group(name.clone()), Entry::Whole(whole));
+/// Proposes a snapshot of the queue, after a change that no [`Change`] describes.
+pub(super) fn store_whole(context: &mut Context<'_>, name: &GroupName) -> Result<(), Denial> {
+    let whole = SubjectState::Queue(released::wrap(find(context, name)?.stored()));
+    context.write(Subject::Group(name.clone()), Entry::Whole(whole));
     Ok(())
 }
 
@@ -149,37 +157,41 @@ pub(super) struct Nothing {
     is_fair: bool,
 }
 
-question!(
+coordinator_request!(
     Reserve,
     "/queue/reserve",
     Result<Reservation, Nothing>,
-    |asked, desk| {
-        set_filtered(desk, &asked.queue, false)?;
-        asked.choose(desk)
+    |asked, context| {
+        set_filtered(context, &asked.queue, false)?;
+        asked.choose(context)
     }
 );
 
 /// Tells a queue whether its consumer has a route.
-fn set_filtered(desk: &mut Desk<'_>, name: &GroupName, is_filtered: bool) -> Result<(), Denial> {
-    let queue = find(desk, name)?;
+fn set_filtered(
+    context: &mut Context<'_>,
+    name: &GroupName,
+    is_filtered: bool,
+) -> Result<(), Denial> {
+    let queue = find(context, name)?;
     if queue.set_filtered(is_filtered) {
-        store_whole(desk, name)?;
+        store_whole(context, name)?;
     }
     Ok(())
 }
 
 impl Reserve {
-    fn choose(self, desk: &mut Desk<'_>) -> Result<Result<Reservation, Nothing>, Denial> {
-        let (now, wall) = (desk.now, desk.wall);
-        let has_runs = self.runs && Capability::MessageRuns.level() <= desk.level;
+    fn choose(self, context: &mut Context<'_>) -> Result<Result<Reservation, Nothing>, Denial> {
+        let (now, wall) = (context.now, context.wall);
+        let has_runs = self.runs && Capability::MessageRuns.level() <= context.level;
         let deaths = match self.uncounted {
             true => Vec::new(),
-            false => find(desk, &self.queue)?.end_overdue(now, wall),
+            false => find(context, &self.queue)?.end_overdue(now, wall),
         };
         if !deaths.is_empty() {
-            keep(desk, self.queue.clone(), deaths, true);
+            keep(context, self.queue.clone(), deaths, true);
         }
-        let queue = find(desk, &self.queue)?;
+        let queue = find(context, &self.queue)?;
         let mut changes = queue.make_room(now, wall);
         let lacks_ends = self.ends.is_empty() && self.if_empty == Some(IfEmpty::Retries);
         for (topic, partition, end) in self.ends {
@@ -210,17 +222,17 @@ impl Reserve {
         if let (Err(nothing), Some(IfEmpty::Waits)) = (&mut reserved, self.if_empty) {
             let forecast = queue.forecast(now, wall);
             nothing.due_in_ms = Some(forecast.until - now);
-            desk.await_messages(self.queue.clone(), forecast);
+            context.await_messages(self.queue.clone(), forecast);
         }
         // A reservation is not stored, and taking its messages waits for a commit anyway.
         if self
             .if_empty
             .is_some_and(|it| reserved.is_ok() || it != IfEmpty::Returns)
         {
-            desk.defer();
+            context.defer();
         }
         changes.extend(unparked);
-        keep(desk, self.queue, changes, false);
+        keep(context, self.queue, changes, false);
         Ok(reserved)
     }
 }
@@ -276,26 +288,26 @@ impl Take {
     }
 }
 
-question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
-    if asked.state_id.is_some_and(|id| id != desk.state_id) {
-        find(desk, &asked.queue)?.abandon(&asked.reservation);
+coordinator_request!(Take, "/queue/take", Vec<Lease>, |asked, context| {
+    if asked.state_id.is_some_and(|id| id != context.state_id) {
+        find(context, &asked.queue)?.abandon(&asked.reservation);
         return Err(Refusal::ReservationOver.into());
     }
     // The queue takes over the end of such a read, although a waiting consumer may have reported a newer one.
     if asked.has_short_read() {
-        desk.wake_consumers(asked.queue.clone());
+        context.wake_consumers(asked.queue.clone());
     }
-    let (now, wall, restored_at) = (desk.now, desk.wall, desk.restored_at);
-    let (mut found, may_salt) = (asked.found, Capability::SaltedKeys.level() <= desk.level);
-    let level = desk.level;
-    let queue = find(desk, &asked.queue)?;
+    let (now, wall, restored_at) = (context.now, context.wall, context.restored_at);
+    let (mut found, may_salt) = (asked.found, Capability::SaltedKeys.level() <= context.level);
+    let level = context.level;
+    let queue = find(context, &asked.queue)?;
     let is_salted = may_salt && queue.ensure_salt(|| uuid::Uuid::new_v4().into_bytes());
     let begins_outcomes = queue.keep_outcomes(level);
     // B3: the tokens that would come next may have been issued after a restored backup was taken.
     if queue.raise_generation(restored_at) || is_salted || begins_outcomes {
-        store_whole(desk, &asked.queue)?;
+        store_whole(context, &asked.queue)?;
     }
-    let queue = find(desk, &asked.queue)?;
+    let queue = find(context, &asked.queue)?;
     queue.advance(now, wall);
     queue.leave_unread(&asked.reservation, &asked.unread);
     queue.learn_histories(&asked.reservation, &asked.histories);
@@ -311,7 +323,7 @@ question!(Take, "/queue/take", Vec<Lease>, |asked, desk| {
     for lease in &mut leases {
         lease.until = lease.until.saturating_sub(now);
     }
-    keep(desk, asked.queue, changes, false);
+    keep(context, asked.queue, changes, false);
     Ok(leases)
 });
 
@@ -323,13 +335,13 @@ pub struct Acknowledge {
     pub actions: Vec<(Token, Action)>,
 }
 
-question!(
+coordinator_request!(
     Acknowledge,
     "/queue/acknowledge",
     Vec<Result<(), LockLost>>,
-    |asked, desk| {
-        let (now, wall) = (desk.now, desk.wall);
-        let queue = find(desk, &asked.queue)?;
+    |asked, context| {
+        let (now, wall) = (context.now, context.wall);
+        let queue = find(context, &asked.queue)?;
         queue.note_consumer(now);
         queue.advance(now, wall);
         // A subscription renews its locks for as long as its endpoint hangs. Workers' renewals are stored, because
@@ -339,8 +351,8 @@ question!(
             return Ok(vec![Ok(()); asked.actions.len()]);
         }
         let (answers, changes) = queue.acknowledge(&asked.actions, now, wall);
-        let stirs = queue.has_chores() && acknowledge::may_kill(&asked.actions);
-        keep(desk, asked.queue, changes, stirs);
+        let notifies = queue.has_chores() && acknowledge::may_kill(&asked.actions);
+        keep(context, asked.queue, changes, notifies);
         Ok(answers)
     },
     confirmed
@@ -348,18 +360,18 @@ question!(
 
 impl Acknowledge {
     /// As a question, but all of it or, with an error, nothing.
-    pub(super) fn all_or_none(self, desk: &mut Desk<'_>) -> Result<(), Denial> {
-        self.check(desk)?;
-        self.answer(desk).map(drop)
+    pub(super) fn all_or_none(self, context: &mut Context<'_>) -> Result<(), Denial> {
+        self.check(context)?;
+        self.apply(context).map(drop)
     }
 
     /// Whether some of it would be refused now.
     ///
     /// # Errors
     /// [`Denial::LocksLost`]; there is no such queue.
-    pub(super) fn check(&self, desk: &mut Desk<'_>) -> Result<(), Denial> {
-        let wall = desk.wall;
-        match find(desk, &self.queue)?.refused(&self.actions, wall) {
+    pub(super) fn check(&self, context: &mut Context<'_>) -> Result<(), Denial> {
+        let wall = context.wall;
+        match find(context, &self.queue)?.refused(&self.actions, wall) {
             0 => Ok(()),
             lost => Err(Denial::LocksLost(lost)),
         }
@@ -370,13 +382,13 @@ impl Acknowledge {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DescribeQueue(pub GroupName);
 
-question!(
+coordinator_request!(
     DescribeQueue,
     "/queue/describe",
     (Settings, Vec<Standing>),
-    |asked, desk| {
-        let (now, wall) = (desk.now, desk.wall);
-        let queue = find(desk, &asked.0)?;
+    |asked, context| {
+        let (now, wall) = (context.now, context.wall);
+        let queue = find(context, &asked.0)?;
         Ok((queue.settings().clone(), queue.describe(now, wall)))
     }
 );
@@ -385,13 +397,13 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Needs;
 
-question!(
+coordinator_request!(
     Needs,
     "/queue/needs",
     Vec<(GroupName, Vec<Position>)>,
-    |_asked, desk| {
-        let now = desk.now;
-        let needs = desk
+    |_asked, context| {
+        let now = context.now;
+        let needs = context
             .queues()
             .map(|(name, it)| (name.clone(), it.needed(now)));
         Ok(needs.collect())
@@ -481,7 +493,7 @@ impl Queues {
             return Err(GroupError::Denied(Denial::NoQueue(queue.clone())));
         }
         self.coordinators
-            .consult(queue, DescribeQueue(queue.clone()))
+            .request(queue, DescribeQueue(queue.clone()))
             .await
     }
 

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ConfigState, QueueConfig, Queues, find};
 use crate::GroupError;
-use crate::coordinators::question;
+use crate::coordinators::coordinator_request;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code, GroupName};
 use pilgrimage_engine::queue::Settings;
@@ -16,14 +16,14 @@ pub(crate) struct ReadSettings {
     awaits_commit: bool,
 }
 
-question!(
+coordinator_request!(
     ReadSettings,
     "/queue/read-settings",
     Settings,
-    |asked, desk| {
-        let settings = find(desk, &asked.queue)?.settings().clone();
+    |asked, context| {
+        let settings = find(context, &asked.queue)?.settings().clone();
         if !asked.awaits_commit {
-            desk.defer();
+            context.defer();
         }
         Ok(settings)
     }
@@ -33,11 +33,11 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReadConfig(GroupName);
 
-question!(
+coordinator_request!(
     ReadConfig,
     "/queue/read-config",
     ConfigState,
-    |asked, desk| Ok(ConfigState::of(find(desk, &asked.0)?))
+    |asked, context| Ok(ConfigState::of(find(context, &asked.0)?))
 );
 
 impl Queues {
@@ -47,7 +47,7 @@ impl Queues {
         let state = if self.node.allows(Capability::LastingLimits) && self.coordinators.has_groups()
         {
             self.coordinators
-                .consult(queue, ReadConfig(queue.clone()))
+                .request(queue, ReadConfig(queue.clone()))
                 .await
         } else {
             self.described_config_state(queue).await
@@ -97,6 +97,6 @@ impl Queues {
             queue: queue.clone(),
             awaits_commit,
         };
-        self.coordinators.consult(queue, request).await
+        self.coordinators.request(queue, request).await
     }
 }

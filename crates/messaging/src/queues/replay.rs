@@ -7,65 +7,65 @@ use serde::{Deserialize, Serialize};
 
 use super::exits::check_copied;
 use super::{Queues, find, store_whole};
+use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
-use crate::coordinators::question;
 use crate::{From, GroupError};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, TopicName};
 use pilgrimage_engine::queue::{Extent, Position, ReplayReport, Token};
-use pilgrimage_node::coordinator::Desk;
+use pilgrimage_node::coordinator::Context;
 
 fn check_rewind(
-    desk: &mut Desk<'_>,
+    context: &mut Context<'_>,
     queue: &GroupName,
     positions: &[Position],
 ) -> Result<(), Denial> {
     let rest = |at: &Position| Extent::Offsets(at.topic, at.partition, at.offset.0..u64::MAX);
-    find(desk, queue)?.check_reset(positions)?;
-    check_copied(desk, queue, &Vec::from_iter(positions.iter().map(rest)))
+    find(context, queue)?.check_reset(positions)?;
+    check_copied(context, queue, &Vec::from_iter(positions.iter().map(rest)))
 }
 
 /// Each position comes with the end of its log. From cluster level 7.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Replay(GroupName, Vec<(Position, Offset)>);
 
-question!(Replay, "/queue/replay", (), |asked, desk| {
-    let (now, wall) = (desk.now, desk.wall);
+coordinator_request!(Replay, "/queue/replay", (), |asked, context| {
+    let (now, wall) = (context.now, context.wall);
     let positions = Vec::from_iter(asked.1.iter().map(|(at, _)| *at));
-    check_rewind(desk, &asked.0, &positions)?;
-    find(desk, &asked.0)?.replay(&asked.1, now, wall);
-    store_whole(desk, &asked.0)
+    check_rewind(context, &asked.0, &positions)?;
+    find(context, &asked.0)?.replay(&asked.1, now, wall);
+    store_whole(context, &asked.0)
 });
 
 /// From cluster level 7.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReportReplays(GroupName, Vec<Position>);
 
-question!(
+coordinator_request!(
     ReportReplays,
     "/queue/replays",
     ReplayReport,
-    |asked, desk| Ok(find(desk, &asked.0)?.replay_report(&asked.1))
+    |asked, context| Ok(find(context, &asked.0)?.replay_report(&asked.1))
 );
 
 /// A replay at cluster level 6.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Rewind(GroupName, Vec<Position>);
 
-question!(Rewind, "/queue/rewind", (), |asked, desk| {
-    let now = desk.now;
-    check_rewind(desk, &asked.0, &asked.1)?;
-    find(desk, &asked.0)?.rewind(asked.1, now);
-    store_whole(desk, &asked.0)
+coordinator_request!(Rewind, "/queue/rewind", (), |asked, context| {
+    let now = context.now;
+    check_rewind(context, &asked.0, &asked.1)?;
+    find(context, &asked.0)?.rewind(asked.1, now);
+    store_whole(context, &asked.0)
 });
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct EndPauses(GroupName);
 
-question!(EndPauses, "/queue/end-pauses", (), |asked, desk| {
-    let (now, wall) = (desk.now, desk.wall);
-    if find(desk, &asked.0)?.end_pauses(now, wall) {
-        store_whole(desk, &asked.0)?;
+coordinator_request!(EndPauses, "/queue/end-pauses", (), |asked, context| {
+    let (now, wall) = (context.now, context.wall);
+    if find(context, &asked.0)?.end_pauses(now, wall) {
+        store_whole(context, &asked.0)?;
     }
     Ok(())
 });
@@ -73,11 +73,11 @@ question!(EndPauses, "/queue/end-pauses", (), |asked, desk| {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindFinishedToken(GroupName, Position);
 
-question!(
+coordinator_request!(
     FindFinishedToken,
     "/queue/finished-token",
     Option<Token>,
-    |asked, desk| Ok(find(desk, &asked.0)?.finished_token(asked.1))
+    |asked, context| Ok(find(context, &asked.0)?.finished_token(asked.1))
 );
 
 impl Queues {
@@ -128,13 +128,13 @@ impl Queues {
             return Ok(ReplayReport::default());
         }
         let request = ReportReplays(queue.clone(), positions);
-        self.coordinators.consult(queue, request).await
+        self.coordinators.request(queue, request).await
     }
 
     /// Makes the messages due that were released with a delay.
     pub async fn end_pauses(&self, queue: &GroupName) -> Result<(), GroupError> {
         let request = EndPauses(queue.clone());
-        self.coordinators.consult(queue, request).await
+        self.coordinators.request(queue, request).await
     }
 
     /// A token of the message at this position, if that is finished and was not cancelled.
@@ -144,6 +144,6 @@ impl Queues {
         at: Position,
     ) -> Result<Option<Token>, GroupError> {
         let request = FindFinishedToken(queue.clone(), at);
-        self.coordinators.consult(queue, request).await
+        self.coordinators.request(queue, request).await
     }
 }

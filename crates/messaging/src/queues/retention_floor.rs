@@ -95,7 +95,7 @@ impl RetentionFloor {
 
     /// From where on queues need the records of partitions, and whether all coordinators have said so.
     async fn needed_by_queues(&self) -> (Needed, bool) {
-        let Listed { all, missing, .. } = self.coordinators.consult_all(Needs).await;
+        let Listed { all, missing, .. } = self.coordinators.request_all(Needs).await;
         let mut needed = Needed::new();
         for at in all.into_iter().flat_map(|(_, positions)| positions) {
             let known = needed.entry((at.topic, at.partition)).or_insert(at.offset);

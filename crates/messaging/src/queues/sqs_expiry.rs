@@ -99,6 +99,6 @@ impl Queues {
             });
         }
         let request = ExpireBelow(queue.clone(), positions);
-        self.coordinators.consult(queue, request).await
+        self.coordinators.request(queue, request).await
     }
 }

@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Topics;
-use crate::coordinators::question;
+use crate::coordinators::coordinator_request;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, TopicId, TopicName};
 use pilgrimage_engine::queue::{Extent, Uncopied, UncopiedLetters};
-use pilgrimage_node::coordinator::Desk;
+use pilgrimage_node::coordinator::Context;
 use pilgrimage_node::node::TopicError;
 use pilgrimage_node::replica::FirstUncopied;
 
@@ -51,17 +51,17 @@ impl CopyWait {
 }
 
 /// Runs the queue's `drain` at the coordinator.
-pub(crate) fn drain(desk: &mut Desk<'_>, name: &GroupName, extents: &[Extent]) -> Uncopied {
-    let (now, wall) = (desk.now, desk.wall);
-    let Some(queue) = desk.queue(name).filter(|_| !extents.is_empty()) else {
+pub(crate) fn drain(context: &mut Context<'_>, name: &GroupName, extents: &[Extent]) -> Uncopied {
+    let (now, wall) = (context.now, context.wall);
+    let Some(queue) = context.queue(name).filter(|_| !extents.is_empty()) else {
         return Uncopied::default();
     };
     let is_first = !queue.defers_deaths(now);
     let (uncopied, changes) = queue.drain(extents, now, wall);
     if !changes.is_empty() || (is_first && uncopied.count != 0) {
-        desk.stir();
+        context.notify();
     }
-    desk.write_queue(name.clone(), changes);
+    context.write_queue(name.clone(), changes);
     uncopied
 }
 
@@ -74,20 +74,20 @@ pub(crate) struct FindUncopied {
     drains: bool,
 }
 
-question!(
+coordinator_request!(
     FindUncopied,
     "/queue/uncopied",
     Vec<(GroupName, Uncopied)>,
-    |asked, desk| {
+    |asked, context| {
         let (extents, mut found) = ([asked.extent], Vec::new());
-        for (name, queue) in desk.queues() {
+        for (name, queue) in context.queues() {
             if queue.followed().any(|(id, _)| id == asked.topic) {
                 found.push((name.clone(), queue.uncopied(&extents)));
             }
         }
         if asked.drains {
             for (name, uncopied) in &mut found {
-                *uncopied = drain(desk, name, &extents);
+                *uncopied = drain(context, name, &extents);
             }
         }
         Ok(found)
@@ -98,11 +98,11 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReportBounds(GroupName, TopicId, Vec<(Partition, Range<Offset>)>);
 
-question!(ReportBounds, "/queue/bounds", (), |asked, desk| {
-    let now = desk.now;
-    if let Some(queue) = desk.queue(&asked.0) {
+coordinator_request!(ReportBounds, "/queue/bounds", (), |asked, context| {
+    let now = context.now;
+    if let Some(queue) = context.queue(&asked.0) {
         let changes = queue.learn_bounds(asked.1, &asked.2, now);
-        desk.write_queue(asked.0, changes);
+        context.write_queue(asked.0, changes);
     }
     Ok(())
 });
@@ -121,7 +121,7 @@ impl Topics {
         let mut requests = Vec::new();
         for at in (0..groups.entry.settings.partitions).map(Partition) {
             if asks_all || matches!(groups.leading(at), Ok(Some(_))) {
-                let response = self.coordinators.consult_at(&groups, at, request.clone());
+                let response = self.coordinators.request_at(&groups, at, request.clone());
                 requests.push(timeout(STALL_TIMEOUT, response));
             }
         }
@@ -206,7 +206,7 @@ impl Topics {
         let mut reports = Vec::new();
         for queue in queues {
             let report = ReportBounds(queue.clone(), topic.entry.id, bounds.clone());
-            reports.push(self.coordinators.consult(queue, report));
+            reports.push(self.coordinators.request(queue, report));
         }
         let _ = timeout(STALL_TIMEOUT, join_all(reports)).await;
     }

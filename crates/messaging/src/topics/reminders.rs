@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{TopicDescription, Topics};
-use crate::coordinators::question;
+use crate::coordinators::coordinator_request;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
     Capability, GroupName, InvalidSettings, Offset, Partition, Timestamp, TopicConfigPatch,
@@ -58,12 +58,12 @@ pub(crate) fn mark_writes(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindPending(TopicId, Vec<(Partition, Offset)>);
 
-question!(
+coordinator_request!(
     FindPending,
     "/queue/pending-reminders",
     Vec<(GroupName, ())>,
-    |asked, desk| {
-        let pending = desk.queues().filter(|(_, queue)| {
+    |asked, context| {
+        let pending = context.queues().filter(|(_, queue)| {
             queue.is_latest_per_key() && queue.has_unfinished(asked.0, &asked.1)
         });
         Ok(pending.map(|(name, _)| (name.clone(), ())).collect())
@@ -129,7 +129,7 @@ impl Topics {
         }
         let only_here = !self.node.allows(Capability::FinalCancellations);
         let request = FindPending(topic.entry.id, ends);
-        let found = self.coordinators.consult_each(request, only_here).await;
+        let found = self.coordinators.request_each(request, only_here).await;
         let why = match (found.all.first(), found.missing) {
             (Some((queue, ())), _) => {
                 let (kind, name) = queue

@@ -36,7 +36,7 @@ impl Transactions {
             key: name.number,
             done,
         };
-        let finished = self.coordinators.consult(&name.coordinator, finish).await;
+        let finished = self.coordinators.request(&name.coordinator, finish).await;
         finished.map_err(|error| GroupError::NotAllThereYet(Box::new(error)))?;
         if !decided.appends.is_empty() {
             let complete = PartOf {
@@ -162,7 +162,7 @@ pub(crate) async fn run(transactions: Weak<Transactions>, coordinator: Coordinat
     let (mut busy, mut finishing) = (BTreeSet::new(), FuturesUnordered::new());
     // The one that was begun last: it is gone on from there, so that each has its turn.
     let mut last = 0;
-    let stirred = coordinator.stirred();
+    let notifications = coordinator.notifications();
     let mut looks = tokio::time::interval(LOOK);
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -176,14 +176,14 @@ pub(crate) async fn run(transactions: Weak<Transactions>, coordinator: Coordinat
             _ = async { coordinator.chores().await; looks.tick().await } => {}
         }
         // The partition went to another node.
-        if stirred.has_changed().is_err() {
+        if notifications.has_changed().is_err() {
             return;
         }
         let (left, room) = (std::mem::take(&mut before), FINISHING - busy.len());
         let skipped = busy.clone();
-        let unfinished = coordinator.ask(move |desk| {
-            let later = desk.unfinished().filter(|(key, _)| last < *key);
-            let others = desk.unfinished().filter(|(key, _)| *key <= last);
+        let unfinished = coordinator.ask(move |context| {
+            let later = context.unfinished().filter(|(key, _)| last < *key);
+            let others = context.unfinished().filter(|(key, _)| *key <= last);
             let unfinished = later.chain(others);
             let (mut keys, mut decided) = (BTreeSet::new(), Vec::new());
             for (key, transaction) in unfinished.filter(|(key, _)| !skipped.contains(key)) {
@@ -207,7 +207,9 @@ pub(crate) async fn run(transactions: Weak<Transactions>, coordinator: Coordinat
                 match transactions.carry_out(&decided).await {
                     // If this is not kept, it is found again.
                     Ok((_, done)) => {
-                        let _ = coordinator.ask(move |desk| finish(desk, key, done)).await;
+                        let _ = coordinator
+                            .ask(move |context| finish(context, key, done))
+                            .await;
                     }
                     Err(error) => {
                         tracing::warn!(%error, "a transaction is committed but not complete yet");

@@ -116,7 +116,7 @@ impl Transactions {
         if (held.is_some() || refusal.is_some() || draft.topics.keys().any(is_new))
             && let Some(known) = self
                 .coordinators
-                .consult(coordinator, judge.clone())
+                .request(coordinator, judge.clone())
                 .await?
         {
             return Ok(known);
@@ -139,7 +139,7 @@ impl Transactions {
             Ok(drafted) => drafted,
             // What was decided before will happen, also if it could not be decided now.
             Err(error) => {
-                let known = self.coordinators.consult(coordinator, judge).await;
+                let known = self.coordinators.request(coordinator, judge).await;
                 return known.ok().flatten().ok_or(error);
             }
         };

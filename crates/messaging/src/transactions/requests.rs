@@ -9,15 +9,17 @@ use tokio::time::Instant;
 
 use super::Transactions;
 use crate::GroupError;
+use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
-use crate::coordinators::question;
 use crate::groups::requests::Commit;
 use crate::queues::{Acknowledge, find};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::group::Offsets;
 use pilgrimage_engine::queue::Undecided;
-use pilgrimage_node::coordinator::{Desk, Held, Subject, Transaction, TransactionAppend};
+use pilgrimage_node::coordinator::{
+    Context, Subject, SubjectState, Transaction, TransactionAppend,
+};
 use pilgrimage_node::partition::Appended;
 
 /// How long a transaction waits for an earlier one of its group and partitions. A queue that holds messages for it
@@ -64,12 +66,12 @@ impl Decided {
 }
 
 /// What was decided under a key, if anything was.
-fn known(desk: &mut Desk<'_>, sent: Undecided) -> Result<Option<Decided>, Denial> {
-    match desk.held(&Subject::Transaction(sent.key)) {
-        Some(Held::Transaction(known)) if known.fingerprint != sent.fingerprint => {
+fn known(context: &mut Context<'_>, sent: Undecided) -> Result<Option<Decided>, Denial> {
+    match context.get(&Subject::Transaction(sent.key)) {
+        Some(SubjectState::Transaction(known)) if known.fingerprint != sent.fingerprint => {
             Err(Denial::KeyReused)
         }
-        Some(Held::Transaction(known)) => Ok(Some(Decided::of(known))),
+        Some(SubjectState::Transaction(known)) => Ok(Some(Decided::of(known))),
         _ => Ok(None),
     }
 }
@@ -84,18 +86,18 @@ pub struct Judge {
     pub acknowledge: Option<Acknowledge>,
 }
 
-question!(
+coordinator_request!(
     Judge,
     "/transaction/judge",
     Option<Decided>,
-    |asked, desk| {
-        let known = known(desk, asked.transaction)?;
+    |asked, context| {
+        let known = known(context, asked.transaction)?;
         if known.is_none() {
             if let Some(commit) = asked.commit {
-                commit.check(desk)?;
+                commit.check(context)?;
             }
             if let Some(acknowledge) = asked.acknowledge {
-                acknowledge.check(desk)?;
+                acknowledge.check(context)?;
             }
         }
         Ok(known)
@@ -103,21 +105,21 @@ question!(
     confirmed
 );
 
-question!(
+coordinator_request!(
     Decide,
     "/transaction/decide",
     Option<Decided>,
-    |asked, desk| {
+    |asked, context| {
         let Judge {
             transaction,
             commit,
             acknowledge,
         } = asked.judge;
-        if let Some(known) = known(desk, transaction)? {
+        if let Some(known) = known(context, transaction)? {
             return Ok(Some(known));
         }
         let aborted = Subject::Aborted(asked.decided.id);
-        if desk.held(&aborted).is_some() {
+        if context.get(&aborted).is_some() {
             return Err(Denial::TooLate);
         }
         let (mut sources, mut before) = (Vec::new(), None);
@@ -131,12 +133,14 @@ question!(
                 before.is_none_or(|(group, _)| *group == commit.group)
                     && known.sources.iter().any(|of| sources.contains(of))
             };
-            if desk.unfinished().any(|(_, known)| precedes(known)) {
+            if context.unfinished().any(|(_, known)| precedes(known)) {
                 return Err(Denial::EarlierUnfinished);
             }
             let mut offsets = Offsets::new();
             // To finish again what is finished does no harm; to write again what was made of it does.
-            if let Some(Held::Group(group)) = desk.held(&Subject::Group(commit.group.clone())) {
+            if let Some(SubjectState::Group(group)) =
+                context.get(&Subject::Group(commit.group.clone()))
+            {
                 group.check_unfinished(commit.member, &commit.begins, &commit.offsets)?;
                 for (topic, partition) in &sources {
                     if let Some(offset) = group.offset(*topic, *partition) {
@@ -148,14 +152,14 @@ question!(
                 }
             }
             before = Some((commit.group.clone(), offsets));
-            commit.answer(desk)?;
+            commit.apply(context)?;
         }
         if let Some(acknowledge) = acknowledge {
-            let is_ordered = find(desk, &acknowledge.queue)?.settings().key_ordered;
+            let is_ordered = find(context, &acknowledge.queue)?.settings().key_ordered;
             if is_ordered && !asked.decided.appends.is_empty() {
                 return Err(Denial::KeyOrdered);
             }
-            acknowledge.all_or_none(desk)?;
+            acknowledge.all_or_none(context)?;
         }
         let Decided {
             id,
@@ -167,7 +171,7 @@ question!(
         let decided = Transaction {
             id,
             fingerprint: transaction.fingerprint,
-            decided_at: desk.wall,
+            decided_at: context.wall,
             before: before.filter(|_| !appends.is_empty() || holds.is_some()),
             sources,
             spread,
@@ -176,7 +180,7 @@ question!(
             appended: Vec::new(),
         };
         let subject = Subject::Transaction(transaction.key);
-        desk.put(subject, Held::Transaction(decided));
+        context.put(subject, SubjectState::Transaction(decided));
         Ok(None)
     },
     confirmed
@@ -197,7 +201,7 @@ impl Transactions {
                 judge: judge.clone(),
                 decided: drafted.clone(),
             };
-            match self.coordinators.consult(coordinator, decide).await {
+            match self.coordinators.request(coordinator, decide).await {
                 Err(GroupError::Denied(Denial::EarlierUnfinished)) if Instant::now() < deadline => {
                     tokio::time::sleep(backoff).await;
                     backoff = MAX_BACKOFF.min(2 * backoff);
@@ -215,8 +219,8 @@ pub(crate) struct Finish {
     pub(crate) done: Done,
 }
 
-question!(Finish, "/transaction/finish", (), |asked, desk| {
-    finish(desk, asked.key, asked.done);
+coordinator_request!(Finish, "/transaction/finish", (), |asked, context| {
+    finish(context, asked.key, asked.done);
     Ok(())
 });
 
@@ -228,9 +232,9 @@ pub(crate) struct Done {
     pub(crate) told: bool,
 }
 
-pub(super) fn finish(desk: &mut Desk<'_>, key: u128, done: Done) {
+pub(super) fn finish(context: &mut Context<'_>, key: u128, done: Done) {
     let subject = Subject::Transaction(key);
-    if let Some(Held::Transaction(known)) = desk.held(&subject)
+    if let Some(SubjectState::Transaction(known)) = context.get(&subject)
         && !known.is_over()
     {
         let finished = Transaction {
@@ -244,6 +248,6 @@ pub(super) fn finish(desk: &mut Desk<'_>, key: u128, done: Done) {
             holds: known.holds.clone().filter(|_| !done.told),
             appended: done.appended,
         };
-        desk.put(subject, Held::Transaction(finished));
+        context.put(subject, SubjectState::Transaction(finished));
     }
 }

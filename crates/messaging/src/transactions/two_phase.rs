@@ -13,12 +13,12 @@ use super::completion::LOOK;
 use super::draft::Draft;
 use super::requests::{Decided, Judge};
 use crate::GroupError;
+use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
-use crate::coordinators::question;
 use crate::queues::{Acknowledge, find, keep};
 use pilgrimage_core::types::{GroupName, Outcome, limits};
 use pilgrimage_engine::queue::Undecided;
-use pilgrimage_node::coordinator::{Coordinator, Desk, Held, Lost, Subject};
+use pilgrimage_node::coordinator::{Context, Coordinator, Lost, Subject, SubjectState};
 
 /// A queue holds messages for a transaction.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -29,22 +29,22 @@ pub struct Prepare {
     pub messages: Acknowledge,
 }
 
-question!(
+coordinator_request!(
     Prepare,
     "/transaction/prepare",
     (),
-    |asked, desk| {
-        let (now, wall) = (desk.now, desk.wall);
+    |asked, context| {
+        let (now, wall) = (context.now, context.wall);
         let Acknowledge { queue, actions } = &asked.messages;
-        match find(desk, queue)?.prepared(asked.transaction.key) {
+        match find(context, queue)?.prepared(asked.transaction.key) {
             // The same request is on its way a second time.
             Some(known) if known == asked.transaction => return Err(Denial::OnItsWay),
             Some(_) => return Err(Denial::KeyReused),
-            None => asked.messages.check(desk)?,
+            None => asked.messages.check(context)?,
         }
-        let held = find(desk, queue)?;
+        let held = find(context, queue)?;
         let changes = held.prepare(asked.id, asked.transaction, actions, now, wall);
-        keep(desk, queue.clone(), changes, false);
+        keep(context, queue.clone(), changes, false);
         Ok(())
     },
     confirmed
@@ -58,24 +58,24 @@ pub(crate) struct Settle {
     transaction: Undecided,
 }
 
-question!(
+coordinator_request!(
     Settle,
     "/transaction/settle",
     Option<bool>,
-    |asked, desk| {
-        let decided = desk.held(&Subject::Transaction(asked.transaction.key));
-        if let Some(Held::Transaction(known)) = decided
+    |asked, context| {
+        let decided = context.get(&Subject::Transaction(asked.transaction.key));
+        if let Some(SubjectState::Transaction(known)) = decided
             && known.id == asked.id
         {
             return Ok(known.appends.is_empty().then_some(true));
         }
         let aborted = Subject::Aborted(asked.id);
-        if desk.held(&aborted).is_none() {
+        if context.get(&aborted).is_none() {
             // So long the messages stay where they are.
-            if limits::KEYS_PER_PARTITION <= desk.aborted() {
+            if limits::KEYS_PER_PARTITION <= context.aborted() {
                 return Err(Lost::Overloaded.into());
             }
-            desk.put(aborted, Held::Aborted(desk.wall));
+            context.put(aborted, SubjectState::Aborted(context.wall));
         }
         Ok(Some(false))
     }
@@ -89,16 +89,16 @@ pub(crate) struct Told {
     happened: bool,
 }
 
-question!(
+coordinator_request!(
     Told,
     "/transaction/told",
     (),
-    |asked, desk| {
-        let now = desk.now;
+    |asked, context| {
+        let now = context.now;
         // A queue that was deleted has left nothing to end.
-        if let Ok(queue) = find(desk, &asked.queue) {
+        if let Ok(queue) = find(context, &asked.queue) {
             let changes = queue.settle_transaction(asked.id, asked.happened, now);
-            keep(desk, asked.queue, changes, true);
+            keep(context, asked.queue, changes, true);
         }
         Ok(())
     },
@@ -120,9 +120,9 @@ impl Transactions {
             transaction: judge.transaction,
             messages,
         };
-        if let Err(refused) = self.coordinators.consult(&queue, prepare).await {
+        if let Err(refused) = self.coordinators.request(&queue, prepare).await {
             // The same request may have finished them while this one was on its way.
-            let known = self.coordinators.consult(coordinator, judge).await?;
+            let known = self.coordinators.request(coordinator, judge).await?;
             return known.ok_or(refused);
         }
         let deciding = async {
@@ -156,16 +156,18 @@ impl Transactions {
             id,
             happened,
         };
-        self.coordinators.consult(queue, told).await
+        self.coordinators.request(queue, told).await
     }
 
     /// Asks what became of the transactions of which a coordinator's queues have not heard for too long.
     async fn settle_overdue(&self, coordinator: &Coordinator) -> Result<(), GroupError> {
-        let overdue = coordinator.ask(|desk: &mut Desk<'_>| {
-            let now = desk.now;
-            let queues = desk.groups().filter_map(|(name, held)| match held {
-                Held::Queue(queue) => Some((name.clone(), queue.overdue(now))),
-                Held::Group(_) | Held::Transaction(_) | Held::Aborted(_) => None,
+        let overdue = coordinator.ask(|context: &mut Context<'_>| {
+            let now = context.now;
+            let queues = context.groups().filter_map(|(name, held)| match held {
+                SubjectState::Queue(queue) => Some((name.clone(), queue.overdue(now))),
+                SubjectState::Group(_)
+                | SubjectState::Transaction(_)
+                | SubjectState::Aborted(_) => None,
             });
             let overdue = queues.filter(|(_, overdue)| !overdue.is_empty());
             overdue.collect::<Vec<_>>()
@@ -183,7 +185,7 @@ impl Transactions {
                     continue;
                 }
                 let settle = Settle { id, transaction };
-                match self.coordinators.consult_at(&topic, decider, settle).await {
+                match self.coordinators.request_at(&topic, decider, settle).await {
                     Ok(Some(happened)) => self.tell(&queue, id, happened).await?,
                     Ok(None) => {}
                     Err(error) => {
@@ -199,9 +201,9 @@ impl Transactions {
 
 /// Does so again and again.
 pub(crate) async fn run(transactions: Weak<Transactions>, coordinator: Coordinator) {
-    let stirred = coordinator.stirred();
+    let notifications = coordinator.notifications();
     // Until the partition goes to another node.
-    while stirred.has_changed().is_ok() {
+    while notifications.has_changed().is_ok() {
         let Some(transactions) = transactions.upgrade() else {
             return;
         };

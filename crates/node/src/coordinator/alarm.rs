@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::fold::{Fold, Held};
+use super::state::{State, SubjectState};
 use pilgrimage_engine::group::pending_transactions;
 use pilgrimage_engine::queue::released;
 
@@ -49,29 +49,29 @@ impl Alarm {
     }
 }
 
-impl Fold {
+impl State {
     /// How soon a timer of a group or queue is due.
     pub(super) fn due_in(&self, now: u64) -> Option<Duration> {
         if self.ids.has_active() {
             return Some(Duration::ZERO);
         }
-        let timers = self.groups().filter_map(|(_, held)| match held {
-            Held::Group(group) => Some(group.next_tick()),
-            Held::Queue(queue) => queue.next_tick(),
-            Held::Transaction(_) | Held::Aborted(_) => None,
+        let timers = self.groups().filter_map(|(_, value)| match value {
+            SubjectState::Group(group) => Some(group.next_tick()),
+            SubjectState::Queue(queue) => queue.next_tick(),
+            SubjectState::Transaction(_) | SubjectState::Aborted(_) => None,
         });
         Some(Duration::from_millis(timers.min()?.saturating_sub(now)))
     }
 
     /// See [`Coordinator::chores`](super::Coordinator::chores).
     pub(super) fn has_chores(&self) -> bool {
-        let mut held = self.groups().map(|(_, held)| held);
+        let mut value = self.groups().map(|(_, value)| value);
         self.open().next().is_some()
             || self.ids.has_active()
-            || held.any(|it| match it {
-                Held::Queue(queue) => released::inner(queue).has_chores(),
-                Held::Group(group) => pending_transactions(group).next().is_some(),
-                Held::Transaction(_) | Held::Aborted(_) => false,
+            || value.any(|it| match it {
+                SubjectState::Queue(queue) => released::inner(queue).has_chores(),
+                SubjectState::Group(group) => pending_transactions(group).next().is_some(),
+                SubjectState::Transaction(_) | SubjectState::Aborted(_) => false,
             })
     }
 }

@@ -1,6 +1,7 @@
-//! Whether memory says what the log says (PROTOCOL G2). If it did not, the group would be another one for
-//! the next coordinator. So now and then the log is folded a second time, beside the work, and compared.
+//! Checks that the state in memory is that of the log (PROTOCOL G2), because the next leader will have the latter. Now and
+//! then it replays the log in the background, and compares the two.
 
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,114 +10,158 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::ended::Ended;
-use super::fold::Fold;
+use super::state::State;
+use super::task;
 use crate::partition::PartitionHandle;
-use pilgrimage_core::types::Offset;
+use pilgrimage_core::telemetry::{COORDINATOR_AUDITS, COORDINATORS_ASTRAY};
+use pilgrimage_core::types::{Offset, Timestamp};
 use pilgrimage_storage::deduplication::DeduplicationMemory;
 
-/// A new coordinator has taken over what a table said: that is looked at soon.
+/// The first audit comes soon, because a new leader has trusted a checkpoint.
 const FIRST: Duration = pause(Duration::from_secs(10));
 const EVERY: Duration = pause(Duration::from_secs(600));
-/// A pause is also so many times as long as the last fold, up to `LONGEST_REST`. Otherwise the folds of long logs
+/// A pause is also so many times as long as the last replay, up to `LONGEST_REST`. Otherwise the replays of long logs
 /// would take most of an unoptimised node's CPU.
 const REST_FACTOR: u32 = 50;
 const LONGEST_REST: Duration = Duration::from_secs(30);
 /// Parsed records take several times their size, and an audit is in no hurry.
 const READ_BYTES: usize = 256 * 1024;
 
-/// Builds for tests look all the time: their coordinators do not live long.
-const fn pause(at_work: Duration) -> Duration {
+/// Builds for tests audit all the time, because their coordinators do not live long.
+const fn pause(in_production: Duration) -> Duration {
     match (cfg!(test), cfg!(debug_assertions)) {
         (true, _) => Duration::from_millis(50),
         (false, true) => Duration::from_secs(1),
-        (false, false) => at_work,
+        (false, false) => in_production,
     }
 }
 
-/// The log folded from its beginning, and up to where.
-pub(super) type Folded = (Fold, Offset);
+/// The state of the log from its start up to an offset.
+pub(super) struct Replayed(State, Offset);
 
 pub(super) struct Audit {
     due: Instant,
     memory: Option<Arc<DeduplicationMemory>>,
-    folding: Option<BoxFuture<'static, Option<Folded>>>,
+    replaying: Option<BoxFuture<'static, Option<Replayed>>>,
+    replayed: Option<Replayed>,
 }
 
 impl Audit {
-    pub(super) fn begin(fold: &Fold) -> Self {
+    pub(super) fn new(state: &State) -> Self {
         Self {
-            memory: fold.kept.ended.memory().cloned(),
+            memory: state.subjects.ended.memory().cloned(),
             due: Instant::now() + FIRST,
-            folding: None,
+            replaying: None,
+            replayed: None,
         }
     }
 
-    /// Waits until it is time, and folds. None if the log could not be read to its end: its beginning may
-    /// have been trimmed meanwhile. Goes on where it was when it is asked again.
-    pub(super) async fn folded(&mut self, log: &PartitionHandle) -> Option<Folded> {
-        if self.folding.is_none() {
+    /// Waits until the next audit is due, and replays the log. That has no result if the log is trimmed meanwhile.
+    /// Safe to cancel.
+    pub(super) async fn replay(&mut self, log: &PartitionHandle) {
+        if self.replayed.is_some() {
+            return pending().await;
+        }
+        if self.replaying.is_none() {
             tokio::time::sleep_until(self.due).await;
         }
-        let folding = self
-            .folding
-            .get_or_insert_with(|| fold(log.clone(), self.memory.clone()).boxed());
-        let folded = folding.await;
+        let replaying = self
+            .replaying
+            .get_or_insert_with(|| replay(log.clone(), self.memory.clone()).boxed());
+        self.replayed = replaying.await;
         let rest = (REST_FACTOR * self.due.elapsed()).min(LONGEST_REST);
-        (self.folding, self.due) = (None, Instant::now() + rest.max(EVERY));
-        folded
+        (self.replaying, self.due) = (None, Instant::now() + rest.max(EVERY));
+    }
+
+    pub(super) fn take_replayed(&mut self) -> Option<Replayed> {
+        self.replayed.take()
     }
 }
 
-async fn fold(log: PartitionHandle, memory: Option<Arc<DeduplicationMemory>>) -> Option<Folded> {
-    // Each fold is a second copy of a coordinator's state, and after a start all are due together.
-    static FOLDS: Semaphore = Semaphore::const_new(2);
-    let _permit = FOLDS.acquire().await.ok()?;
+impl Replayed {
+    /// Replays the rest of a log that ends at `end`, and returns whether `state` has diverged from it.
+    pub(super) async fn differs(
+        self,
+        state: &State,
+        log: &PartitionHandle,
+        end: Offset,
+        (now, wall): (u64, Timestamp),
+    ) -> bool {
+        let Self(mut replayed, mut at) = self;
+        while at < end {
+            let batches = log.read(at, task::READ_BYTES).await;
+            match batches.map(|batches| replayed.replay(batches, at, now)) {
+                Ok(Ok(next)) if at < next => at = next,
+                // The log is trimmed or corrupt, so nothing is known.
+                _ => return false,
+            }
+        }
+        replayed.resume(now, wall);
+        let compares = at == end && end != Offset::ZERO;
+        metrics::counter!(COORDINATOR_AUDITS).increment(compares.into());
+        let Some(subject) = state.differs(&replayed).filter(|_| at == end) else {
+            return false;
+        };
+        metrics::counter!(COORDINATORS_ASTRAY).increment(1);
+        tracing::error!(%subject, partition = %log.name(), "coordinator state diverged from its log; replaying the log");
+        debug_assert!(false, "{subject} in {}", log.name());
+        true
+    }
+}
+
+async fn replay(
+    log: PartitionHandle,
+    memory: Option<Arc<DeduplicationMemory>>,
+) -> Option<Replayed> {
+    // Each replay is a second copy of a coordinator's state, and after a start all are due together.
+    static REPLAYS: Semaphore = Semaphore::const_new(2);
+    let _permit = REPLAYS.acquire().await.ok()?;
     let reader = log.reader();
-    let (mut fold, mut at) = (Fold::default(), reader.log_start());
+    let (mut state, mut at) = (State::default(), reader.log_start());
     // A memory limit has no room for a second copy of the ended transactions.
     let skips_ended = memory.as_ref().is_some_and(|it| it.is_limited());
-    fold.kept.ended = Ended::within(memory.as_ref().filter(|_| !skips_ended));
+    state.subjects.ended = Ended::within(memory.as_ref().filter(|_| !skips_ended));
     let end = reader.high_watermark();
     while at < end {
         let batches = log.read(at, READ_BYTES).await.ok()?;
-        let taken = tokio::task::spawn_blocking(move || {
-            let next = fold.take(batches, at, 0);
-            fold.changed.clear();
+        let step = tokio::task::spawn_blocking(move || {
+            let next = state.replay(batches, at, 0);
+            state.changed.clear();
             if skips_ended {
-                fold.kept.ended = Ended::default();
+                state.subjects.ended = Ended::default();
             }
-            next.map(|next| (fold, next))
+            next.map(|next| (state, next))
         });
-        (fold, at) = taken.await.ok()?.ok()?;
+        (state, at) = step.await.ok()?.ok()?;
     }
-    Some((fold, at))
+    Some(Replayed(state, at))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordinator::{Held, Subject};
+    use crate::coordinator::{Subject, SubjectState};
     use pilgrimage_core::types::{Partition, TopicId};
     use pilgrimage_engine::group::{Group, Offsets};
 
-    /// Groups by name, each with its committed offset and where the log says all of it.
-    fn fold(groups: &[(&str, u64, u64)]) -> Fold {
-        let mut fold = Fold::default();
+    /// Groups by name, each with its committed offset and the offset of its snapshot.
+    fn state_of(groups: &[(&str, u64, u64)]) -> State {
+        let mut state = State::default();
         for (name, offset, at) in groups {
             let mut group = Group::default();
             let offsets = [(Partition(0), Offset(*offset))].into();
             let offsets = Offsets::from([(TopicId(uuid::Uuid::nil()), offsets)]);
             group.commit_alone(&offsets, 0).unwrap();
             let subject = Subject::Group(name.parse().unwrap());
-            fold.put(subject.clone(), Held::Group(Box::new(group)));
-            fold.stands(&subject, Offset(*at));
+            state.put(subject.clone(), SubjectState::Group(Box::new(group)));
+            state.on_snapshot(&subject, Offset(*at));
         }
-        fold
+        state
     }
 
     #[test]
     fn memory_that_has_more_less_or_something_else_than_the_log_is_found_out() {
-        let log = fold(&[("a", 5, 0), ("b", 7, 1)]);
+        let log = state_of(&[("a", 5, 0), ("b", 7, 1)]);
         for (memory, wrong) in [
             (&[("a", 5, 0), ("b", 7, 1)][..], None),
             (&[("a", 5, 0), ("b", 8, 1)], Some("b")),
@@ -125,7 +170,7 @@ mod tests {
             (&[("a", 5, 0), ("b", 7, 1), ("c", 1, 2)], Some("c")),
         ] {
             let wrong = wrong.map(|name| Subject::Group(name.parse().unwrap()));
-            assert_eq!(fold(memory).differs(&log), wrong, "{memory:?}");
+            assert_eq!(state_of(memory).differs(&log), wrong, "{memory:?}");
         }
     }
 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::Subject;
-use super::desk::Desk;
-use super::fold::{Entry, Fold, Held};
-use super::handle::Release;
+use super::context::Context;
+use super::handle::Respond;
 use super::logged::{Details, Logged, PendingOffsets};
+use super::state::{Entry, State, SubjectState};
 use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::group::classic::{self, ClassicGroup, Reply, Ticket};
 use pilgrimage_engine::group::{Group, raise_generation};
@@ -20,7 +20,7 @@ use pilgrimage_engine::group::{Group, raise_generation};
 #[derive(Default)]
 pub(super) struct Waiters {
     next_ticket: u64,
-    // `Desk` is a released type, and stays `RefUnwindSafe`.
+    // `Context` is a released type, and stays `RefUnwindSafe`.
     waiting: AssertUnwindSafe<BTreeMap<Ticket, oneshot::Sender<Reply>>>,
     /// Replies that are decided, but not yet tied to an append.
     ready: Vec<(Ticket, Reply)>,
@@ -29,9 +29,9 @@ pub(super) struct Waiters {
 }
 
 impl Waiters {
-    pub(super) fn new(fold: &Fold) -> Self {
-        let active = fold.groups().filter_map(|held| match held {
-            (Subject::Group(name), Held::Group(group)) if classic::needs_ticks(group) => {
+    pub(super) fn new(state: &State) -> Self {
+        let active = state.groups().filter_map(|value| match value {
+            (Subject::Group(name), SubjectState::Group(group)) if classic::needs_ticks(group) => {
                 Some(name.clone())
             }
             _ => None,
@@ -48,7 +48,7 @@ impl Waiters {
     }
 
     /// Sends the decided replies when it is called with success; none if there are none.
-    pub(super) fn take_replies(&mut self) -> Option<Release> {
+    pub(super) fn take_replies(&mut self) -> Option<Respond> {
         if self.ready.is_empty() {
             return None;
         }
@@ -65,7 +65,7 @@ impl Waiters {
     }
 }
 
-impl Desk<'_> {
+impl Context<'_> {
     /// Runs a request on a group, which is created if the request leaves something to remember. None if the name is
     /// that of a queue.
     #[doc(hidden)]
@@ -76,14 +76,16 @@ impl Desk<'_> {
     ) -> Option<T> {
         let subject = Subject::Group(name.clone());
         let mut created = None;
-        let group = match self.fold.held(&subject) {
-            Some(Held::Group(group)) => group,
-            Some(Held::Queue(_) | Held::Transaction(_) | Held::Aborted(_)) => return None,
+        let group = match self.state.get(&subject) {
+            Some(SubjectState::Group(group)) => group,
+            Some(
+                SubjectState::Queue(_) | SubjectState::Transaction(_) | SubjectState::Aborted(_),
+            ) => return None,
             None => created.insert(Box::<Group>::default()),
         };
         // B3: members from a restored backup may have read records that are lost.
         let mut changes = raise_generation(group, self.restored_at, self.now);
-        self.stirs |= !changes.is_empty();
+        self.notifies |= !changes.is_empty();
         let mut classic = ClassicGroup::new(group, self.now);
         let response = request(&mut classic);
         let effects = classic.finish();
@@ -93,12 +95,12 @@ impl Desk<'_> {
             self.waiters.active.insert(name.clone());
         }
         let entry = match effects.store {
-            true => Entry::Whole(Held::Group(group.clone())),
+            true => Entry::Whole(SubjectState::Group(group.clone())),
             false => Entry::Group(changes),
         };
         match created {
             Some(group) if group.is_unused() => {}
-            Some(group) => self.put(subject, Held::Group(group)),
+            Some(group) => self.put(subject, SubjectState::Group(group)),
             None => {
                 self.write(subject.clone(), entry);
                 if let Some(pending_offsets) = effects.pending.filter(|_| !effects.store) {

@@ -1,7 +1,7 @@
 //! The compact form of a transaction that has ended. It never outlasts the process.
 
 use super::Transaction;
-use super::fold::{Held, Kept};
+use super::state::{Stored, SubjectState};
 use crate::partition::Appended;
 use pilgrimage_core::record::varint::{put, put_signed, take, take_signed};
 use pilgrimage_core::types::{Offset, Timestamp};
@@ -14,9 +14,9 @@ pub(super) struct Encoded {
 
 impl Encoded {
     /// None for anything but a transaction that has ended.
-    pub(super) fn of(held: &Held) -> Option<Self> {
-        let ended = match held {
-            Held::Transaction(it) if it.is_over() => it,
+    pub(super) fn of(value: &SubjectState) -> Option<Self> {
+        let ended = match value {
+            SubjectState::Transaction(it) if it.is_over() => it,
             _ => return None,
         };
         let (decided_at, mut to) = (ended.decided_at, Vec::with_capacity(64));
@@ -44,17 +44,17 @@ impl Encoded {
         Some(Self { decided_at, fields })
     }
 
-    pub(super) fn row(&self, key: u128, whole: Option<Offset>) -> Row<'_> {
+    pub(super) fn row(&self, key: u128, snapshot: Option<Offset>) -> Row<'_> {
         Row {
             key,
             decided_at: self.decided_at,
-            whole,
+            snapshot,
             fields: &self.fields,
         }
     }
 
-    pub(super) fn decode(&self, whole: Option<Offset>) -> Option<Kept> {
-        self.row(0, whole).decode()
+    pub(super) fn decode(&self, snapshot: Option<Offset>) -> Option<Stored> {
+        self.row(0, snapshot).decode()
     }
 }
 
@@ -63,8 +63,8 @@ impl Encoded {
 pub(super) struct Row<'a> {
     pub(super) key: u128,
     pub(super) decided_at: Timestamp,
-    /// See [`Kept::whole`].
-    pub(super) whole: Option<Offset>,
+    /// See [`Stored::snapshot`].
+    pub(super) snapshot: Option<Offset>,
     fields: &'a [u8],
 }
 
@@ -72,7 +72,7 @@ impl<'a> Row<'a> {
     pub(super) fn write(&self, to: &mut Vec<u8>) {
         to.extend_from_slice(&self.key.to_le_bytes());
         to.extend_from_slice(&self.decided_at.0.to_le_bytes());
-        put(to, self.whole.map_or(0, |it| it.0 + 1));
+        put(to, self.snapshot.map_or(0, |it| it.0 + 1));
         put(to, self.fields.len() as u64);
         to.extend_from_slice(self.fields);
     }
@@ -81,14 +81,14 @@ impl<'a> Row<'a> {
     pub(super) fn take(bytes: &mut &'a [u8]) -> Option<Self> {
         let (key, rest) = bytes.split_first_chunk()?;
         let (time, mut rest) = rest.split_first_chunk()?;
-        let whole = take(&mut rest)?.checked_sub(1).map(Offset);
+        let snapshot = take(&mut rest)?.checked_sub(1).map(Offset);
         let len = take(&mut rest)? as usize;
         let (fields, rest) = rest.split_at_checked(len)?;
         *bytes = rest;
         Some(Self {
             key: u128::from_le_bytes(*key),
             decided_at: Timestamp(i64::from_le_bytes(*time)),
-            whole,
+            snapshot,
             fields,
         })
     }
@@ -97,7 +97,7 @@ impl<'a> Row<'a> {
         std::iter::from_fn(move || Self::take(&mut bytes))
     }
 
-    pub(super) fn decode(&self) -> Option<Kept> {
+    pub(super) fn decode(&self) -> Option<Stored> {
         let (id, rest) = self.fields.split_first_chunk::<16>()?;
         let (fingerprint, mut rest) = rest.split_first_chunk::<16>()?;
         let (mut spread, mut appended) = (Vec::new(), Vec::new());
@@ -119,7 +119,7 @@ impl<'a> Row<'a> {
             [] => (Vec::new(), None),
             json => serde_json::from_slice(json).ok()?,
         };
-        let held = Held::Transaction(Transaction {
+        let value = SubjectState::Transaction(Transaction {
             id: u128::from_le_bytes(*id),
             fingerprint: u128::from_le_bytes(*fingerprint),
             decided_at: self.decided_at,
@@ -130,9 +130,9 @@ impl<'a> Row<'a> {
             holds: None,
             appended,
         });
-        Some(Kept {
-            held,
-            whole: self.whole,
+        Some(Stored {
+            value,
+            snapshot: self.snapshot,
         })
     }
 }
@@ -174,9 +174,15 @@ pub(super) mod tests {
             append_time: Timestamp(i64::MIN),
             replayed: Some(Timestamp(-1)),
         });
-        for held in [ordinary(7), rare].map(Held::Transaction) {
-            let decoded = Encoded::of(&held).unwrap().decode(None);
-            assert_eq!(decoded, Some(Kept { held, whole: None }));
+        for value in [ordinary(7), rare].map(SubjectState::Transaction) {
+            let decoded = Encoded::of(&value).unwrap().decode(None);
+            assert_eq!(
+                decoded,
+                Some(Stored {
+                    value,
+                    snapshot: None
+                })
+            );
         }
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::encoded::Row;
-use super::fold::Kept;
+use super::state::Stored;
 use pilgrimage_account::{Charge, Meter};
 use pilgrimage_core::producer::memory::PAGE_BYTES;
 use pilgrimage_core::types::{Offset, Timestamp};
@@ -54,7 +54,7 @@ impl Rows {
 struct Bucket {
     rows: Rows,
     oldest: Timestamp,
-    first_whole: Option<Offset>,
+    first_snapshot: Option<Offset>,
 }
 
 /// The ended transactions of one coordinator. The default keeps all in memory.
@@ -62,7 +62,7 @@ struct Bucket {
 pub(super) struct Ended {
     buckets: BTreeMap<Start, Bucket>,
     by_age: BTreeSet<(Timestamp, Start)>,
-    by_whole: BTreeSet<(Offset, Start)>,
+    by_snapshot: BTreeSet<(Offset, Start)>,
     /// This bucket stays in memory until another one changes, since the table is loaded in the order of its keys.
     last_changed: Start,
     len: usize,
@@ -134,28 +134,32 @@ impl Ended {
     }
 
     /// The offset of the first record that any of them needs.
-    pub(super) fn first_whole(&self) -> Option<Offset> {
-        self.by_whole.first().map(|(at, _)| *at)
+    pub(super) fn first_snapshot(&self) -> Option<Offset> {
+        self.by_snapshot.first().map(|(at, _)| *at)
     }
 
     /// The first `most` keys whose records are below an offset, in the order of the log.
-    pub(super) fn wholes(&self, mut before: Offset, most: usize) -> BTreeMap<Offset, u128> {
-        if let Some((at, _)) = self.by_whole.iter().nth(most) {
+    pub(super) fn snapshots(&self, mut before: Offset, most: usize) -> BTreeMap<Offset, u128> {
+        if let Some((at, _)) = self.by_snapshot.iter().nth(most) {
             before = before.min(*at);
         }
-        let mut wholes = BTreeMap::new();
-        for (_, start) in self.by_whole.range(..(before, Start::default())) {
+        let mut snapshots = BTreeMap::new();
+        for (_, start) in self.by_snapshot.range(..(before, Start::default())) {
             for row in Row::all_in(&self.read(start)) {
-                wholes.extend(row.whole.filter(|at| *at < before).map(|at| (at, row.key)));
-                if most < wholes.len() {
-                    wholes.pop_last();
+                snapshots.extend(
+                    row.snapshot
+                        .filter(|at| *at < before)
+                        .map(|at| (at, row.key)),
+                );
+                if most < snapshots.len() {
+                    snapshots.pop_last();
                 }
             }
         }
-        wholes
+        snapshots
     }
 
-    pub(super) fn get(&self, key: u128) -> Option<Kept> {
+    pub(super) fn get(&self, key: u128) -> Option<Stored> {
         Row::all_in(&self.read(&self.start_of(key)))
             .find(|it| it.key == key)?
             .decode()
@@ -169,7 +173,7 @@ impl Ended {
         self.replace(start, bytes);
     }
 
-    pub(super) fn set_whole(&mut self, key: u128, at: Offset) {
+    pub(super) fn set_snapshot(&mut self, key: u128, at: Offset) {
         self.move_or_remove(key, Some(at));
     }
 
@@ -191,12 +195,12 @@ impl Ended {
         };
         self.len -= 1;
         self.digest ^= hash(&row);
-        let whole = std::mem::replace(&mut row.whole, to);
+        let snapshot = std::mem::replace(&mut row.snapshot, to);
         if to.is_some() {
             self.add(row, &mut bytes);
         }
         self.replace(start, bytes);
-        whole
+        snapshot
     }
 
     fn add(&mut self, row: Row<'_>, bytes: &mut Vec<u8>) {
@@ -264,8 +268,8 @@ impl Ended {
             return;
         };
         self.by_age.remove(&(bucket.oldest, start));
-        if let Some(at) = bucket.first_whole {
-            self.by_whole.remove(&(at, start));
+        if let Some(at) = bucket.first_snapshot {
+            self.by_snapshot.remove(&(at, start));
         }
         self.bytes -= INDEX_BYTES + bucket.rows.heap_bytes();
     }
@@ -274,11 +278,12 @@ impl Ended {
         let Some(oldest) = Row::all_in(&bytes).map(|it| it.decided_at).min() else {
             return;
         };
-        let first_whole = Row::all_in(&bytes).filter_map(|it| it.whole).min();
+        let first_snapshot = Row::all_in(&bytes).filter_map(|it| it.snapshot).min();
         let previous = std::mem::replace(&mut self.last_changed, start);
         self.put_aside(previous);
         self.by_age.insert((oldest, start));
-        self.by_whole.extend(first_whole.map(|at| (at, start)));
+        self.by_snapshot
+            .extend(first_snapshot.map(|at| (at, start)));
         let rows = Rows::Loaded(bytes);
         self.bytes += INDEX_BYTES + rows.heap_bytes();
         self.buckets.insert(
@@ -286,7 +291,7 @@ impl Ended {
             Bucket {
                 rows,
                 oldest,
-                first_whole,
+                first_snapshot,
             },
         );
     }
@@ -310,7 +315,7 @@ impl Ended {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::coordinator::Held;
+    use crate::coordinator::SubjectState;
     use crate::coordinator::encoded::{Encoded, tests::ordinary};
 
     pub(in crate::coordinator) fn memory(
@@ -332,12 +337,12 @@ pub(super) mod tests {
     }
 
     /// A few are larger than a bucket.
-    fn push(ended: &mut Ended, key: u128, time: i64, at: u64) -> Kept {
+    fn push(ended: &mut Ended, key: u128, time: i64, at: u64) -> Stored {
         let mut transaction = ordinary(time);
         transaction.spread = vec![1; if at % 700 == 1 { 5_000 } else { 1 }];
-        let (held, whole) = (Held::Transaction(transaction), Some(Offset(at)));
-        ended.push(Encoded::of(&held).unwrap().row(key, whole));
-        Kept { held, whole }
+        let (value, snapshot) = (SubjectState::Transaction(transaction), Some(Offset(at)));
+        ended.push(Encoded::of(&value).unwrap().row(key, snapshot));
+        Stored { value, snapshot }
     }
 
     #[test]
@@ -345,32 +350,34 @@ pub(super) mod tests {
         let dir = tempfile::tempdir().unwrap();
         for budget in [0, 200_000, usize::MAX] {
             let memory = memory(budget, &dir);
-            let (mut ended, mut model) =
-                (Ended::within(Some(&memory)), BTreeMap::<u128, Kept>::new());
+            let (mut ended, mut model) = (
+                Ended::within(Some(&memory)),
+                BTreeMap::<u128, Stored>::new(),
+            );
             let time_of = |key: u128| i64::from(random(key as u64) as u16);
             for step in 0..3_000 {
                 let key = u128::from(random(step) % 1_500);
                 assert_eq!(ended.get(key).as_ref(), model.get(&key));
                 match model.get_mut(&key) {
                     None => drop(model.insert(key, push(&mut ended, key, time_of(key), step))),
-                    Some(kept) if step % 2 == 0 => {
-                        kept.whole = Some(Offset(step));
-                        ended.set_whole(key, Offset(step));
+                    Some(stored) if step % 2 == 0 => {
+                        stored.snapshot = Some(Offset(step));
+                        ended.set_snapshot(key, Offset(step));
                     }
-                    Some(_) => assert_eq!(ended.remove(key), model.remove(&key).unwrap().whole),
+                    Some(_) => assert_eq!(ended.remove(key), model.remove(&key).unwrap().snapshot),
                 }
             }
             assert_eq!(ended.len(), model.len());
             assert!(ended.keys_from(700).eq(model.range(700..).map(|it| *it.0)));
-            let wholes =
-                BTreeMap::from_iter(model.iter().map(|(key, it)| (it.whole.unwrap(), *key)));
-            assert_eq!(ended.first_whole().as_ref(), wholes.keys().next());
+            let snapshots =
+                BTreeMap::from_iter(model.iter().map(|(key, it)| (it.snapshot.unwrap(), *key)));
+            assert_eq!(ended.first_snapshot().as_ref(), snapshots.keys().next());
             for most in [3, 100, 2_000] {
                 assert!(
                     ended
-                        .wholes(Offset(2_000), most)
+                        .snapshots(Offset(2_000), most)
                         .iter()
-                        .eq(wholes.range(..Offset(2_000)).take(most))
+                        .eq(snapshots.range(..Offset(2_000)).take(most))
                 );
             }
             for (time, key) in BTreeSet::from_iter(model.keys().map(|it| (time_of(*it), *it))) {

@@ -1,10 +1,10 @@
-//! The cheap end of a coordinator: requests go through its mailbox, one after another.
+//! The handle of a coordinator, which sends requests to its mailbox.
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::Subject;
-use super::desk::Desk;
+use super::context::Context;
 use super::wakeups::WakeupLog;
 use crate::partition::released::AppendError;
 
@@ -36,21 +36,20 @@ impl Lost {
     }
 }
 
-/// What was asked, to be run by the owner of the state; without a desk it is turned away.
-pub(super) type Work = Box<dyn FnOnce(Option<&mut Desk<'_>>) -> Option<Release> + Send>;
-/// Gives the answer out, or says why there is none.
-pub(super) type Release = Box<dyn FnOnce(Result<(), Lost>) + Send>;
+/// A request. A replica that does not lead refuses it by giving it no context.
+pub(super) type Work = Box<dyn FnOnce(Option<&mut Context<'_>>) -> Option<Respond> + Send>;
+/// Releases a response once it is committed, or says why it is not.
+pub(super) type Respond = Box<dyn FnOnce(Result<(), Lost>) + Send>;
 
-/// What an answer has changed, and may have seen, on its way into the log.
+/// The commit of everything that a request has changed or may have seen.
 #[derive(Debug)]
-pub struct Keeping {
-    kept: oneshot::Receiver<Result<(), Lost>>,
+pub struct PendingCommit {
+    outcome: oneshot::Receiver<Result<(), Lost>>,
     changes: bool,
 }
 
-impl Keeping {
-    /// Whether the answer itself has changed anything. If so, that it is kept shows that this node still
-    /// led after it; if not, nothing does.
+impl PendingCommit {
+    /// Whether the request itself has changed anything. Only then does its commit prove that this node still leads.
     pub fn changes(&self) -> bool {
         self.changes
     }
@@ -58,10 +57,10 @@ impl Keeping {
     /// Returns once all of it is committed.
     ///
     /// # Errors
-    /// See [`Lost`]: the answer does not count.
-    pub async fn kept(self) -> Result<(), Lost> {
+    /// See [`Lost`]: the response does not count.
+    pub async fn committed(self) -> Result<(), Lost> {
         let stopped = |_| Err(Lost::Unknown("the coordinator stopped".into()));
-        self.kept.await.unwrap_or_else(stopped)
+        self.outcome.await.unwrap_or_else(stopped)
     }
 }
 
@@ -69,47 +68,46 @@ impl Keeping {
 #[derive(Debug, Clone)]
 pub struct Coordinator {
     pub(super) mailbox: mpsc::Sender<Work>,
-    pub(super) stirred: watch::Receiver<u64>,
+    pub(super) notifications: watch::Receiver<u64>,
     pub(super) chores: watch::Receiver<bool>,
     pub(super) wakeups: watch::Receiver<WakeupLog>,
 }
 
 impl Coordinator {
-    /// Has `work` done by the owner of the state, and gives its answer once everything that it
-    /// changed, and everything that it may have seen, is committed.
+    /// Applies `work` to the state, and returns its response once everything that it changed or may have seen is committed.
     ///
     /// # Errors
     /// See [`Lost`].
     pub async fn ask<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut Desk<'_>) -> T + Send + 'static,
+        work: impl FnOnce(&mut Context<'_>) -> T + Send + 'static,
     ) -> Result<T, Lost> {
-        let (answer, keeping) = self.begin(work).await?;
-        keeping.kept().await?;
-        Ok(answer)
+        let (response, commit) = self.begin(work).await?;
+        commit.committed().await?;
+        Ok(response)
     }
 
-    /// As [`ask`](Self::ask), and gives the answer ahead: it counts once [`Keeping::kept`] says so.
+    /// As [`ask`](Self::ask), but returns before the commit, without which the response does not count.
     ///
     /// # Errors
     /// See [`Lost`].
     pub async fn begin<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut Desk<'_>) -> T + Send + 'static,
-    ) -> Result<(T, Keeping), Lost> {
-        let (reply, answer) = oneshot::channel();
-        let work: Work = Box::new(move |desk| {
-            // Whoever asked may have gone.
-            let Some(desk) = desk else {
+        work: impl FnOnce(&mut Context<'_>) -> T + Send + 'static,
+    ) -> Result<(T, PendingCommit), Lost> {
+        let (reply, response) = oneshot::channel();
+        let work: Work = Box::new(move |context| {
+            // The caller may have left.
+            let Some(context) = context else {
                 let _ = reply.send(Err(Lost::NotHere));
                 return None;
             };
-            let (release, kept) = oneshot::channel();
-            let answer = work(desk);
-            let changes = desk.changes();
-            let _ = reply.send(Ok((answer, Keeping { kept, changes })));
-            Some(Box::new(move |kept: Result<(), Lost>| {
-                let _ = release.send(kept);
+            let (release, outcome) = oneshot::channel();
+            let response = work(context);
+            let changes = context.changes();
+            let _ = reply.send(Ok((response, PendingCommit { outcome, changes })));
+            Some(Box::new(move |outcome: Result<(), Lost>| {
+                let _ = release.send(outcome);
             }))
         });
         self.mailbox.try_send(work).map_err(|error| match error {
@@ -117,7 +115,7 @@ impl Coordinator {
             mpsc::error::TrySendError::Closed(_) => Lost::NotHere,
         })?;
         // Without a reply, the coordinator stopped before it ran the request.
-        answer.await.unwrap_or(Err(Lost::NotHere))
+        response.await.unwrap_or(Err(Lost::NotHere))
     }
 
     /// Returns once the log has taken something: so this node led it after the call.
@@ -126,13 +124,13 @@ impl Coordinator {
     /// See [`Lost`].
     pub async fn prove(&self) -> Result<(), Lost> {
         // No transaction has that key: the record says nothing.
-        self.ask(|desk| desk.remove(Subject::Transaction(0))).await
+        self.ask(|context| context.remove(Subject::Transaction(0)))
+            .await
     }
 
-    /// Changes when somebody who waits should ask again: something was given back, or somebody has
-    /// come or gone.
-    pub fn stirred(&self) -> watch::Receiver<u64> {
-        self.stirred.clone()
+    /// Changes when waiting requests should be repeated, as when a message was released, or a member has joined or left.
+    pub fn notifications(&self) -> watch::Receiver<u64> {
+        self.notifications.clone()
     }
 
     /// The queues whose waiting consumers should ask again.

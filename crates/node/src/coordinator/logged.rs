@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Subject;
-use super::fold::{self, Entry, Fold, Held};
+use super::state::{self, Entry, State, SubjectState};
 use pilgrimage_core::record::{Record, RecordRef};
 use pilgrimage_core::types::Capability;
 use pilgrimage_engine::group::classic::{CommitDetails, apply_details};
@@ -78,11 +78,11 @@ impl Logged {
 
     pub(super) fn record(&self, subject: &Subject) -> Result<Record, String> {
         match self {
-            Self::Entry(entry) => fold::record(subject, entry),
-            Self::Details(details) => fold::record(subject, details),
-            Self::Queue(record) => fold::record(subject, record),
-            Self::Exits(record) => fold::record(subject, record),
-            Self::Pending(record) => fold::record(subject, record),
+            Self::Entry(entry) => state::record(subject, entry),
+            Self::Details(details) => state::record(subject, details),
+            Self::Queue(record) => state::record(subject, record),
+            Self::Exits(record) => state::record(subject, record),
+            Self::Pending(record) => state::record(subject, record),
         }
     }
 }
@@ -107,7 +107,7 @@ pub(super) fn parse(record: &RecordRef<'_>) -> Result<(Subject, Logged), String>
     Ok((subject, logged.map_err(|error| error.to_string())?))
 }
 
-impl Fold {
+impl State {
     /// Adds the new totals of each queue to the last of these requests that changed it, so that both are committed
     /// together.
     pub(super) fn add_exits(&mut self, requests: &mut [Vec<(Subject, Logged)>], level: u32) {
@@ -151,14 +151,14 @@ impl Fold {
     }
 
     pub(super) fn apply_pending(&mut self, subject: Subject, record: &PendingOffsets) {
-        if let Some(Held::Group(group)) = self.held(&subject) {
+        if let Some(SubjectState::Group(group)) = self.get(&subject) {
             apply_pending(group, &record.pending_offsets);
         }
         self.changed.insert(subject);
     }
 
     pub(super) fn apply_details(&mut self, subject: Subject, details: &Details) {
-        if let Some(Held::Group(group)) = self.held(&subject) {
+        if let Some(SubjectState::Group(group)) = self.get(&subject) {
             for (topic, partition, commit) in &details.commit_details {
                 apply_details(group, *topic, *partition, commit);
             }

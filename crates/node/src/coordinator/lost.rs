@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Subject;
-use super::fold::{self, Entry, Fold};
+use super::state::{self, Entry, State};
 use pilgrimage_core::record::Record;
 use pilgrimage_engine::group::Change;
 
@@ -12,7 +12,7 @@ const FILLER: Subject = Subject::Aborted(0);
 
 /// The record that takes the place of each lost one.
 pub(crate) fn filler() -> Option<Record> {
-    fold::record(&FILLER, &Entry::Gone).ok()
+    state::record(&FILLER, &Entry::Gone).ok()
 }
 
 /// The groups and queues that may have missed changes.
@@ -22,7 +22,7 @@ pub(super) struct Stale {
     is_in_gap: bool,
 }
 
-impl Fold {
+impl State {
     /// Takes in the subject of the next record, and returns whether it may have missed changes.
     pub(super) fn is_stale(&mut self, subject: &Subject) -> bool {
         let was_in_gap = std::mem::replace(&mut self.stale.is_in_gap, *subject == FILLER);
@@ -45,13 +45,13 @@ impl Fold {
         }
     }
 
-    /// The whole states that a coordinator must append first, so that its own changes count in a replay.
+    /// The snapshots that a coordinator must append first, so that its own changes count in a replay.
     pub(super) fn renew_stale(&mut self) -> Vec<(Subject, Entry)> {
         let stale = std::mem::take(&mut self.stale).subjects.into_iter();
-        let wholes = stale.filter_map(|subject| {
-            let held = self.held(&subject)?.clone();
-            Some((subject, Entry::Whole(held)))
+        let snapshots = stale.filter_map(|subject| {
+            let value = self.get(&subject)?.clone();
+            Some((subject, Entry::Whole(value)))
         });
-        wholes.collect()
+        snapshots.collect()
     }
 }

@@ -1,27 +1,30 @@
-//! One task per hosted partition of the internal topic [`TOPIC`]: the owner of the
-//! consumer groups, queues and transactions whose names lead there.
+//! A replicated state machine for each partition of the internal topic [`TOPIC`]. It owns the consumer groups, queues
+//! and transactions whose names map to that partition.
 //!
-//! Its state is a fold of the partition's records. A request is decided in memory by the pure cores
-//! ([`group`](pilgrimage_engine::group), [`queue`](pilgrimage_engine::queue)), what it changed is appended, and it is
-//! answered once that is committed (PROTOCOL G1, Q1). What arrives while an append is under way
-//! goes into the next one. When an append fails or the leadership goes, everything is dropped and
-//! folded anew by whoever leads next: memory never knows more than the log for long.
+//! The partition's leader applies a request to its state in memory, with the pure cores
+//! ([`group`](pilgrimage_engine::group), [`queue`](pilgrimage_engine::queue)). It proposes the changes as entries of
+//! the log, and responds once they are committed (PROTOCOL G1, Q1). If an append fails or the leadership ends, it
+//! drops the state, and the next leader replays the log.
 //!
-//! The log stays short without compaction by key: now and then the task writes whole states again
-//! and trims what stands before the oldest one that is needed.
+//! Start with `leader`, which has the loop. `task` loads the `state`, `pipeline` batches the entries, `snapshots`
+//! compacts the log, `checkpoints` shortens the next replay, and `audit` compares the state with the log.
 
 mod alarm;
 mod audit;
+mod checkpoints;
 mod classic;
-mod desk;
+mod context;
 mod encoded;
 mod ended;
-mod fold;
 mod handle;
+mod leader;
 mod logged;
 mod lost;
-mod notes;
+mod pipeline;
 mod redact;
+mod released;
+mod snapshots;
+mod state;
 mod stopwatch;
 mod subject;
 mod subjects;
@@ -31,11 +34,11 @@ mod transaction;
 mod transactional_ids;
 mod wakeups;
 
-pub use desk::Desk;
-pub use fold::{Entry, Held};
-pub use handle::{Coordinator, Keeping, Lost};
+pub use context::Context;
+pub use handle::{Coordinator, Lost, PendingCommit};
 pub(crate) use lost::filler;
 pub(crate) use redact::redact;
+pub use state::{Entry, SubjectState};
 pub use subject::Subject;
 pub use table::Table;
 pub use task::{DeletesBy, spawn};

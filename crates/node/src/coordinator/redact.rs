@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::fold::{Entry, Held};
+use super::state::{Entry, SubjectState};
 use pilgrimage_core::record::RecordRef;
 use pilgrimage_core::types::TopicId;
 
@@ -19,7 +19,7 @@ pub(crate) fn redact(
         return Ok(None);
     }
     let mut entry = serde_json::from_slice(record.value.unwrap_or_default())?;
-    let Entry::Whole(Held::Transaction(transaction)) = &mut entry else {
+    let Entry::Whole(SubjectState::Transaction(transaction)) = &mut entry else {
         return Ok(None);
     };
     let mut is_changed = false;

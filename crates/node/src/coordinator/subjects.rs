@@ -7,13 +7,13 @@ use std::sync::Arc;
 use super::Subject;
 use super::encoded::Encoded;
 use super::ended::Ended;
-use super::fold::Kept;
+use super::state::Stored;
 use pilgrimage_storage::deduplication::DeduplicationMemory;
 
 /// No subject is in both parts.
 #[derive(Debug, Default)]
 pub(super) struct Subjects {
-    pub(super) live: BTreeMap<Subject, Kept>,
+    pub(super) live: BTreeMap<Subject, Stored>,
     pub(super) ended: Ended,
 }
 
@@ -30,7 +30,7 @@ impl Subjects {
         self.live.len() + self.ended.len()
     }
 
-    pub(super) fn get(&self, subject: &Subject) -> Option<Cow<'_, Kept>> {
+    pub(super) fn get(&self, subject: &Subject) -> Option<Cow<'_, Stored>> {
         match (self.live.get(subject), subject) {
             (None, Subject::Transaction(key)) => self.ended.get(*key).map(Cow::Owned),
             (live, _) => live.map(Cow::Borrowed),
@@ -38,12 +38,12 @@ impl Subjects {
     }
 
     /// Adds a subject that is not here.
-    pub(super) fn insert(&mut self, subject: Subject, kept: Kept) {
-        match (&subject, Encoded::of(&kept.held)) {
+    pub(super) fn insert(&mut self, subject: Subject, stored: Stored) {
+        match (&subject, Encoded::of(&stored.value)) {
             (Subject::Transaction(key), Some(encoded)) => {
-                self.ended.push(encoded.row(*key, kept.whole))
+                self.ended.push(encoded.row(*key, stored.snapshot))
             }
-            _ => drop(self.live.insert(subject, kept)),
+            _ => drop(self.live.insert(subject, stored)),
         }
     }
 }

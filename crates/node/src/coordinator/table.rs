@@ -1,7 +1,7 @@
 //! What coordinators know, in SQLite: `consumers.db`, for their next start and for whoever asks with SQL.
 //!
-//! The log decides. The table follows it by seconds, says for each partition up to where, and is made
-//! anew from the log when it is lost, damaged, or from another history. A coordinator that takes over
+//! The log decides. The table follows it by seconds, says for each partition up to where, and is rebuilt
+//! from the log when it is lost, damaged, or from another history. A coordinator that takes over
 //! begins with it and reads only what came since.
 
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::Subject;
 use super::encoded::Encoded;
-use super::fold::{Held, Kept};
+use super::state::{Stored, SubjectState};
 use super::subjects::Subjects;
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::tuning::threshold;
@@ -38,13 +38,13 @@ pub(super) struct Position {
     pub(super) header_crc: u32,
 }
 
-/// What has changed since the last note of a partition.
-pub(super) struct Note {
+/// What has changed since the last checkpoint of a partition.
+pub(super) struct Checkpoint {
     pub(super) position: Position,
     /// With their new state; none if they are no more.
     pub(super) subjects: Changes,
     /// The earlier rows of the partition are deleted first.
-    pub(super) anew: bool,
+    pub(super) replaces_all: bool,
     /// The file it is for ([`Table::file`]).
     pub(super) file: u64,
     pub(super) topics: Arc<Topics>,
@@ -53,24 +53,24 @@ pub(super) struct Note {
     pub(super) done: oneshot::Sender<Duration>,
 }
 
-/// The subjects of a note. Ended transactions stay compact while they wait for the file.
+/// The subjects of a checkpoint. Ended transactions stay compact while they wait for the file.
 pub(super) struct Changes(Vec<(Subject, Change)>);
 
 enum Change {
-    Live(Box<Kept>),
+    Live(Box<Stored>),
     Ended(Encoded, Offset),
     Gone,
 }
 
-impl FromIterator<(Subject, Option<Kept>)> for Changes {
-    fn from_iter<I: IntoIterator<Item = (Subject, Option<Kept>)>>(subjects: I) -> Self {
-        let change = |kept: Kept| match Encoded::of(&kept.held).zip(kept.whole) {
-            Some((encoded, whole)) => Change::Ended(encoded, whole),
-            None => Change::Live(Box::new(kept)),
+impl FromIterator<(Subject, Option<Stored>)> for Changes {
+    fn from_iter<I: IntoIterator<Item = (Subject, Option<Stored>)>>(subjects: I) -> Self {
+        let change = |stored: Stored| match Encoded::of(&stored.value).zip(stored.snapshot) {
+            Some((encoded, snapshot)) => Change::Ended(encoded, snapshot),
+            None => Change::Live(Box::new(stored)),
         };
         let changes = subjects
             .into_iter()
-            .map(|(subject, kept)| (subject, kept.map_or(Change::Gone, change)));
+            .map(|(subject, stored)| (subject, stored.map_or(Change::Gone, change)));
         Self(changes.collect())
     }
 }
@@ -79,7 +79,7 @@ impl FromIterator<(Subject, Option<Kept>)> for Changes {
 pub(super) type Known = (Position, Subjects);
 
 enum Message {
-    Note(Note),
+    Checkpoint(Checkpoint),
     Load(Partition, oneshot::Sender<Option<Known>>),
     /// Another node coordinates it from now on.
     Left(Partition),
@@ -108,7 +108,7 @@ const SMALL_ROWS: &str = "SELECT group_concat(concat(subject, ' ', whole_at, ' '
 const PAGE_ROWS: u32 = 1_000;
 
 impl Table {
-    /// Starts the owner of the file in `storage`, which comes into being with the first note. Without
+    /// Starts the owner of the file in `storage`, which comes into being with the first checkpoint. Without
     /// it coordinators work all the same.
     pub fn start(storage: &Path, tasks: &Tasks) -> Self {
         Self::start_with(storage, None, None, tasks)
@@ -149,15 +149,16 @@ impl Table {
         }
     }
 
-    /// Number of the file, which changes when it is made anew: another one knows nothing of what was
-    /// noted before, of any partition.
+    /// Number of the file, which changes when it is recreated. A new file has none of the earlier checkpoints.
     pub(super) fn file(&self) -> u64 {
         self.files.load(Ordering::Relaxed)
     }
 
     /// Has it written down; false if the file is too far behind.
-    pub(super) fn note(&self, note: Note) -> bool {
-        self.messages.try_send(Message::Note(note)).is_ok()
+    pub(super) fn write(&self, checkpoint: Checkpoint) -> bool {
+        self.messages
+            .try_send(Message::Checkpoint(checkpoint))
+            .is_ok()
     }
 
     /// What is known of a partition.
@@ -191,7 +192,7 @@ impl File {
     async fn serve(&mut self, mut mailbox: mpsc::Receiver<Message>) {
         while let Some(message) = mailbox.recv().await {
             let done = match message {
-                Message::Note(note) => self.note(note).await,
+                Message::Checkpoint(checkpoint) => self.write(checkpoint).await,
                 Message::Load(partition, reply) => match self.load(partition).await {
                     Ok(known) => {
                         // Whoever asked may have gone.
@@ -235,7 +236,7 @@ impl File {
         if version.try_get::<i64, _>(0)? != VERSION {
             empty(open).await?;
         }
-        // Who leads now is told by the next note.
+        // Who leads now is told by the next checkpoint.
         let retired = query("UPDATE coordinators SET leads = 0");
         retired.execute(open).await?;
         self.topics = Arc::default();
@@ -267,12 +268,13 @@ impl File {
         }
     }
 
-    async fn note(&mut self, note: Note) -> Result<(), sqlx::Error> {
+    async fn write(&mut self, checkpoint: Checkpoint) -> Result<(), sqlx::Error> {
         let begun = Instant::now();
         let masters = self.masters.as_ref().map(|masters| masters.load_full());
         self.file(true).await?;
-        let names = (!Arc::ptr_eq(&self.topics, &note.topics)).then(|| note.topics.clone());
-        let same = note.file == self.removed.load(Ordering::Relaxed);
+        let names =
+            (!Arc::ptr_eq(&self.topics, &checkpoint.topics)).then(|| checkpoint.topics.clone());
+        let same = checkpoint.file == self.removed.load(Ordering::Relaxed);
         let Some(open) = self.open.as_mut().filter(|_| same) else {
             return Ok(());
         };
@@ -282,8 +284,8 @@ impl File {
             partition,
             end,
             header_crc,
-        } = note.position;
-        if note.anew {
+        } = checkpoint.position;
+        if checkpoint.replaces_all {
             let clear = query("DELETE FROM subjects WHERE partition = ?").bind(partition.0);
             clear.execute(&mut *change).await?;
         }
@@ -294,28 +296,28 @@ impl File {
         let place = place.bind(partition.0).bind(topic.to_string());
         let place = place.bind(end.0.cast_signed()).bind(header_crc);
         place.execute(&mut *change).await?;
-        for (subject, state) in note.subjects.0 {
-            let kept = match state {
-                Change::Live(kept) => Some(*kept),
-                Change::Ended(encoded, whole) => encoded.decode(Some(whole)),
+        for (subject, state) in checkpoint.subjects.0 {
+            let stored = match state {
+                Change::Live(stored) => Some(*stored),
+                Change::Ended(encoded, snapshot) => encoded.decode(Some(snapshot)),
                 Change::Gone => None,
             };
             let subject = subject.to_string();
-            let Some(kept) = kept else {
+            let Some(stored) = stored else {
                 let gone = query("DELETE FROM subjects WHERE partition = ? AND subject = ?");
                 let gone = gone.bind(partition.0).bind(subject);
                 gone.execute(&mut *change).await?;
                 continue;
             };
-            let state = encode(&subject, &kept.held, masters.as_deref())?;
-            let whole = kept.whole.map(|whole| whole.0.cast_signed());
-            let crc = checksum(&subject, &state, whole);
+            let state = encode(&subject, &stored.value, masters.as_deref())?;
+            let snapshot = stored.snapshot.map(|snapshot| snapshot.0.cast_signed());
+            let crc = checksum(&subject, &state, snapshot);
             let put = query(
                 "INSERT OR REPLACE INTO subjects (partition, subject, state, whole_at, crc) \
                  VALUES (?, ?, ?, ?, ?)",
             );
             let put = put.bind(partition.0).bind(subject).bind(state);
-            put.bind(whole).bind(crc).execute(&mut *change).await?;
+            put.bind(snapshot).bind(crc).execute(&mut *change).await?;
         }
         if let Some(topics) = &names {
             query("DELETE FROM topics").execute(&mut *change).await?;
@@ -328,7 +330,7 @@ impl File {
         change.commit().await?;
         self.topics = names.unwrap_or_else(|| self.topics.clone());
         // The coordinator may have ended.
-        let _ = note.done.send(begun.elapsed());
+        let _ = checkpoint.done.send(begun.elapsed());
         Ok(())
     }
 
@@ -355,8 +357,8 @@ impl File {
             return Ok(None);
         }
         let mut add = |line: &str| {
-            let (subject, kept) = kept(line, masters.as_deref()).ok_or_else(damaged)?;
-            subjects.insert(subject, kept);
+            let (subject, stored) = parse_row(line, masters.as_deref()).ok_or_else(damaged)?;
+            subjects.insert(subject, stored);
             Ok::<_, sqlx::Error>(())
         };
         let mut large = query(LARGE_ROWS).bind(partition.0).fetch(&mut *open);
@@ -405,10 +407,14 @@ async fn empty(open: &mut SqliteConnection) -> Result<(), sqlx::Error> {
 
 /// A state as JSON. Queues hold keys of records and transactions whole records, so these are encrypted into a JSON
 /// string. Groups that hold only offsets and members stay open to SQL.
-fn encode(subject: &str, held: &Held, masters: Option<&MasterKeys>) -> Result<String, sqlx::Error> {
-    let json = serde_json::to_string(held).map_err(|error| sqlx::Error::Encode(error.into()))?;
+fn encode(
+    subject: &str,
+    value: &SubjectState,
+    masters: Option<&MasterKeys>,
+) -> Result<String, sqlx::Error> {
+    let json = serde_json::to_string(value).map_err(|error| sqlx::Error::Encode(error.into()))?;
     // The error of a schedule may quote its record.
-    let is_open = matches!(held, Held::Group(group) if schedule_of(group).is_none() && !has_offset_metadata(group));
+    let is_open = matches!(value, SubjectState::Group(group) if schedule_of(group).is_none() && !has_offset_metadata(group));
     match masters.filter(|_| !is_open) {
         None => Ok(json),
         Some(masters) => masters
@@ -417,7 +423,7 @@ fn encode(subject: &str, held: &Held, masters: Option<&MasterKeys>) -> Result<St
     }
 }
 
-fn decode(subject: &str, state: &str, masters: Option<&MasterKeys>) -> Option<Held> {
+fn decode(subject: &str, state: &str, masters: Option<&MasterKeys>) -> Option<SubjectState> {
     match state.starts_with('"') {
         true => serde_json::from_slice(&masters?.open(state, subject)?).ok(),
         false => serde_json::from_str(state).ok(),
@@ -425,21 +431,21 @@ fn decode(subject: &str, state: &str, masters: Option<&MasterKeys>) -> Option<He
 }
 
 /// The subject of a row; none if it is not what was written.
-fn kept(line: &str, masters: Option<&MasterKeys>) -> Option<(Subject, Kept)> {
+fn parse_row(line: &str, masters: Option<&MasterKeys>) -> Option<(Subject, Stored)> {
     let mut fields = line.splitn(4, ' ');
-    let (subject, whole) = (fields.next()?, fields.next()?.parse().ok());
+    let (subject, snapshot) = (fields.next()?, fields.next()?.parse().ok());
     let (crc, state) = (fields.next()?, fields.next()?);
-    if crc.parse() != Ok(checksum(subject, state, whole)) {
+    if crc.parse() != Ok(checksum(subject, state, snapshot)) {
         return None;
     }
-    let held = decode(subject, state, masters)?;
-    let whole = whole.map(|whole| Offset(whole.cast_unsigned()));
-    Some((subject.parse().ok()?, Kept { held, whole }))
+    let value = decode(subject, state, masters)?;
+    let snapshot = snapshot.map(|snapshot| Offset(snapshot.cast_unsigned()));
+    Some((subject.parse().ok()?, Stored { value, snapshot }))
 }
 
-fn checksum(subject: &str, state: &str, whole: Option<i64>) -> u32 {
+fn checksum(subject: &str, state: &str, snapshot: Option<i64>) -> u32 {
     let crc = crc32c::crc32c(subject.as_bytes());
-    let crc = crc32c::crc32c_append(crc, &whole.unwrap_or(-1).to_le_bytes());
+    let crc = crc32c::crc32c_append(crc, &snapshot.unwrap_or(-1).to_le_bytes());
     crc32c::crc32c_append(crc, state.as_bytes())
 }
 
@@ -448,18 +454,18 @@ mod tests {
     use super::*;
     use crate::coordinator::encoded::tests::ordinary;
 
-    fn note(
+    fn checkpoint(
         table: &Table,
         partition: u32,
         subject: u128,
-        anew: bool,
+        replaces_all: bool,
     ) -> oneshot::Receiver<Duration> {
         let mut transaction = ordinary(subject as i64);
         transaction.spread = vec![1; if subject == 500 { 2_000 } else { 1 }];
-        let held = Held::Transaction(transaction);
-        let whole = Some(Offset(subject as u64));
+        let value = SubjectState::Transaction(transaction);
+        let snapshot = Some(Offset(subject as u64));
         let (done, written) = oneshot::channel();
-        let taken = table.note(Note {
+        let taken = table.write(Checkpoint {
             position: Position {
                 topic: TopicId(uuid::Uuid::nil()),
                 partition: Partition(partition),
@@ -468,9 +474,9 @@ mod tests {
             },
             subjects: Changes::from_iter([(
                 Subject::Transaction(subject),
-                Some(Kept { held, whole }),
+                Some(Stored { value, snapshot }),
             )]),
-            anew,
+            replaces_all,
             file: table.file(),
             topics: Arc::default(),
             done,
@@ -498,7 +504,7 @@ mod tests {
             0..u128::from(PAGE_ROWS) + 5,
         );
         for key in keys.clone() {
-            note(&table, 0, key, false).await.unwrap();
+            checkpoint(&table, 0, key, false).await.unwrap();
         }
         assert_eq!(
             subjects(&table, 0).await,
@@ -508,12 +514,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_made_anew_for_one_partition_never_says_half_of_another() {
+    async fn a_file_recreated_for_one_partition_never_says_half_of_another() {
         let dir = tempfile::tempdir().unwrap();
         let tasks = Tasks::new();
         let table = Table::start(dir.path(), &tasks);
-        note(&table, 0, 10, true).await.unwrap();
-        note(&table, 1, 11, true).await.unwrap();
+        checkpoint(&table, 0, 10, true).await.unwrap();
+        checkpoint(&table, 1, 11, true).await.unwrap();
         let file = SqliteConnectOptions::new().filename(dir.path().join(FILE));
         let mut open = file.connect().await.unwrap();
         let damage = raw_sql("UPDATE subjects SET state = '{}' WHERE partition = 1");
@@ -525,16 +531,16 @@ mod tests {
         let after = table.file();
         assert_ne!(
             before, after,
-            "coordinators see that they must note all they have"
+            "coordinators see that they must write all they have"
         );
-        // One that had not seen it yet when it noted its latest change.
+        // One that had not seen it yet when it wrote its latest change.
         let late = Table {
             files: Arc::new(AtomicU64::new(before)),
             ..table.clone()
         };
-        note(&late, 0, 12, false).await.unwrap_err();
+        checkpoint(&late, 0, 12, false).await.unwrap_err();
         assert_eq!(subjects(&table, 0).await, None);
-        note(&table, 0, 13, true).await.unwrap();
+        checkpoint(&table, 0, 13, true).await.unwrap();
         let all = vec![Subject::Transaction(13)];
         assert_eq!(subjects(&table, 0).await, Some(all));
         tasks.stop();

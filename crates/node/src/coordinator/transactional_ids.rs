@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Subject;
-use super::desk::Desk;
-use super::fold::Held;
+use super::context::Context;
+use super::state::SubjectState;
 use pilgrimage_account::RESERVE_PARTS;
 use pilgrimage_core::transaction::{IDLE_MS, MIN_IDLE_MS, OPEN, Phase, Rollback, TransactionalId};
 use pilgrimage_core::types::memory::cost;
@@ -16,10 +16,10 @@ use pilgrimage_engine::group::{of_transactional_id, transactional_id_of};
 /// Idle ids that are removed in one step.
 const REMOVED_AT_ONCE: usize = 1000;
 
-pub(super) fn state_of(held: &Held) -> Option<&TransactionalId> {
-    match held {
-        Held::Group(group) => transactional_id_of(group),
-        Held::Queue(_) | Held::Transaction(_) | Held::Aborted(_) => None,
+pub(super) fn state_of(value: &SubjectState) -> Option<&TransactionalId> {
+    match value {
+        SubjectState::Group(group) => transactional_id_of(group),
+        SubjectState::Queue(_) | SubjectState::Transaction(_) | SubjectState::Aborted(_) => None,
     }
 }
 
@@ -54,7 +54,12 @@ pub(super) struct IdIndex {
 }
 
 impl IdIndex {
-    pub(super) fn replace(&mut self, id: u128, old: Option<&Held>, new: Option<&Held>) {
+    pub(super) fn replace(
+        &mut self,
+        id: u128,
+        old: Option<&SubjectState>,
+        new: Option<&SubjectState>,
+    ) {
         if let Some(old) = old.and_then(state_of)
             && let Some(holding) = self.owners.get_mut(&old.owner)
         {
@@ -108,7 +113,7 @@ impl IdIndex {
 }
 
 #[doc(hidden)]
-impl Desk<'_> {
+impl Context<'_> {
     pub fn rollback(&self) -> Rollback {
         Rollback {
             restored_at: self.restored_at,
@@ -117,16 +122,23 @@ impl Desk<'_> {
     }
 
     pub fn transactional_id(&self, id: u128) -> Option<&TransactionalId> {
-        state_of(&self.fold.kept.live.get(&Subject::Transaction(id))?.held)
+        state_of(
+            &self
+                .state
+                .subjects
+                .live
+                .get(&Subject::Transaction(id))?
+                .value,
+        )
     }
 
     pub fn has_room_for_transaction(&self, owner: &Owner) -> bool {
-        self.fold.ids.has_room_for_transaction(owner)
+        self.state.ids.has_room_for_transaction(owner)
     }
 
     /// The ids whose transactions are open or ending.
     pub fn active_ids(&self) -> impl Iterator<Item = &TransactionalId> {
-        self.fold
+        self.state
             .ids
             .active
             .iter()
@@ -135,7 +147,7 @@ impl Desk<'_> {
 
     /// The others, the last used first.
     pub fn idle_ids(&self) -> impl Iterator<Item = &TransactionalId> {
-        self.fold
+        self.state
             .ids
             .idle
             .iter()
@@ -169,7 +181,7 @@ impl Desk<'_> {
             state.used = self.wall;
             self.put(
                 Subject::Transaction(id),
-                Held::Group(Box::new(of_transactional_id(state))),
+                SubjectState::Group(Box::new(of_transactional_id(state))),
             );
         }
         Some(response)
@@ -178,7 +190,7 @@ impl Desk<'_> {
     /// Removes the idle ids that were used before `expired`.
     fn remove_idle_ids(&mut self, expired: Option<Timestamp>) {
         for _ in 0..REMOVED_AT_ONCE {
-            match self.fold.ids.idle.first() {
+            match self.state.ids.idle.first() {
                 Some(&(used, id)) if Some(used) < expired => self.remove(Subject::Transaction(id)),
                 _ => return,
             }
@@ -186,16 +198,16 @@ impl Desk<'_> {
     }
 
     pub fn idle_id_bytes(&self) -> usize {
-        self.fold.ids.idle_bytes
+        self.state.ids.idle_bytes
     }
 
     /// Returns whether `owner` may add an id to a table of `size` bytes, if need be in place of old ones.
     pub fn make_room_for_id(&mut self, owner: &Owner, size: usize) -> bool {
         for _ in 0..REMOVED_AT_ONCE {
-            if self.fold.ids.has_room_for_id(owner, size) {
+            if self.state.ids.has_room_for_id(owner, size) {
                 break;
             }
-            match self.fold.ids.replaceable_id(owner, self.wall) {
+            match self.state.ids.replaceable_id(owner, self.wall) {
                 Some(id) => self.remove(Subject::Transaction(id)),
                 None => return false,
             }
@@ -205,8 +217,8 @@ impl Desk<'_> {
 
     /// Aborts the transactions that have timed out or were restored, and removes expired ids.
     pub(super) fn tick_transactions(&mut self, deletes_by: Option<Timestamp>) {
-        let timers = std::mem::take(&mut self.fold.ids.timers);
-        for id in self.fold.ids.active.clone() {
+        let timers = std::mem::take(&mut self.state.ids.timers);
+        for id in self.state.ids.active.clone() {
             let Some(state) = self
                 .transactional_id(id)
                 .filter(|it| it.phase == Phase::Open)
@@ -222,7 +234,7 @@ impl Desk<'_> {
                 tracing::warn!(id = ?state.name, "aborting a Kafka transaction that timed out, or whose coordinator lost changes");
                 self.change_id(id, None, TransactionalId::abort);
             } else {
-                self.fold.ids.timers.insert(id, timer);
+                self.state.ids.timers.insert(id, timer);
             }
         }
         let expired = deletes_by.map(|counted| Cutoff::held(self.wall, counted).ago(IDLE_MS));
@@ -233,7 +245,7 @@ impl Desk<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordinator::fold::Fold;
+    use crate::coordinator::state::State;
 
     fn user(name: &str) -> Owner {
         Some(name.to_owned())
@@ -247,7 +259,7 @@ mod tests {
         ids.replace(
             id,
             None,
-            Some(&Held::Group(Box::new(of_transactional_id(state)))),
+            Some(&SubjectState::Group(Box::new(of_transactional_id(state)))),
         );
         id
     }
@@ -292,13 +304,13 @@ mod tests {
 
     #[test]
     fn an_id_is_counted_with_its_name_while_it_is_idle() {
-        let mut fold = Fold::default();
+        let mut state = State::default();
         let counted = [Phase::Empty, Phase::Empty, Phase::Open].map(|phase| {
-            let mut state = TransactionalId::new("four", Rollback::default());
-            state.phase = phase;
-            let held = Held::Group(Box::new(of_transactional_id(state)));
-            fold.put(Subject::Transaction(1), held);
-            fold.ids.idle_bytes
+            let mut id = TransactionalId::new("four", Rollback::default());
+            id.phase = phase;
+            let value = SubjectState::Group(Box::new(of_transactional_id(id)));
+            state.put(Subject::Transaction(1), value);
+            state.ids.idle_bytes
         });
         assert_eq!(counted, [cost::IDLE_ID + 4, cost::IDLE_ID + 4, 0]);
     }

@@ -7,8 +7,8 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::Subject;
-use super::desk::Desk;
-use super::fold::{Entry, Fold};
+use super::context::Context;
+use super::state::{Entry, State};
 use pilgrimage_core::types::{GroupName, Timestamp};
 use pilgrimage_engine::queue::Forecast;
 
@@ -80,7 +80,7 @@ impl Visits {
     }
 }
 
-impl Desk<'_> {
+impl Context<'_> {
     /// Has the queue's consumers woken once this forecast is outdated.
     #[doc(hidden)]
     pub fn await_messages(&mut self, queue: GroupName, forecast: Forecast) {
@@ -113,13 +113,13 @@ impl Wakeups {
         self.log.send_replace(WakeupLog::new());
     }
 
-    pub(super) fn on_request(&mut self, desk: &mut Desk<'_>) {
-        let (visits, has_changes) = (std::mem::take(&mut desk.visits), desk.changes());
+    pub(super) fn on_request(&mut self, context: &mut Context<'_>) {
+        let (visits, has_changes) = (std::mem::take(&mut context.visits), context.changes());
         if let Some(queue) = &visits.woken {
             self.wake(queue);
         }
         for queue in &visits.used {
-            self.check(desk.fold, queue, has_changes, desk.now, desk.wall);
+            self.check(context.state, queue, has_changes, context.now, context.wall);
         }
         self.forecasts.extend(visits.awaited);
     }
@@ -127,21 +127,21 @@ impl Wakeups {
     /// For changes that no request has made.
     pub(super) fn on_changes(
         &mut self,
-        fold: &mut Fold,
+        state: &mut State,
         entries: &[(Subject, Entry)],
         now: u64,
         wall: Timestamp,
     ) {
         for (subject, _) in entries {
             if let Subject::Group(queue) = subject {
-                self.check(fold, queue, true, now, wall);
+                self.check(state, queue, true, now, wall);
             }
         }
     }
 
     fn check(
         &mut self,
-        fold: &mut Fold,
+        state: &mut State,
         name: &GroupName,
         has_changes: bool,
         now: u64,
@@ -150,7 +150,7 @@ impl Wakeups {
         let Some(forecast) = self.forecasts.get(name) else {
             return;
         };
-        let queue = fold.queue(&Subject::Group(name.clone()));
+        let queue = state.queue(&Subject::Group(name.clone()));
         if queue.is_none_or(|it| forecast.is_outdated_by(&it.forecast(now, wall), has_changes)) {
             self.wake(name);
         }
@@ -178,7 +178,7 @@ mod tests {
         assert_eq!(read, [None, Some(vec![name(1)]), Some(vec![]), None]);
         (2..=MAX_NAMES).for_each(|number| log.push(name(number)));
         assert_eq!(log.since(Some(u64::MAX)).queues, None);
-        let kept = Vec::from_iter((1..=MAX_NAMES).map(name));
-        assert_eq!(log.since(Some(0)).queues, Some(kept));
+        let stored = Vec::from_iter((1..=MAX_NAMES).map(name));
+        assert_eq!(log.since(Some(0)).queues, Some(stored));
     }
 }

@@ -125,15 +125,18 @@ async fn deferred_changes_are_committed_even_if_no_request_follows() {
     let broker = open(dir.path()).await;
     let queue = ordered(&broker, 1).await;
     let (log, coordinator) = coordinator_of(&broker, &queue).await;
-    let (before, mut stirred) = (log.reader().log_end(), coordinator.stirred());
-    let deferring = coordinator.ask(move |desk| {
-        desk.remove(pilgrimage_node::coordinator::Subject::Group(queue));
-        desk.stir();
-        desk.defer();
+    let (before, mut notifications) = (log.reader().log_end(), coordinator.notifications());
+    let deferring = coordinator.ask(move |context| {
+        context.remove(pilgrimage_node::coordinator::Subject::Group(queue));
+        context.notify();
+        context.defer();
     });
     deferring.await.unwrap();
     while log.reader().high_watermark() <= before {
-        timeout(PATIENCE, stirred.changed()).await.unwrap().unwrap();
+        timeout(PATIENCE, notifications.changed())
+            .await
+            .unwrap()
+            .unwrap();
     }
     broker.close().await;
 }
@@ -150,9 +153,9 @@ async fn reading_the_settings_for_an_authorisation_forces_no_flush() {
         loop {
             let committed = queues.queue_settings(&queue).await.unwrap();
             let before = log.reader().high_watermark();
-            let deferring = coordinator.ask(|desk| {
-                desk.remove(pilgrimage_node::coordinator::Subject::Transaction(0));
-                desk.defer();
+            let deferring = coordinator.ask(|context| {
+                context.remove(pilgrimage_node::coordinator::Subject::Transaction(0));
+                context.defer();
             });
             deferring.await.unwrap();
             assert_eq!(

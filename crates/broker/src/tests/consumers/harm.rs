@@ -6,7 +6,7 @@ use pilgrimage_engine::group::{Group, MemberId, Poll as GroupPoll, Subscription,
 use pilgrimage_engine::queue::Undecided;
 use pilgrimage_messaging::queues::Acknowledge;
 use pilgrimage_messaging::transactions::requests::{Decide, Decided, Judge};
-use pilgrimage_node::coordinator::{self, Held, Subject, TransactionAppend};
+use pilgrimage_node::coordinator::{self, Subject, SubjectState, TransactionAppend};
 
 async fn commit(broker: &Broker, group: &GroupName) -> Result<(), GroupError> {
     let place = Place {
@@ -80,7 +80,8 @@ async fn a_state_that_is_too_large_to_be_written_down_is_refused_and_harms_no_ot
     let coordinators = broker.features.coordinators.hosted();
     let coordinator = coordinators[&partition].1.clone();
     let large = Subject::Group("large".parse().unwrap());
-    let put = coordinator.ask(move |desk| desk.put(large, Held::Group(Box::new(group))));
+    let put =
+        coordinator.ask(move |context| context.put(large, SubjectState::Group(Box::new(group))));
     put.await.unwrap_err();
     let known = broker.describe_group(&small).await.unwrap();
     assert_eq!(known.partitions[0].offset, Some(Offset(1)));
@@ -147,7 +148,7 @@ async fn the_next_message_of_a_key_waits_for_the_records_that_are_made_of_the_on
     broker
         .features
         .coordinators
-        .consult(&queue, decide)
+        .request(&queue, decide)
         .await
         .unwrap_err();
     assert_eq!(broker.acquire(&queue, &ask).await.unwrap(), []);

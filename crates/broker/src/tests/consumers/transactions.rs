@@ -271,7 +271,7 @@ async fn hold(
             actions: vec![(token, Action::Accept)],
         },
     };
-    broker.features.coordinators.consult(&queue, prepare).await
+    broker.features.coordinators.request(&queue, prepare).await
 }
 
 /// How far the group and the queue are, and how much was made.
@@ -404,7 +404,7 @@ async fn messages_of_a_transaction_that_nobody_decides_are_given_back() {
     let late = broker
         .features
         .coordinators
-        .consult_at(&topic, decider, late)
+        .request_at(&topic, decider, late)
         .await;
     assert!(matches!(
         late.unwrap_err(),
@@ -449,7 +449,7 @@ async fn a_transaction_is_brought_to_its_end_in_the_queue_that_was_not_told() {
         .decide(&group, judge, drafted)
         .await
         .unwrap();
-    let mut told = broker.features.coordinators.stirred(&queue).unwrap();
+    let mut told = broker.features.coordinators.notifications(&queue).unwrap();
     let done = async {
         while standing(&broker).await.1 == 0 {
             told.changed().await.unwrap();

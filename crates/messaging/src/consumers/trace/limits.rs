@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Traced;
 use crate::consumers::Consumers;
-use crate::coordinators::question;
+use crate::coordinators::coordinator_request;
 use crate::groups::offsets::AT_ONCE;
 use crate::queues::fair::keys::shown_limit;
 use crate::queues::find;
@@ -23,13 +23,13 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindLimits(GroupName, Vec<Position>);
 
-question!(
+coordinator_request!(
     FindLimits,
     "/queue/limits",
     Vec<Option<KeyLimit>>,
-    |asked, desk| {
-        let (now, wall) = (desk.now, desk.wall);
-        let queue = find(desk, &asked.0)?;
+    |asked, context| {
+        let (now, wall) = (context.now, context.wall);
+        let queue = find(context, &asked.0)?;
         let limits = asked.1.into_iter().map(|at| {
             let statuses = queue.statuses(at.topic, &[(at.partition, at.offset)], now, wall)?;
             let is_due = match *statuses.first()? {
@@ -120,7 +120,7 @@ impl Consumers {
             self.queues.message_reader.read_ahead(&queue).await.ok()?;
         }
         let request = FindLimits(queue.clone(), positions.to_vec());
-        let limits = self.coordinators.consult(&queue, request).await.ok()?;
+        let limits = self.coordinators.request(&queue, request).await.ok()?;
         Some((queue, limits))
     }
 }

@@ -16,7 +16,7 @@ use self::search::Found;
 use self::states::{Progress, QueueProgress};
 use super::Consumers;
 use crate::GroupError;
-use crate::coordinators::question;
+use crate::coordinators::coordinator_request;
 use crate::groups::offsets::AT_ONCE;
 use pilgrimage_api::v1::{ConsumerTrace, DeadLetterId, TraceSearch};
 use pilgrimage_core::auth::{Operation, Resource};
@@ -25,7 +25,7 @@ use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicId, TopicName};
 use pilgrimage_engine::group::{Group, REDRIVE, is_kafka_group};
 use pilgrimage_engine::queue::{Outcome, Position, Queue, Status};
-use pilgrimage_node::coordinator::Held;
+use pilgrimage_node::coordinator::SubjectState;
 
 /// How long the dead letters of all consumers are searched.
 const LETTERS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -96,18 +96,20 @@ pub struct Traced {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindProgress(TopicId, Vec<(Partition, Offset)>);
 
-question!(
+coordinator_request!(
     FindProgress,
     "/group/trace",
     Vec<(GroupName, Progress)>,
-    |asked, desk| {
-        let groups = desk.groups().filter_map(|(name, held)| match held {
-            Held::Group(group) => Some((name.clone(), asked.of_group(name, group)?)),
-            Held::Queue(_) | Held::Transaction(_) | Held::Aborted(_) => None,
+    |asked, context| {
+        let groups = context.groups().filter_map(|(name, held)| match held {
+            SubjectState::Group(group) => Some((name.clone(), asked.of_group(name, group)?)),
+            SubjectState::Queue(_) | SubjectState::Transaction(_) | SubjectState::Aborted(_) => {
+                None
+            }
         });
-        let queues = desk.queues().filter_map(|(name, queue)| {
+        let queues = context.queues().filter_map(|(name, queue)| {
             let progress = QueueProgress {
-                statuses: queue.statuses(asked.0, &asked.1, desk.now, desk.wall)?,
+                statuses: queue.statuses(asked.0, &asked.1, context.now, context.wall)?,
                 replayed_at: asked.replayed_at(queue),
                 key_ordered: queue.settings().key_ordered,
                 latest_per_key: queue.is_latest_per_key(),
@@ -170,7 +172,7 @@ impl Consumers {
         if !records.is_empty() {
             let positions = records.iter().map(|it| (it.partition, it.stored.offset));
             let request = FindProgress(topic.entry.id, positions.collect());
-            let listed = self.coordinators.consult_all(request).await;
+            let listed = self.coordinators.request_all(request).await;
             let missing = listed.missing.iter();
             warnings
                 .extend(missing.map(|error| format!("groups and queues may be missing: {error}")));

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
 use crate::GroupError;
-use crate::coordinators::question;
+use crate::coordinators::coordinator_request;
 use crate::queues::{QueuePartition, Queues, find, full};
 use pilgrimage_api::v1::{self, KeyBacklogFields, KeyBacklogs, KeyBacklogsFields};
 use pilgrimage_core::tasks::boxed;
@@ -26,13 +26,13 @@ const AT_ONCE: usize = 4;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindKeys(GroupName);
 
-question!(
+coordinator_request!(
     FindKeys,
     "/queue/keys",
     Option<(Vec<KeyBacklog>, u64)>,
-    |asked, desk| {
-        let (now, wall) = (desk.now, desk.wall);
-        let queue = find(desk, &asked.0)?;
+    |asked, context| {
+        let (now, wall) = (context.now, context.wall);
+        let queue = find(context, &asked.0)?;
         if !queue.knows_keys() {
             return Ok(None);
         }
@@ -88,7 +88,7 @@ impl Queues {
         if is_fair || self.node.allows(Capability::FairQueues) {
             found = self
                 .coordinators
-                .consult(queue, FindKeys(queue.clone()))
+                .request(queue, FindKeys(queue.clone()))
                 .await?;
         }
         let unread: u64 = partitions.iter().map(QueuePartition::unseen).sum();

@@ -11,31 +11,31 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{ConfigState, QueueChange, Queues, find, keep, store_whole};
+use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
-use crate::coordinators::question;
 use crate::{GroupError, Listed};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName, TopicName};
 use pilgrimage_engine::queue::{Fairness, Token};
-use pilgrimage_node::coordinator::Desk;
+use pilgrimage_node::coordinator::Context;
 
 pub(super) const SETTINGS: &str = "setting fair, key_concurrency or key_rate";
 pub(super) const JOB_SETTINGS: &str = "setting a queue's concurrency, rate or urgent";
 
 /// Gives a queue a fairness and urgent topics that are already checked.
 pub(super) fn store(
-    desk: &mut Desk<'_>,
+    context: &mut Context<'_>,
     name: &GroupName,
     fairness: Fairness,
     urgent: BTreeSet<TopicName>,
 ) -> Result<(), Denial> {
-    let (now, wall, topics) = (desk.now, desk.wall, desk.topics.clone());
-    let queue = find(desk, name)?;
+    let (now, wall, topics) = (context.now, context.wall, context.topics.clone());
+    let queue = find(context, name)?;
     if queue.set_fairness(fairness) | queue.set_urgent(urgent, &topics) {
         // The whole state must show which locks have expired, and includes these changes.
         queue.tick(now, wall);
-        store_whole(desk, name)?;
-        desk.stir();
+        store_whole(context, name)?;
+        context.notify();
     }
     Ok(())
 }
@@ -43,18 +43,18 @@ pub(super) fn store(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct SetFairness(GroupName, FairnessPatch);
 
-question!(
+coordinator_request!(
     SetFairness,
     "/queue/set-fairness",
     (),
-    |asked, desk| {
-        let state = ConfigState::of(find(desk, &asked.0)?);
+    |asked, context| {
+        let state = ConfigState::of(find(context, &asked.0)?);
         let change = QueueChange {
             fairness: asked.1,
             ..state.config.settings.clone().into()
         };
         let config = change.apply(&state)?;
-        store(desk, &asked.0, config.fairness, config.urgent)
+        store(context, &asked.0, config.fairness, config.urgent)
     },
     confirmed
 );
@@ -62,18 +62,18 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct SetPaused(GroupName, bool);
 
-question!(
+coordinator_request!(
     SetPaused,
     "/queue/set-paused",
     (),
-    |asked, desk| {
-        let now = desk.now;
-        let queue = find(desk, &asked.0)?;
+    |asked, context| {
+        let now = context.now;
+        let queue = find(context, &asked.0)?;
         if queue.set_paused(asked.1) {
             // After a resume, retention spares its messages for a week, even if its workers were stopped long before.
             queue.note_consumer(now);
-            store_whole(desk, &asked.0)?;
-            desk.stir();
+            store_whole(context, &asked.0)?;
+            context.notify();
         }
         Ok(())
     },
@@ -83,12 +83,12 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ListPaused;
 
-question!(
+coordinator_request!(
     ListPaused,
     "/queue/list-paused",
     Vec<(GroupName, ())>,
-    |_asked, desk| {
-        let paused = desk.queues().filter(|(_, queue)| queue.is_paused());
+    |_asked, context| {
+        let paused = context.queues().filter(|(_, queue)| queue.is_paused());
         Ok(paused.map(|(name, _)| (name.clone(), ())).collect())
     }
 );
@@ -96,10 +96,10 @@ question!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct SetSpentRates(GroupName, Vec<(Token, u64)>);
 
-question!(SetSpentRates, "/queue/spent-rates", (), |asked, desk| {
-    let (now, wall) = (desk.now, desk.wall);
-    let change = find(desk, &asked.0)?.set_spent_rates(&asked.1, now, wall);
-    keep(desk, asked.0, Vec::from_iter(change), false);
+coordinator_request!(SetSpentRates, "/queue/spent-rates", (), |asked, context| {
+    let (now, wall) = (context.now, context.wall);
+    let change = find(context, &asked.0)?.set_spent_rates(&asked.1, now, wall);
+    keep(context, asked.0, Vec::from_iter(change), false);
     Ok(())
 });
 
@@ -107,8 +107,8 @@ question!(SetSpentRates, "/queue/spent-rates", (), |asked, desk| {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FreeSlots(GroupName, Vec<Token>);
 
-question!(FreeSlots, "/queue/free-slots", (), |asked, desk| {
-    find(desk, &asked.0)?.free_slots(&asked.1);
+coordinator_request!(FreeSlots, "/queue/free-slots", (), |asked, context| {
+    find(context, &asked.0)?.free_slots(&asked.1);
     Ok(())
 });
 
@@ -116,9 +116,9 @@ question!(FreeSlots, "/queue/free-slots", (), |asked, desk| {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct UndoLeases(GroupName, Vec<Token>);
 
-question!(UndoLeases, "/queue/undo-leases", (), |asked, desk| {
-    let changes = find(desk, &asked.0)?.undo_leases(&asked.1);
-    keep(desk, asked.0, changes, true);
+coordinator_request!(UndoLeases, "/queue/undo-leases", (), |asked, context| {
+    let changes = find(context, &asked.0)?.undo_leases(&asked.1);
+    keep(context, asked.0, changes, true);
     Ok(())
 });
 
@@ -131,7 +131,7 @@ impl Queues {
         tokens: Vec<Token>,
     ) -> Result<(), GroupError> {
         self.coordinators
-            .consult(queue, UndoLeases(queue.clone(), tokens))
+            .request(queue, UndoLeases(queue.clone(), tokens))
             .await
     }
 
@@ -147,7 +147,7 @@ impl Queues {
         }
         self.node.require(Capability::FairQueues, SETTINGS).await?;
         self.coordinators
-            .consult(queue, SetFairness(queue.clone(), patch))
+            .request(queue, SetFairness(queue.clone(), patch))
             .await
     }
 
@@ -158,7 +158,7 @@ impl Queues {
             .require(Capability::FairQueues, "pausing a queue")
             .await?;
         self.coordinators
-            .consult(queue, SetPaused(queue.clone(), is_paused))
+            .request(queue, SetPaused(queue.clone(), is_paused))
             .await
     }
 
@@ -177,7 +177,7 @@ impl Queues {
     pub async fn paused(&self) -> Listed<GroupName> {
         let (mut all, mut missing) = (Vec::new(), None);
         if self.node.allows(Capability::FairQueues) {
-            let listed = self.coordinators.consult_all(ListPaused).await;
+            let listed = self.coordinators.request_all(ListPaused).await;
             all.extend(listed.all.into_iter().map(|(name, ())| name));
             missing = listed.missing;
         }
@@ -199,7 +199,7 @@ impl Queues {
         if self.node.allows(Capability::LastingLimits) {
             let request = FreeSlots(queue.clone(), tokens);
             self.coordinators
-                .consult_ahead(queue, request, true)
+                .request_early(queue, request, true)
                 .await?;
         }
         Ok(())
@@ -215,7 +215,7 @@ impl Queues {
         let request = SetSpentRates(queue.clone(), spent);
         // The requests have begun already, so a commit is not worth waiting for.
         self.coordinators
-            .consult_ahead(queue, request, true)
+            .request_early(queue, request, true)
             .await
             .map(drop)
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::history::{End, FilterHistory, LogEnds, Span};
 use crate::GroupError;
-use crate::coordinators::question;
+use crate::coordinators::coordinator_request;
 use crate::queues::message_reader::AT_ONCE;
 use crate::queues::{Queues, find};
 use pilgrimage_core::tasks::boxed;
@@ -17,12 +17,12 @@ use pilgrimage_core::types::{GroupName, Partition, TopicName};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindFinishedSpans(GroupName, Vec<Span>);
 
-question!(
+coordinator_request!(
     FindFinishedSpans,
     "/queue/finished-spans",
     BTreeSet<Span>,
-    |asked, desk| {
-        let (queue, spans) = (find(desk, &asked.0)?, asked.1.into_iter());
+    |asked, context| {
+        let (queue, spans) = (find(context, &asked.0)?, asked.1.into_iter());
         let finished =
             spans.filter(|it| queue.has_finished(it.key.topic, it.key.partition, it.offsets()));
         Ok(finished.collect())
@@ -60,6 +60,6 @@ impl Queues {
         history: &FilterHistory<F>,
     ) -> Result<BTreeSet<Span>, GroupError> {
         let request = FindFinishedSpans(queue.clone(), history.spans(&self.node.view()));
-        self.coordinators.consult(queue, request).await
+        self.coordinators.request(queue, request).await
     }
 }

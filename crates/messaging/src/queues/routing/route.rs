@@ -11,7 +11,7 @@ use super::router::{Collect, Collected};
 use super::table::Id;
 use super::{Router, Subscriber};
 use crate::GroupError;
-use crate::coordinators::question;
+use crate::coordinators::coordinator_request;
 use crate::queues::{Nothing, Queues, Reserve, find, keep, set_filtered};
 use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::queue::{Demand, Reservation, Stretch};
@@ -23,11 +23,11 @@ const FLUSH_INTERVAL: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct SkipFiltered(GroupName, Vec<Stretch>);
 
-question!(SkipFiltered, "/queue/skip", Demand, |asked, desk| {
-    let now = desk.now;
-    set_filtered(desk, &asked.0, true)?;
-    let (demand, changes) = find(desk, &asked.0)?.skip_filtered(&asked.1, now);
-    keep(desk, asked.0, changes, false);
+coordinator_request!(SkipFiltered, "/queue/skip", Demand, |asked, context| {
+    let now = context.now;
+    set_filtered(context, &asked.0, true)?;
+    let (demand, changes) = find(context, &asked.0)?.skip_filtered(&asked.1, now);
+    keep(context, asked.0, changes, false);
     Ok(demand)
 });
 
@@ -35,13 +35,13 @@ question!(SkipFiltered, "/queue/skip", Demand, |asked, desk| {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReserveFiltered(SkipFiltered, Reserve);
 
-question!(
+coordinator_request!(
     ReserveFiltered,
     "/queue/reserve-filtered",
     (Demand, Result<Reservation, Nothing>),
-    |asked, desk| {
+    |asked, context| {
         let ReserveFiltered(skip, reserve) = asked;
-        Ok((skip.answer(desk)?, reserve.choose(desk)?))
+        Ok((skip.apply(context)?, reserve.choose(context)?))
     }
 );
 
@@ -102,7 +102,7 @@ impl Route {
             }
             let request = ReserveFiltered(self.take_stretches(), reserve.clone());
             let (coordinators, queue) = (&queues.coordinators, &self.subscriber.queue);
-            let (demand, reserved) = coordinators.consult_ahead(queue, request, true).await?.0;
+            let (demand, reserved) = coordinators.request_early(queue, request, true).await?.0;
             self.has_new_demand = demand != self.demand;
             self.demand = demand;
             if reserved.is_ok() || !self.has_new_demand || is_retry {
@@ -130,7 +130,7 @@ impl Route {
         let skip = self.take_stretches();
         if skip.1.iter().any(|it| !it.offsets.is_empty()) {
             let queue = &self.subscriber.queue;
-            queues.coordinators.consult(queue, skip).await?;
+            queues.coordinators.request(queue, skip).await?;
         }
         Ok(())
     }

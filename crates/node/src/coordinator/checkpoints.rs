@@ -1,4 +1,4 @@
-//! When a coordinator tells the table what has changed, and what it takes from there.
+//! Writes checkpoints of the state to the table, and loads them, so that a new leader replays only the end of the log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,42 +7,42 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::Subject;
-use super::fold::{Fold, Kept};
+use super::state::{State, Stored};
 use super::subjects::Subjects;
-use super::table::{Note, Position, Table};
-use super::task::COMMIT;
+use super::table::{Checkpoint, Position, Table};
+use super::task::COMMIT_POLL_INTERVAL;
 use crate::partition::PartitionHandle;
 use pilgrimage_core::record::Header;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::Offset;
 use pilgrimage_engine::group::Topics;
 
-/// Time between two notes, at the least; and at the least so many times what the last one took.
+/// The shortest pause between two checkpoints. It is also at least so many times as long as the last one took.
 const PAUSE: Duration = Duration::from_secs(1);
 const SHARE: u32 = 20;
 /// Bounds the list of changed subjects, which grows during a pause.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
-/// A coordinator that is never idle stops for a note that is so late.
+/// A coordinator that is never idle stops for a checkpoint that is so late.
 const LATE: Duration = Duration::from_secs(5);
-/// A table that is written again gets so many ended transactions with each note, since all may not fit into memory.
+/// A table that is written again gets so many ended transactions with each checkpoint, since all may not fit into memory.
 const REFILLED: usize = 4_000;
 
-pub(super) struct Notes {
+pub(super) struct Checkpoints {
     table: Table,
-    /// The table's file that says what the log says up to some place, if one does.
+    /// The table's file, if that has a valid checkpoint.
     file: Option<u64>,
     /// The table does not know yet that this node leads.
     began: bool,
     due: Instant,
-    /// The last note is not written down yet.
+    /// Set until the last checkpoint is written.
     sent: Option<oneshot::Receiver<Duration>>,
-    /// It may say something else than the log.
-    is_doubtful: bool,
+    /// The table may differ from the log.
+    is_invalid: bool,
     /// The table may lack the ended transactions from this key on.
     missing_from: Option<u128>,
 }
 
-impl Notes {
+impl Checkpoints {
     pub(super) fn new(table: Table) -> Self {
         Self {
             table,
@@ -50,27 +50,26 @@ impl Notes {
             began: false,
             due: Instant::now(),
             sent: None,
-            is_doubtful: false,
+            is_invalid: false,
             missing_from: None,
         }
     }
 
     /// The state before the first record.
-    pub(super) fn empty(&self) -> Fold {
-        Fold::of(Subjects::within(self.table.memory.as_ref()))
+    pub(super) fn empty(&self) -> State {
+        State::of(Subjects::within(self.table.memory.as_ref()))
     }
 
-    /// The state that was noted is not what the log says: it is noted anew.
-    pub(super) fn doubt(&mut self) {
-        self.is_doubtful = true;
+    /// Has the next load ignore the table, and the next checkpoint replace it.
+    pub(super) fn invalidate(&mut self) {
+        self.is_invalid = true;
     }
 
-    /// The state as the table has it, and up to where the log is taken in, if the table is about this
-    /// log.
-    pub(super) async fn known(&mut self, log: &PartitionHandle) -> Option<(Fold, Offset)> {
+    /// The state and the offset of the last checkpoint, if that is of this log.
+    pub(super) async fn load(&mut self, log: &PartitionHandle) -> Option<(State, Offset)> {
         (self.file, self.began, self.sent) = (None, false, None);
         self.missing_from = None;
-        if std::mem::take(&mut self.is_doubtful) {
+        if std::mem::take(&mut self.is_invalid) {
             return None;
         }
         let file = self.table.file();
@@ -78,17 +77,17 @@ impl Notes {
         // A new leader knows a little later what is committed.
         while log.reader().high_watermark() < position.end && position.end <= log.reader().log_end()
         {
-            tokio::time::sleep(COMMIT).await;
+            tokio::time::sleep(COMMIT_POLL_INTERVAL).await;
         }
         if Position::at(log, position.end).await? != position {
             return None;
         }
         self.file = Some(file);
-        Some((Fold::of(subjects), position.end))
+        Some((State::of(subjects), position.end))
     }
 
-    /// Whether there is something to note, and time for it.
-    pub(super) fn are_due(&mut self, fold: &Fold) -> bool {
+    /// Whether the state has changed, and the pause is over.
+    pub(super) fn are_due(&mut self, state: &State) -> bool {
         if let Some(sent) = &mut self.sent {
             match sent.try_recv() {
                 Err(oneshot::error::TryRecvError::Empty) => return false,
@@ -99,31 +98,31 @@ impl Notes {
             }
             self.sent = None;
         }
-        self.has_news(fold) && self.due <= Instant::now()
+        self.has_news(state) && self.due <= Instant::now()
     }
 
-    fn has_news(&self, fold: &Fold) -> bool {
+    fn has_news(&self, state: &State) -> bool {
         self.file != Some(self.table.file())
             || !self.began
             || self.missing_from.is_some()
-            || !fold.changed.is_empty()
+            || !state.changed.is_empty()
     }
 
-    /// How soon a note may be due, if nothing else changes.
-    pub(super) fn due_in(&self, fold: &Fold) -> Option<Duration> {
-        let is_open = self.sent.is_some() || self.has_news(fold);
+    /// How soon a checkpoint may be due, if nothing else changes.
+    pub(super) fn due_in(&self, state: &State) -> Option<Duration> {
+        let is_open = self.sent.is_some() || self.has_news(state);
         is_open.then(|| self.due.saturating_duration_since(Instant::now()))
     }
 
-    /// Whether requests have to wait for a note.
-    pub(super) fn are_late(&mut self, fold: &Fold) -> bool {
-        self.are_due(fold) && self.due + LATE <= Instant::now()
+    /// Whether requests have to wait for a checkpoint.
+    pub(super) fn are_late(&mut self, state: &State) -> bool {
+        self.are_due(state) && self.due + LATE <= Instant::now()
     }
 
-    /// Notes what has changed in `fold`, which is what the log says up to `end`.
-    pub(super) async fn take(
+    /// Writes what has changed in `state`, which is that of the log up to `end`.
+    pub(super) async fn write(
         &mut self,
-        fold: &mut Fold,
+        state: &mut State,
         log: &PartitionHandle,
         end: Offset,
         topics: &Arc<Topics>,
@@ -132,15 +131,15 @@ impl Notes {
         let Some(mut position) = Position::at(log, end).await else {
             return;
         };
-        let mut subjects = std::mem::take(&mut fold.changed);
+        let mut subjects = std::mem::take(&mut state.changed);
         let file = self.table.file();
-        let anew = self.file != Some(file);
-        if anew {
-            subjects = fold.kept.live.keys().cloned().collect();
+        let replaces_all = self.file != Some(file);
+        if replaces_all {
+            subjects = state.subjects.live.keys().cloned().collect();
             self.missing_from = Some(0);
         }
         if let Some(first) = self.missing_from {
-            let mut keys = fold.kept.ended.keys_from(first);
+            let mut keys = state.subjects.ended.keys_from(first);
             let most = threshold("coordinator_refilled", 1, REFILLED);
             subjects.extend(keys.by_ref().take(most).map(Subject::Transaction));
             self.missing_from = keys.next();
@@ -150,28 +149,29 @@ impl Notes {
             position.end = Offset::ZERO;
         }
         let subjects = subjects.into_iter().map(|subject| {
-            let kept = fold.kept.get(&subject).map(|kept| Kept {
-                held: kept.held.stored(),
-                whole: kept.whole,
+            let stored = state.subjects.get(&subject).map(|stored| Stored {
+                value: stored.value.stored(),
+                snapshot: stored.snapshot,
             });
-            (subject, kept)
+            (subject, stored)
         });
         let (done, sent) = oneshot::channel();
-        let note = Note {
+        let checkpoint = Checkpoint {
             position,
             subjects: subjects.collect(),
-            anew,
+            replaces_all,
             file,
             topics: topics.clone(),
             done,
         };
-        // What is not taken down is not known there, whatever else is.
-        self.file = (!fold.kept.ended.has_failed() && self.table.note(note)).then_some(file);
+        // A table that misses one checkpoint is no longer valid.
+        self.file =
+            (!state.subjects.ended.has_failed() && self.table.write(checkpoint)).then_some(file);
         (self.began, self.sent) = (true, Some(sent));
     }
 
     /// This node does not coordinate it any more.
-    pub(super) async fn end(&self, log: &PartitionHandle) {
+    pub(super) async fn step_down(&self, log: &PartitionHandle) {
         self.table.left(log.name().partition).await;
     }
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::Subject;
 use super::classic::Waiters;
-use super::fold::{Entry, Fold, Held};
 use super::logged::{Logged, QueueChanges};
+use super::state::{Entry, State, SubjectState};
 use super::transaction::Transaction;
 use super::wakeups::Visits;
 use pilgrimage_core::types::{GroupName, LeaderEpoch, Timestamp};
@@ -13,12 +13,12 @@ use pilgrimage_engine::group::Topics;
 use pilgrimage_engine::queue::{Change, ParkingBudget, Queue, released};
 use pilgrimage_metadata::View;
 
-/// The state, for as long as one request looks at it.
-pub struct Desk<'a> {
-    pub(super) fold: &'a mut Fold,
+/// The state, and the entries that one request proposes.
+pub struct Context<'a> {
+    pub(super) state: &'a mut State,
     pub(super) waiters: &'a mut Waiters,
     pub(super) entries: Vec<(Subject, Logged)>,
-    pub(super) stirs: bool,
+    pub(super) notifies: bool,
     pub(super) defers: bool,
     pub(super) visits: Visits,
     /// The last unclean election of this coordinator.
@@ -43,18 +43,18 @@ pub struct Desk<'a> {
     pub state_id: u64,
 }
 
-impl Desk<'_> {
-    /// What goes by this name.
-    pub fn held(&mut self, subject: &Subject) -> Option<&mut Held> {
-        self.fold.held(subject)
+impl Context<'_> {
+    /// The state of a subject.
+    pub fn get(&mut self, subject: &Subject) -> Option<&mut SubjectState> {
+        self.state.get(subject)
     }
 
     /// The names of the groups and queues here, with what they are.
-    pub fn groups(&self) -> impl Iterator<Item = (&GroupName, &Held)> {
-        self.fold
+    pub fn groups(&self) -> impl Iterator<Item = (&GroupName, &SubjectState)> {
+        self.state
             .groups()
-            .filter_map(|(subject, held)| match subject {
-                Subject::Group(name) => Some((name, held)),
+            .filter_map(|(subject, value)| match subject {
+                Subject::Group(name) => Some((name, value)),
                 Subject::Transaction(_) | Subject::Aborted(_) => None,
             })
     }
@@ -62,7 +62,7 @@ impl Desk<'_> {
     /// The engine's queue of this name, which from now on is charged to the node's budget.
     #[doc(hidden)]
     pub fn queue(&mut self, name: &GroupName) -> Option<&mut Queue> {
-        let queue = self.fold.queue(&Subject::Group(name.clone()))?;
+        let queue = self.state.queue(&Subject::Group(name.clone()))?;
         self.visits.add(name);
         if let Some(budget) = &self.parking {
             queue.allow_parking(budget, self.level);
@@ -73,9 +73,11 @@ impl Desk<'_> {
     /// The engine's queues here.
     #[doc(hidden)]
     pub fn queues(&self) -> impl Iterator<Item = (&GroupName, &Queue)> {
-        self.groups().filter_map(|(name, held)| match held {
-            Held::Queue(queue) => Some((name, released::inner(queue))),
-            Held::Group(_) | Held::Transaction(_) | Held::Aborted(_) => None,
+        self.groups().filter_map(|(name, value)| match value {
+            SubjectState::Queue(queue) => Some((name, released::inner(queue))),
+            SubjectState::Group(_) | SubjectState::Transaction(_) | SubjectState::Aborted(_) => {
+                None
+            }
         })
     }
 
@@ -92,51 +94,51 @@ impl Desk<'_> {
     #[doc(hidden)]
     pub fn halve_outcomes(&mut self, name: GroupName) {
         let subject = Subject::Group(name);
-        if let Some(queue) = self.fold.queue(&subject) {
+        if let Some(queue) = self.state.queue(&subject) {
             queue.halve_outcomes();
-            let checkpoint = Held::Queue(released::wrap(queue.stored()));
+            let checkpoint = SubjectState::Queue(released::wrap(queue.stored()));
             self.write(subject, Entry::Whole(checkpoint));
         }
     }
 
     /// Transactions of which something is still to be done, by the hash of their keys.
     pub fn unfinished(&self) -> impl Iterator<Item = (u128, &Transaction)> {
-        self.fold.open()
+        self.state.open()
     }
 
     /// How many transactions will never be decided though somebody may still want to.
     pub fn aborted(&self) -> usize {
-        self.fold.aborted().count()
+        self.state.aborted().count()
     }
 
-    /// Has changes written down that the state has already taken in.
+    /// Proposes an entry that is already applied to the state.
     pub fn write(&mut self, subject: Subject, entry: Entry) {
-        if let Entry::Whole(held @ Held::Transaction(_)) = &entry {
+        if let Entry::Whole(value @ SubjectState::Transaction(_)) = &entry {
             // The caller has changed only a copy if the transaction had ended.
-            self.fold.put(subject.clone(), held.clone());
+            self.state.put(subject.clone(), value.clone());
         }
         if !entry.is_empty() {
             self.entries.push((subject, entry.into()));
         }
     }
 
-    /// Puts something in place of what went by this name.
-    pub fn put(&mut self, subject: Subject, held: Held) {
-        let entry = Entry::Whole(held.stored());
+    /// Replaces the state of a subject, and proposes its snapshot.
+    pub fn put(&mut self, subject: Subject, value: SubjectState) {
+        let entry = Entry::Whole(value.stored());
         self.entries.push((subject.clone(), entry.into()));
-        self.fold.put(subject, held);
+        self.state.put(subject, value);
     }
 
-    /// Forgets what went by this name.
+    /// Deletes a subject.
     pub fn remove(&mut self, subject: Subject) {
         if let Subject::Group(name) = &subject {
             self.visits.add(name);
         }
-        self.fold.remove(&subject);
+        self.state.remove(&subject);
         self.write(subject, Entry::Gone);
     }
 
-    /// Whether anything is to be written down.
+    /// Whether the request has proposed an entry.
     #[doc(hidden)]
     pub fn changes(&self) -> bool {
         !self.entries.is_empty()
@@ -149,8 +151,8 @@ impl Desk<'_> {
         self.defers = true;
     }
 
-    /// Has everybody who waits ask again, once this is committed.
-    pub fn stir(&mut self) {
-        self.stirs = true;
+    /// Sends a [notification](super::Coordinator::notifications) once this request is committed.
+    pub fn notify(&mut self) {
+        self.notifies = true;
     }
 }

@@ -1,4 +1,4 @@
-//! What the records of a coordinator's partition add up to.
+//! The state of a coordinator, and how the entries of its log apply to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use pilgrimage_engine::queue::released::{self as queue, Queue};
 /// The state of one subject.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Held {
+pub enum SubjectState {
     /// A consumer group.
     Group(Box<Group>),
     /// A queue.
@@ -31,11 +31,11 @@ pub enum Held {
     Aborted(Timestamp),
 }
 
-impl Held {
+impl SubjectState {
     /// A copy for the log or the table, without what a queue keeps only in memory.
     pub(super) fn stored(&self) -> Self {
         match self {
-            Self::Queue(held) => Self::Queue(queue::wrap(queue::inner(held).stored())),
+            Self::Queue(value) => Self::Queue(queue::wrap(queue::inner(value).stored())),
             Self::Group(_) | Self::Transaction(_) | Self::Aborted(_) => self.clone(),
         }
     }
@@ -54,40 +54,40 @@ const FORGOTTEN: usize = 1_000;
 /// How many transactions that are over take as much room as a group, about.
 const SMALL: usize = 16;
 
-/// What a record says of its subject.
+/// An entry of a coordinator's log, which is about one subject.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Entry {
-    /// It is this, whatever was said before.
-    Whole(Held),
+    /// A snapshot, which replaces all earlier entries of the subject.
+    Whole(SubjectState),
     /// What happened to a consumer group.
     Group(Vec<group::Change>),
     /// What happened to a queue.
     Queue(Vec<queue::Change>),
-    /// It is no more.
+    /// The subject is deleted.
     Gone,
 }
 
-/// A subject and where the log says all of it.
+/// The state of a subject, and where its snapshot is.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Kept {
-    pub(super) held: Held,
-    /// Offset of the newest committed [`Entry::Whole`]; none while the first one is on its way.
-    pub(super) whole: Option<Offset>,
+pub(super) struct Stored {
+    pub(super) value: SubjectState,
+    /// The offset of its newest committed [`Entry::Whole`]. None until the first one is committed.
+    pub(super) snapshot: Option<Offset>,
 }
 
 /// The state of a coordinator.
 #[derive(Debug, Default)]
-pub(super) struct Fold {
-    pub(super) kept: Subjects,
-    /// What the table does not know yet: subjects that have changed or are no more.
+pub(super) struct State {
+    pub(super) subjects: Subjects,
+    /// The subjects that have changed or were deleted since the last checkpoint.
     pub(super) changed: BTreeSet<Subject>,
-    /// The live subjects by where their whole states stand.
-    wholes: BTreeMap<Offset, Subject>,
+    /// The live subjects by the offsets of their snapshots.
+    snapshots: BTreeMap<Offset, Subject>,
     /// Transactions of which something is still to be done.
     open: BTreeSet<u128>,
-    /// A copy of the ended transaction that [`held`](Self::held) has returned last.
-    decoded: Option<Box<Held>>,
+    /// A copy of the ended transaction that [`get`](Self::get) has returned last.
+    decoded: Option<Box<SubjectState>>,
     pub(super) stale: Stale,
     pub(super) ids: IdIndex,
 }
@@ -95,53 +95,52 @@ pub(super) struct Fold {
 /// Where the transactions begin among all subjects.
 const TRANSACTIONS: Subject = Subject::Transaction(0);
 
-impl Fold {
-    /// What was known at some place of the log.
-    pub(super) fn of(mut kept: Subjects) -> Self {
-        let live = std::mem::take(&mut kept.live);
-        let mut fold = Self {
-            kept,
+impl State {
+    /// The state of a checkpoint.
+    pub(super) fn of(mut subjects: Subjects) -> Self {
+        let live = std::mem::take(&mut subjects.live);
+        let mut state = Self {
+            subjects,
             ..Self::default()
         };
-        for (subject, kept) in live {
-            fold.insert(subject, kept);
+        for (subject, stored) in live {
+            state.insert(subject, stored);
         }
-        fold
+        state
     }
 
-    /// Puts something in place of what went by this name. Where the log says so is told when it does;
-    /// so long what it says of the old is needed.
-    pub(super) fn put(&mut self, subject: Subject, held: Held) {
-        let whole = self.extract(&subject);
-        self.insert(subject, Kept { held, whole });
+    /// Replaces the state of a subject. Its old snapshot is needed until the new one is committed.
+    pub(super) fn put(&mut self, subject: Subject, value: SubjectState) {
+        let snapshot = self.extract(&subject);
+        self.insert(subject, Stored { value, snapshot });
     }
 
     /// Adds a subject that is not here.
-    fn insert(&mut self, subject: Subject, kept: Kept) {
-        self.kept.insert(subject.clone(), kept);
-        let Some(kept) = self.kept.live.get(&subject) else {
+    fn insert(&mut self, subject: Subject, stored: Stored) {
+        self.subjects.insert(subject.clone(), stored);
+        let Some(stored) = self.subjects.live.get(&subject) else {
             return;
         };
         if let Subject::Transaction(key) = &subject {
-            self.ids.replace(*key, None, Some(&kept.held));
-            if state_of(&kept.held).is_none() {
+            self.ids.replace(*key, None, Some(&stored.value));
+            if state_of(&stored.value).is_none() {
                 self.open.insert(*key);
             }
         }
-        if let Some(whole) = kept.whole {
-            self.wholes.insert(whole, subject);
+        if let Some(snapshot) = stored.snapshot {
+            self.snapshots.insert(snapshot, subject);
         }
     }
 
-    /// All of the subject stands there.
-    pub(super) fn stands(&mut self, subject: &Subject, at: Offset) {
-        if let Some(kept) = self.kept.live.get_mut(subject) {
-            if let Some(before) = kept.whole.replace(at) {
-                self.wholes.remove(&before);
+    /// Takes in that a snapshot of the subject is committed at this offset.
+    pub(super) fn on_snapshot(&mut self, subject: &Subject, at: Offset) {
+        if let Some(stored) = self.subjects.live.get_mut(subject) {
+            if let Some(before) = stored.snapshot.replace(at) {
+                self.snapshots.remove(&before);
             }
-            self.wholes.insert(at, subject.clone());
+            self.snapshots.insert(at, subject.clone());
         } else if let Subject::Transaction(key) = subject {
-            self.kept.ended.set_whole(*key, at);
+            self.subjects.ended.set_snapshot(*key, at);
         }
     }
 
@@ -149,65 +148,63 @@ impl Fold {
         self.extract(subject);
     }
 
-    /// Removes a subject, and returns the offset of its whole state.
+    /// Removes a subject, and returns the offset of its snapshot.
     fn extract(&mut self, subject: &Subject) -> Option<Offset> {
-        let gone = self.kept.live.remove(subject);
+        let gone = self.subjects.live.remove(subject);
         if let Subject::Transaction(key) = subject {
             let Some(gone) = &gone else {
-                return self.kept.ended.remove(*key);
+                return self.subjects.ended.remove(*key);
             };
-            self.ids.replace(*key, Some(&gone.held), None);
+            self.ids.replace(*key, Some(&gone.value), None);
             self.open.remove(key);
         }
-        let whole = gone?.whole?;
-        self.wholes.remove(&whole);
-        Some(whole)
+        let snapshot = gone?.snapshot?;
+        self.snapshots.remove(&snapshot);
+        Some(snapshot)
     }
 
     /// The groups and queues.
-    pub(super) fn groups(&self) -> impl Iterator<Item = (&Subject, &Held)> {
-        let groups = self.kept.live.range(..TRANSACTIONS);
-        groups.map(|(subject, kept)| (subject, &kept.held))
+    pub(super) fn groups(&self) -> impl Iterator<Item = (&Subject, &SubjectState)> {
+        let groups = self.subjects.live.range(..TRANSACTIONS);
+        groups.map(|(subject, stored)| (subject, &stored.value))
     }
 
     /// The transactions of which something is still to be done, by the hash of their keys.
     pub(super) fn open(&self) -> impl Iterator<Item = (u128, &Transaction)> {
         self.open.iter().filter_map(|key| {
-            let kept = self.kept.live.get(&Subject::Transaction(*key))?;
-            match &kept.held {
-                Held::Transaction(transaction) => Some((*key, transaction)),
-                Held::Group(_) | Held::Queue(_) | Held::Aborted(_) => None,
+            let stored = self.subjects.live.get(&Subject::Transaction(*key))?;
+            match &stored.value {
+                SubjectState::Transaction(transaction) => Some((*key, transaction)),
+                SubjectState::Group(_) | SubjectState::Queue(_) | SubjectState::Aborted(_) => None,
             }
         })
     }
 
-    /// Takes in one record. Changes of a subject whose beginning was trimmed say nothing: all of it
-    /// comes later in the log.
+    /// Applies one entry. It skips the changes of an unknown subject, because a snapshot of that follows in the log.
     fn apply(&mut self, subject: Subject, mut entry: Entry, at: Offset, now: u64) {
         self.drop_dependent_changes(&subject, &mut entry);
         self.changed.insert(subject.clone());
         match entry {
-            Entry::Whole(held) => {
-                self.put(subject.clone(), held);
-                self.stands(&subject, at);
+            Entry::Whole(value) => {
+                self.put(subject.clone(), value);
+                self.on_snapshot(&subject, at);
             }
             Entry::Gone => self.remove(&subject),
             Entry::Group(changes) => {
-                if let Some(Held::Group(group)) = self.held(&subject) {
+                if let Some(SubjectState::Group(group)) = self.get(&subject) {
                     changes.iter().for_each(|change| group.apply(change, now));
                 }
             }
             Entry::Queue(changes) => {
-                if let Some(Held::Queue(queue)) = self.held(&subject) {
+                if let Some(SubjectState::Queue(queue)) = self.get(&subject) {
                     changes.iter().for_each(|change| queue.apply(change, now));
                 }
             }
         }
     }
 
-    /// Takes in whole batches, those records that stand at `from` or later; returns the offset
-    /// after the last one.
-    pub(super) fn take(
+    /// Applies the entries of these batches from an offset on, and returns the offset after the last one.
+    pub(super) fn replay(
         &mut self,
         mut batches: Bytes,
         from: Offset,
@@ -241,7 +238,7 @@ impl Fold {
     /// A subject of which `other` says something else. Under a memory limit, a transaction that has ended equals one
     /// that is forgotten (PROTOCOL G2).
     pub(super) fn differs(&self, other: &Self) -> Option<Subject> {
-        let (own, other) = (&self.kept, &other.kept);
+        let (own, other) = (&self.subjects, &other.subjects);
         let mut live = own.live.keys().chain(other.live.keys());
         let found = live.find(|it| own.live.get(*it) != other.live.get(*it));
         if found.is_some() || own.ended.is_limited() {
@@ -250,25 +247,25 @@ impl Fold {
         own.ended.difference(&other.ended).map(Subject::Transaction)
     }
 
-    /// A new coordinator has taken over: sessions and leases begin anew.
+    /// A new coordinator has taken over: sessions and leases restart.
     pub(super) fn resume(&mut self, now: u64, wall: Timestamp) {
-        for (_, kept) in self.kept.live.range_mut(..TRANSACTIONS) {
-            match &mut kept.held {
-                Held::Group(group) => group.resume(now),
-                Held::Queue(queue) => queue.resume(now, wall),
-                Held::Transaction(_) | Held::Aborted(_) => {}
+        for (_, stored) in self.subjects.live.range_mut(..TRANSACTIONS) {
+            match &mut stored.value {
+                SubjectState::Group(group) => group.resume(now),
+                SubjectState::Queue(queue) => queue.resume(now, wall),
+                SubjectState::Transaction(_) | SubjectState::Aborted(_) => {}
             }
         }
     }
 
     /// What it means for each subject that these topics exist and no others.
     pub(super) fn topics_changed(&mut self, topics: &Topics, now: u64) -> Vec<(Subject, Entry)> {
-        let groups = self.kept.live.range_mut(..TRANSACTIONS);
-        let entries = groups.map(|(subject, kept)| {
-            let entry = match &mut kept.held {
-                Held::Group(group) => Entry::Group(group.topics_changed(topics, now)),
-                Held::Queue(queue) => Entry::Queue(queue.follow(topics, &[], now)),
-                Held::Transaction(_) | Held::Aborted(_) => Entry::Group(Vec::new()),
+        let groups = self.subjects.live.range_mut(..TRANSACTIONS);
+        let entries = groups.map(|(subject, stored)| {
+            let entry = match &mut stored.value {
+                SubjectState::Group(group) => Entry::Group(group.topics_changed(topics, now)),
+                SubjectState::Queue(queue) => Entry::Queue(queue.follow(topics, &[], now)),
+                SubjectState::Transaction(_) | SubjectState::Aborted(_) => Entry::Group(Vec::new()),
             };
             (subject.clone(), entry)
         });
@@ -276,24 +273,29 @@ impl Fold {
     }
 
     /// The state of a subject; a copy if it is a transaction that has ended.
-    pub(super) fn held(&mut self, subject: &Subject) -> Option<&mut Held> {
+    pub(super) fn get(&mut self, subject: &Subject) -> Option<&mut SubjectState> {
         if let Subject::Transaction(key) = subject
-            && !self.kept.live.contains_key(subject)
-            && let Some(kept) = self.kept.ended.get(*key)
+            && !self.subjects.live.contains_key(subject)
+            && let Some(stored) = self.subjects.ended.get(*key)
         {
-            self.decoded = Some(Box::new(kept.held));
+            self.decoded = Some(Box::new(stored.value));
             return self.decoded.as_deref_mut();
         }
-        self.kept.live.get_mut(subject).map(|kept| &mut kept.held)
+        self.subjects
+            .live
+            .get_mut(subject)
+            .map(|stored| &mut stored.value)
     }
 
     pub(super) fn queue(
         &mut self,
         subject: &Subject,
     ) -> Option<&mut pilgrimage_engine::queue::Queue> {
-        match self.held(subject)? {
-            Held::Queue(held) => Some(queue::inner_mut(held)),
-            Held::Group(_) | Held::Transaction(_) | Held::Aborted(_) => None,
+        match self.get(subject)? {
+            SubjectState::Queue(value) => Some(queue::inner_mut(value)),
+            SubjectState::Group(_) | SubjectState::Transaction(_) | SubjectState::Aborted(_) => {
+                None
+            }
         }
     }
 
@@ -309,9 +311,9 @@ impl Fold {
         let (mut entries, mut unused) = (Vec::new(), Vec::new());
         let cutoff = deletes_by.map(|counted| Cutoff::held(wall, counted));
         let deletes_by = cutoff.map(|cutoff| cutoff.ago(0));
-        for (subject, kept) in self.kept.live.range_mut(..TRANSACTIONS) {
-            let entry = match &mut kept.held {
-                Held::Group(group) if group.next_tick() <= now => {
+        for (subject, stored) in self.subjects.live.range_mut(..TRANSACTIONS) {
+            let entry = match &mut stored.value {
+                SubjectState::Group(group) if group.next_tick() <= now => {
                     if group.is_unused() {
                         unused.push(subject.clone());
                         continue;
@@ -323,7 +325,7 @@ impl Fold {
                         &keeps,
                     ))
                 }
-                Held::Queue(queue) if queue.next_tick().is_some_and(|due| due <= now) => {
+                SubjectState::Queue(queue) if queue.next_tick().is_some_and(|due| due <= now) => {
                     Entry::Queue(queue.tick(now, wall))
                 }
                 _ => continue,
@@ -337,12 +339,12 @@ impl Fold {
             entries.push((subject, Entry::Gone));
         }
         for _ in 0..FORGOTTEN {
-            let keeps_for = match self.kept.ended.len() {
+            let keeps_for = match self.subjects.ended.len() {
                 known if known <= KNOWN => KNOWN_MS,
                 _ => YOUNG_MS,
             };
             let before = deletes_by.map(|now| Timestamp(now.0.saturating_sub(keeps_for)));
-            let Some(key) = before.and_then(|it| self.kept.ended.remove_oldest(it)) else {
+            let Some(key) = before.and_then(|it| self.subjects.ended.remove_oldest(it)) else {
                 break;
             };
             entries.push((Subject::Transaction(key), Entry::Gone));
@@ -360,40 +362,40 @@ impl Fold {
 
     /// The transactions that will never be decided, and since when.
     pub(super) fn aborted(&self) -> impl Iterator<Item = (&Subject, Timestamp)> {
-        let aborted = self.kept.live.range(Subject::Aborted(0)..);
-        aborted.filter_map(|(subject, kept)| match &kept.held {
-            Held::Aborted(since) => Some((subject, *since)),
+        let aborted = self.subjects.live.range(Subject::Aborted(0)..);
+        aborted.filter_map(|(subject, stored)| match &stored.value {
+            SubjectState::Aborted(since) => Some((subject, *since)),
             _ => None,
         })
     }
 
-    /// The offset below which no record is needed any more; none if nothing is.
-    pub(super) fn needed(&self) -> Option<Offset> {
-        let live = self.wholes.keys().next().copied();
-        let ended = self.kept.ended.first_whole();
+    /// The offset below which no entry is needed. None if there is no subject.
+    pub(super) fn oldest_snapshot(&self) -> Option<Offset> {
+        let live = self.snapshots.keys().next().copied();
+        let ended = self.subjects.ended.first_snapshot();
         live.into_iter().chain(ended).min()
     }
 
-    /// The subjects whose whole state stands below `before`, written down anew; the oldest first,
-    /// at most `most`, where [`SMALL`] transactions that are over count as one.
-    pub(super) fn rewrite(&self, before: Offset, most: usize) -> Vec<(Subject, Entry)> {
+    /// New snapshots of up to `most` subjects whose last one is below `before`, the oldest first. [`SMALL`] ended
+    /// transactions count as one.
+    pub(super) fn snapshot_older(&self, before: Offset, most: usize) -> Vec<(Subject, Entry)> {
         let mut left = most * SMALL;
         let live = self
-            .wholes
+            .snapshots
             .range(..before)
             .map(|(at, subject)| (*at, subject.clone()));
-        let ended = self.kept.ended.wholes(before, left).into_iter();
+        let ended = self.subjects.ended.snapshots(before, left).into_iter();
         let ended = ended.map(|(at, key)| (at, Subject::Transaction(key)));
         let old = BTreeMap::from_iter(live.take(left).chain(ended));
         let old = old.into_values().filter_map(|subject| {
             if left == 0 {
                 return None;
             }
-            let held = self.kept.get(&subject)?.held.stored();
-            let is_small = matches!(&held, Held::Transaction(known) if known.appends.is_empty())
-                || state_of(&held).is_some_and(|it| !it.is_active());
+            let value = self.subjects.get(&subject)?.value.stored();
+            let is_small = matches!(&value, SubjectState::Transaction(known) if known.appends.is_empty())
+                || state_of(&value).is_some_and(|it| !it.is_active());
             left = left.saturating_sub(if is_small { 1 } else { SMALL });
-            Some((subject, Entry::Whole(held)))
+            Some((subject, Entry::Whole(value)))
         });
         old.collect()
     }
@@ -403,11 +405,11 @@ impl Entry {
     /// Bytes that its record takes, about; of small ones nothing.
     pub(super) fn weight(&self) -> usize {
         match self {
-            Self::Whole(Held::Transaction(transaction)) => {
+            Self::Whole(SubjectState::Transaction(transaction)) => {
                 let batches = transaction.appends.iter().map(|append| append.batch.len());
                 batches.sum::<usize>() / 3 * 4
             }
-            Self::Whole(Held::Group(group)) => group::classic::stored_bytes(group) / 3 * 4,
+            Self::Whole(SubjectState::Group(group)) => group::classic::stored_bytes(group) / 3 * 4,
             Self::Whole(_) | Self::Group(_) | Self::Queue(_) | Self::Gone => 0,
         }
     }
@@ -422,7 +424,7 @@ impl Entry {
     }
 }
 
-/// A record as it stands in the log.
+/// The record of an entry.
 pub(super) fn record(subject: &Subject, entry: &impl Serialize) -> Result<Record, String> {
     let record = Record::json(entry).map_err(|error| error.to_string())?;
     Ok(record.with_key(subject.to_string()))
@@ -435,8 +437,8 @@ mod tests {
     use pilgrimage_core::types::{Partition, TopicId};
     use pilgrimage_engine::group::{Offsets, RETENTION_MS};
 
-    fn ended(decided_at: i64) -> Held {
-        Held::Transaction(Transaction {
+    fn ended(decided_at: i64) -> SubjectState {
+        SubjectState::Transaction(Transaction {
             id: 1,
             fingerprint: 2,
             decided_at: Timestamp(decided_at),
@@ -449,8 +451,8 @@ mod tests {
         })
     }
 
-    fn open() -> Held {
-        let Held::Transaction(mut transaction) = ended(0) else {
+    fn open() -> SubjectState {
+        let SubjectState::Transaction(mut transaction) = ended(0) else {
             unreachable!()
         };
         transaction.appends.push(TransactionAppend {
@@ -458,42 +460,42 @@ mod tests {
             partition: Partition(0),
             batch: Bytes::new(),
         });
-        Held::Transaction(transaction)
+        SubjectState::Transaction(transaction)
     }
 
     #[test]
     fn transactions_are_known_for_a_day_and_only_so_many_but_open_ones_for_ever() {
-        let mut fold = Fold::default();
+        let mut state = State::default();
         let keys = 0..KNOWN as u128 + 5;
         for key in keys.clone() {
-            fold.put(Subject::Transaction(key), ended(7));
+            state.put(Subject::Transaction(key), ended(7));
         }
-        let held: Vec<_> = keys.clone().map(Subject::Transaction).collect();
-        fold.put(Subject::Transaction(u128::MAX), open());
+        let value: Vec<_> = keys.clone().map(Subject::Transaction).collect();
+        state.put(Subject::Transaction(u128::MAX), open());
         let gone = |entries: Vec<(Subject, Entry)>| -> Vec<Subject> {
             entries.into_iter().map(|(subject, _)| subject).collect()
         };
         // Young ones may still be sent again.
         let young = Timestamp(YOUNG_MS + 7);
-        assert_eq!(gone(fold.tick(0, young, Some(young), |_| Some(0))), []);
+        assert_eq!(gone(state.tick(0, young, Some(young), |_| Some(0))), []);
         assert_eq!(
             gone(
-                fold.tick(0, Timestamp(KNOWN_MS), Some(Timestamp(KNOWN_MS)), |_| Some(
+                state.tick(0, Timestamp(KNOWN_MS), Some(Timestamp(KNOWN_MS)), |_| Some(
                     0
                 ))
             ),
-            held[..5]
+            value[..5]
         );
         assert_eq!(
             gone(
-                fold.tick(0, Timestamp(KNOWN_MS), Some(Timestamp(KNOWN_MS)), |_| Some(
+                state.tick(0, Timestamp(KNOWN_MS), Some(Timestamp(KNOWN_MS)), |_| Some(
                     0
                 ))
             ),
             []
         );
         let mut later = Vec::new();
-        while let forgotten @ [_, ..] = &gone(fold.tick(
+        while let forgotten @ [_, ..] = &gone(state.tick(
             0,
             Timestamp(KNOWN_MS + 8),
             Some(Timestamp(KNOWN_MS + 8)),
@@ -502,73 +504,78 @@ mod tests {
         {
             later.extend_from_slice(forgotten);
         }
-        assert_eq!(later, held[5..]);
-        let left: Vec<u128> = fold.open().map(|(key, _)| key).collect();
+        assert_eq!(later, value[5..]);
+        let left: Vec<u128> = state.open().map(|(key, _)| key).collect();
         assert_eq!(left, [u128::MAX]);
     }
 
     #[test]
     fn a_transaction_that_was_given_up_is_known_for_an_hour_however_many_end() {
-        let mut fold = Fold::default();
+        let mut state = State::default();
         let subject: Subject = "aborted:7".parse().unwrap();
         assert_eq!(subject.to_string().parse(), Ok(subject.clone()));
-        fold.put(subject.clone(), Held::Aborted(Timestamp(5)));
+        state.put(subject.clone(), SubjectState::Aborted(Timestamp(5)));
         for key in 0..KNOWN as u128 + 5 {
-            fold.put(Subject::Transaction(key), ended(7));
+            state.put(Subject::Transaction(key), ended(7));
         }
         let later = Timestamp(ABORTED_MS + 5);
-        fold.tick(0, later, Some(later), |_| Some(0));
-        assert_eq!(fold.held(&subject), Some(&mut Held::Aborted(Timestamp(5))));
-        fold.tick(0, later, None, |_| Some(0));
+        state.tick(0, later, Some(later), |_| Some(0));
+        assert_eq!(
+            state.get(&subject),
+            Some(&mut SubjectState::Aborted(Timestamp(5)))
+        );
+        state.tick(0, later, None, |_| Some(0));
         let old = Timestamp(ABORTED_MS + 6);
-        let entries = fold.tick(0, old, Some(old), |_| Some(0));
+        let entries = state.tick(0, old, Some(old), |_| Some(0));
         assert!(matches!(&entries[..], [(gone, Entry::Gone)] if *gone == subject));
-        assert_eq!(fold.held(&subject), None);
+        assert_eq!(state.get(&subject), None);
     }
 
     #[test]
-    fn what_the_log_must_keep_is_what_stands_first_of_all_that_is_known() {
-        let mut fold = Fold::default();
+    fn the_log_is_needed_from_its_oldest_snapshot() {
+        let mut state = State::default();
         let subjects = [3, 1, 2].map(Subject::Transaction);
         for (subject, at) in subjects.iter().zip([10, 20, 30]) {
-            fold.put(subject.clone(), open());
-            fold.stands(subject, Offset(at));
+            state.put(subject.clone(), open());
+            state.on_snapshot(subject, Offset(at));
         }
-        assert_eq!(fold.needed(), Some(Offset(10)));
+        assert_eq!(state.oldest_snapshot(), Some(Offset(10)));
         // Its end is on the way: so long the log must have its beginning.
-        fold.put(subjects[0].clone(), ended(0));
-        assert_eq!(fold.needed(), Some(Offset(10)));
-        let old = fold.rewrite(Offset(30), 9);
+        state.put(subjects[0].clone(), ended(0));
+        assert_eq!(state.oldest_snapshot(), Some(Offset(10)));
+        let old = state.snapshot_older(Offset(30), 9);
         let old: Vec<&Subject> = old.iter().map(|(subject, _)| subject).collect();
         assert_eq!(old, [&subjects[0], &subjects[1]]);
-        fold.stands(&subjects[0], Offset(40));
-        assert_eq!(fold.needed(), Some(Offset(20)));
-        fold.remove(&subjects[1]);
-        assert_eq!(fold.needed(), Some(Offset(30)));
+        state.on_snapshot(&subjects[0], Offset(40));
+        assert_eq!(state.oldest_snapshot(), Some(Offset(20)));
+        state.remove(&subjects[1]);
+        assert_eq!(state.oldest_snapshot(), Some(Offset(30)));
     }
 
     #[test]
     fn how_far_dead_letters_are_sent_back_is_not_forgotten() {
-        let mut fold = Fold::default();
+        let mut state = State::default();
         let groups = ["jobs", "jobs.redrive"].map(|name| Subject::Group(name.parse().unwrap()));
         for subject in &groups {
             let mut group = Group::default();
             let offsets = BTreeMap::from([(Partition(0), Offset(5))]);
             let offsets = Offsets::from([(TopicId(uuid::Uuid::nil()), offsets)]);
             group.commit_alone(&offsets, 0).unwrap();
-            fold.put(subject.clone(), Held::Group(Box::new(group)));
+            state.put(subject.clone(), SubjectState::Group(Box::new(group)));
         }
         let hour = 3_600_000;
         for hours in 0..=RETENTION_MS / hour + 2 {
-            fold.tick(
+            state.tick(
                 hours as u64 * hour as u64,
                 Timestamp(hours * hour),
                 Some(Timestamp(hours * hour)),
                 |_| Some(0),
             );
         }
-        let left = groups.map(|subject| match fold.held(&subject) {
-            Some(Held::Group(group)) => group.offset(TopicId(uuid::Uuid::nil()), Partition(0)),
+        let left = groups.map(|subject| match state.get(&subject) {
+            Some(SubjectState::Group(group)) => {
+                group.offset(TopicId(uuid::Uuid::nil()), Partition(0))
+            }
             _ => None,
         });
         assert_eq!(left, [None, Some(Offset(5))]);
@@ -579,9 +586,9 @@ mod tests {
         let (subject, dir) = (Subject::Transaction(1), tempfile::tempdir().unwrap());
         let limited = crate::coordinator::ended::tests::memory(1_000, &dir);
         for limit in [None, Some(&limited)] {
-            let (mut memory, mut log) = (Fold::of(Subjects::within(limit)), Fold::default());
+            let (mut memory, mut log) = (State::of(Subjects::within(limit)), State::default());
             memory.put(subject.clone(), ended(7));
-            assert_eq!(memory.held(&subject), Some(&mut ended(7)));
+            assert_eq!(memory.get(&subject), Some(&mut ended(7)));
             assert_eq!(memory.differs(&log).is_none(), limit.is_some());
             log.put(subject.clone(), open());
             assert_eq!(memory.differs(&log), Some(subject.clone()));
