@@ -192,7 +192,6 @@ impl ProduceError {
                 AppendError::Overloaded { .. }
                 | AppendError::MemoryPressure { .. }
                 | AppendError::MayBeDuplicate { .. }
-                | AppendError::TooManyProducers { .. }
                 | AppendError::ForwardingBudget { .. } => Code::Overloaded,
                 AppendError::OffsetMismatch { .. } => Code::OffsetMismatch,
                 AppendError::Sequence { reason, .. } => match reason {

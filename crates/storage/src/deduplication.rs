@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::disk::Disk;
 use super::key_pages::KeyPages;
@@ -30,6 +30,7 @@ pub struct DeduplicationMemory {
     pub(super) capacity: Capacity,
     pages: KeyPages,
     clock: AssertUnwindSafe<Box<dyn Fn() -> Timestamp + Send + Sync>>,
+    extends_snapshots: AssertUnwindSafe<OnceLock<Box<dyn Fn() -> bool + Send + Sync>>>,
     next_number: AtomicU64,
     counts: Mutex<Counts>,
 }
@@ -79,6 +80,7 @@ impl DeduplicationMemory {
             transactions: Gauge::new(bytes),
             capacity,
             clock: AssertUnwindSafe(Box::new(clock)),
+            extends_snapshots: AssertUnwindSafe(OnceLock::new()),
             next_number: AtomicU64::new(0),
             counts: Mutex::default(),
         })
@@ -86,6 +88,23 @@ impl DeduplicationMemory {
 
     fn counts(&self) -> MutexGuard<'_, Counts> {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Lets logs write extended snapshots whenever the cluster level `allows` it. Only the first call counts.
+    pub fn extend_snapshots_if(&self, allows: impl Fn() -> bool + Send + Sync + 'static) {
+        self.extends_snapshots.0.get_or_init(|| Box::new(allows));
+    }
+
+    pub(super) fn extends_snapshots(&self) -> bool {
+        self.extends_snapshots
+            .0
+            .get()
+            .is_some_and(|allows| allows())
+    }
+
+    /// See [`Capacity::idle_id_bytes`].
+    pub fn idle_id_bytes(&self) -> usize {
+        self.capacity.idle_id_bytes
     }
 
     /// Its part of the node's account.

@@ -17,6 +17,8 @@ use pilgrimage_core::types::Offset;
 
 /// The first four bytes of a file: `PLP` and the format version.
 const MAGIC: [u8; 4] = *b"PLP\x01";
+/// The same if it has an overflow section. From cluster level 9.
+const EXTENDED_MAGIC: [u8; 4] = *b"PLP\x02";
 /// Bytes before the state.
 const FILE_HEADER: usize = 40;
 /// The checksum covers everything from here on.
@@ -52,14 +54,48 @@ pub(super) fn store(
     state: &Producers,
 ) -> Result<(), StorageError> {
     let path = place.segment_path(base).with_extension(PRODUCERS);
-    place.remove_quietly(&path);
+    create(place, &path, (base, prev_crc), state, None).map(drop)
+}
+
+/// The same where no earlier segment will have what a full snapshot leaves out. If it fails, the former file stays.
+pub(super) fn store_extended(
+    place: &Place,
+    base: Offset,
+    prev_crc: u32,
+    state: &Producers,
+) -> Result<(), StorageError> {
+    if !(place.extends_snapshots() && memory::fills_snapshot(state)) {
+        return store(place, base, prev_crc, state);
+    }
+    let path = place.segment_path(base).with_extension(PRODUCERS);
+    let new = path.with_extension("producers.tmp");
+    // It must not fill a disk on which a trim is to make room.
+    let room = place.disk.space(&place.dir).map_or(0, |(free, _)| free / 2);
+    let room = usize::try_from(room).unwrap_or(usize::MAX);
+    create(place, &new, (base, prev_crc), state, Some(room))
+        .and_then(|file| file.sync_all().attempt("fsync", &new))
+        .and_then(|()| place.disk.rename(&new, &path).attempt("rename", &new))
+        .inspect_err(|_| place.remove_quietly(&new))
+}
+
+fn create(
+    place: &Place,
+    path: &Path,
+    start: (Offset, u32),
+    state: &Producers,
+    overflow_bytes: Option<usize>,
+) -> Result<Arc<dyn DiskFile>, StorageError> {
+    place.remove_quietly(path);
     let file = place
         .disk
-        .open(&path, OpenMode::Create)
-        .attempt("create", &path)?;
+        .open(path, OpenMode::Create)
+        .attempt("create", path)?;
     let rest = Cursor(file.clone(), CHECKED_FROM as u64);
-    let start = write_checked(place, base, prev_crc, state, rest).attempt("write", &path)?;
-    Cursor(file, 0).write_all(&start).attempt("write", &path)
+    let first = write_checked(place, start, state, overflow_bytes, rest).attempt("write", path)?;
+    Cursor(file.clone(), 0)
+        .write_all(&first)
+        .attempt("write", path)?;
+    Ok(file)
 }
 
 /// The file that a log inherits if it begins at `start`.
@@ -67,9 +103,17 @@ pub(super) fn to_file(
     place: &Place,
     start: Offset,
     state: &Producers,
+    is_extended: bool,
 ) -> Result<Bytes, StorageError> {
+    let overflow_bytes = place
+        .files
+        .deduplication
+        .as_ref()
+        .filter(|_| is_extended && memory::fills_snapshot(state))
+        .map(|it| it.capacity.overflow_bytes);
     let mut bytes = vec![0; CHECKED_FROM];
-    let first = write_checked(place, start, 0, state, &mut bytes).attempt("read", &place.dir)?;
+    let first = write_checked(place, (start, 0), state, overflow_bytes, &mut bytes)
+        .attempt("read", &place.dir)?;
     bytes[..CHECKED_FROM].copy_from_slice(&first);
     Ok(bytes.into())
 }
@@ -77,9 +121,9 @@ pub(super) fn to_file(
 /// Writes what the checksum covers, and returns the bytes that go before it.
 fn write_checked(
     place: &Place,
-    base: Offset,
-    prev_crc: u32,
+    (base, prev_crc): (Offset, u32),
     state: &Producers,
+    overflow_bytes: Option<usize>,
     to: impl Write,
 ) -> io::Result<Vec<u8>> {
     let mut to = BufWriter::with_capacity(BUFFER_BYTES, Crc32cWriter::new(to));
@@ -87,16 +131,18 @@ fn write_checked(
     to.write_all(&place.partition.0.to_le_bytes())?;
     to.write_all(&prev_crc.to_le_bytes())?;
     to.write_all(&base.0.to_le_bytes())?;
-    memory::write(state, &mut to)?;
+    memory::write(state, overflow_bytes, &mut to)?;
     to.flush()?;
-    Ok([MAGIC, to.get_ref().crc32c().to_le_bytes()].concat())
+    let magic = overflow_bytes.map_or(MAGIC, |_| EXTENDED_MAGIC);
+    Ok([magic, to.get_ref().crc32c().to_le_bytes()].concat())
 }
 
 /// The end of the checksum chain and the state that a file has, if it is of this log and offset.
 pub(super) fn parse(place: &Place, base: Offset, mut file: impl Read) -> Option<(u32, Producers)> {
     let mut header = [0; FILE_HEADER];
     file.read_exact(&mut header).ok()?;
-    if header[..4] != MAGIC
+    let is_extended = header[..4] == EXTENDED_MAGIC;
+    if !(is_extended || header[..4] == MAGIC)
         || header[8..24] != *place.topic_id.0.as_bytes()
         || u32_at(&header, 24) != place.partition.0
         || u64_at(&header, 32) != base.0
@@ -105,7 +151,7 @@ pub(super) fn parse(place: &Place, base: Offset, mut file: impl Read) -> Option<
     }
     let file = Crc32cReader::new_with_seed(file, crc32c::crc32c(&header[CHECKED_FROM..]));
     let mut file = BufReader::with_capacity(BUFFER_BYTES, file);
-    let state = memory::read(&mut file, place.producers_host())?;
+    let state = memory::read(&mut file, is_extended, place.producers_host())?;
     let is_valid = file.get_ref().crc32c() == u32_at(&header, 4) && state.end() <= base;
     is_valid.then_some((u32_at(&header, 28), state))
 }
@@ -121,6 +167,11 @@ impl Place {
         )
     }
 
+    pub(super) fn extends_snapshots(&self) -> bool {
+        let memory = self.files.deduplication.as_ref();
+        memory.is_some_and(|it| it.extends_snapshots())
+    }
+
     /// Whether the segment's snapshot may have left out entries that a retry still needs, so that only earlier segments
     /// have them. None if it cannot be read.
     pub(super) fn needs_earlier_segments(&self, segment: &Segment) -> Option<bool> {
@@ -133,10 +184,13 @@ impl Place {
             .disk
             .open(&segment.producers_path(), OpenMode::Read)
             .ok()?;
-        let omitted = Omitted::read(
-            &mut BufReader::new(Cursor(file, FILE_HEADER as u64)),
-            memory.capacity,
-        )?;
+        let mut file = BufReader::new(Cursor(file, 0));
+        let mut start = [0; FILE_HEADER];
+        file.read_exact(&mut start).ok()?;
+        if start[..4] == EXTENDED_MAGIC {
+            return Some(false);
+        }
+        let omitted = Omitted::read(&mut file, memory.capacity)?;
         Some(omitted.is_needed(Protection {
             now: memory.now(),
             open_transaction: self.first_open.get(),

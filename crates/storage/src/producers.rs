@@ -21,7 +21,7 @@ use super::epochs;
 use super::error::{Attempt, ReadError, StorageError};
 use super::keys::KnownKeys;
 use super::log::PartitionLog;
-use super::producer_file::{parse, store, to_file};
+use super::producer_file::{parse, store, store_extended, to_file};
 use super::reader::{LogReader, Shared};
 use super::segment::{FIRST, PRODUCERS, Place, Segment};
 use super::walk::{Expect, Walk};
@@ -108,9 +108,7 @@ impl PartitionLog {
         let mut state = match self.marks.state.take().filter(|it| !memory::has_failed(it)) {
             Some(state) => state,
             None => {
-                let state = self.shared.fold_back_to(end, |it| {
-                    self.place().needs_earlier_segments(it) == Some(false)
-                })?;
+                let state = self.shared.fold_protected(end)?;
                 self.note_known(&state);
                 state
             }
@@ -144,7 +142,7 @@ impl PartitionLog {
         }
     }
 
-    /// Whether retention should leave the segments before `next`, because a restart would need their keys or
+    /// Whether retention should leave the segments before `next`, because its snapshot lacks their keys or
     /// producers (P9). It does so only while a tenth of the disk is free, and as much as the log's `bytes`.
     pub(super) fn spares_segments_before(&self, next: &Segment, bytes: u64) -> bool {
         let place = self.place();
@@ -244,9 +242,22 @@ impl PartitionLog {
             return Ok(());
         };
         let place = self.place();
-        if place.read_producers(first).is_none() {
-            let state = self.shared.fold_producers(first.base)?;
-            store(place, first.base, header.prev_crc, &state)?;
+        let is_incomplete =
+            place.extends_snapshots() && place.needs_earlier_segments(first) == Some(true);
+        if is_incomplete {
+            // It has to do if the disk has no room for a better one.
+            place.sync_producers(first.base)?;
+        }
+        if is_incomplete || place.read_producers(first).is_none() {
+            let folded;
+            let state = match &self.marks.state {
+                Some(state) if state.end() <= first.base && self.has_producers_loaded() => state,
+                _ => {
+                    folded = self.shared.fold_protected(first.base)?;
+                    &folded
+                }
+            };
+            store_extended(place, first.base, header.prev_crc, state)?;
         }
         place.sync_producers(first.base)
     }
@@ -258,7 +269,11 @@ impl PartitionLog {
         let Some(header) = segment.and_then(|segment| segment.header.as_ref()) else {
             return;
         };
-        if let Err(error) = store(self.place(), base, header.prev_crc, state) {
+        let stored = match header.after_gap {
+            true => store_extended(self.place(), base, header.prev_crc, state),
+            false => store(self.place(), base, header.prev_crc, state),
+        };
+        if let Err(error) = stored {
             tracing::warn!(%error, "cannot write the producer snapshot");
         }
     }
@@ -309,10 +324,14 @@ impl RememberedBatches {
 impl Shared {
     /// What a log inherits that begins at `start`. Empty when there is nothing.
     pub(super) fn producers_file(&self, start: Offset) -> Result<Bytes, StorageError> {
-        let state = self.fold_producers(start)?;
+        let is_extended = self.place.extends_snapshots();
+        let state = match is_extended {
+            true => self.fold_protected(start)?,
+            false => self.fold_producers(start)?,
+        };
         Ok(match state.is_empty() {
             true => Bytes::new(),
-            false => to_file(&self.place, start, &state)?,
+            false => to_file(&self.place, start, &state, is_extended)?,
         })
     }
 
@@ -331,6 +350,13 @@ impl Shared {
     /// The fold of the log up to `to`, where a batch begins or the log ends. It is enough for a snapshot.
     pub(super) fn fold_producers(&self, to: Offset) -> Result<Producers, StorageError> {
         self.fold_back_to(to, |_| true)
+    }
+
+    /// The same with all that a retry may still need, as far as the log has it.
+    fn fold_protected(&self, to: Offset) -> Result<Producers, StorageError> {
+        self.fold_back_to(to, |it| {
+            self.place.needs_earlier_segments(it) == Some(false)
+        })
     }
 
     /// The same from the last snapshot that `suffices`, or else from the earliest state that is known.

@@ -1,6 +1,8 @@
 //! Producers whose state has moved to disk. One that writes again returns to memory, and its entry here is then outdated.
 
 use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::sync::Arc;
 
 use super::memory::{Host, Kind, PAGE_BYTES, Protection};
@@ -8,10 +10,6 @@ use super::pages::StoredPages;
 use super::snapshot::{put_producer, take_producer};
 use super::state::{EXPIRE_PRODUCERS_MS, Place, Producer, Producers, is_over};
 use crate::types::{Offset, Timestamp};
-
-/// A log refuses new producers while it must keep this many times as many as a snapshot holds. That bounds the time of
-/// [`Producers::offload_producers`], which writes all of them again.
-const CROWDED_SNAPSHOTS: usize = 20;
 
 /// Pages of producers in the order of their ids.
 #[derive(Debug, Clone)]
@@ -21,8 +19,6 @@ pub(super) struct ColdProducers {
     pub(super) len: usize,
     /// The last batch of any of them.
     pub(super) newest: Place,
-    /// New producers are refused while this batch is protected.
-    pub(super) crowded_from: Option<Place>,
 }
 
 fn producers_of(page: Vec<u8>) -> impl Iterator<Item = (u64, Producer)> {
@@ -61,23 +57,34 @@ impl Producers {
         })
     }
 
-    /// The offset of each producer's last batch, the newest first.
-    fn last_offsets(&self) -> Vec<Offset> {
-        let mut offsets = Vec::from_iter(self.all_producers().map(|(_, it)| it.last().offset));
-        offsets.sort_unstable_by(|a, b| b.cmp(a));
-        offsets
+    /// How many are among the `most` recent producers, and the offset of the last batch of the others.
+    fn most_recent(&self, most: usize) -> (usize, Option<Offset>) {
+        let (mut recent, mut others) = (BinaryHeap::new(), None);
+        for (_, producer) in self.all_producers() {
+            recent.push(Reverse(producer.last().offset));
+            if most < recent.len() {
+                others = others.max(recent.pop().map(|it| it.0));
+            }
+        }
+        (recent.len(), others)
     }
 
     /// The producers that a snapshot holds, which are the most recent ones, and their number.
     pub(super) fn snapshot_producers(
         &self,
     ) -> (usize, impl Iterator<Item = (u64, Cow<'_, Producer>)>) {
-        let (offsets, most) = (self.last_offsets(), self.hosting.capacity.producers);
-        let omitted = offsets.get(most).copied();
+        let (count, others) = self.most_recent(self.hosting.capacity.producers);
         let held = self
             .all_producers()
-            .filter(move |(_, it)| omitted < Some(it.last().offset));
-        (offsets.len().min(most), held)
+            .filter(move |(_, it)| others < Some(it.last().offset));
+        (count, held)
+    }
+
+    /// The other producers.
+    pub(super) fn overflowing_producers(&self) -> impl Iterator<Item = (u64, Cow<'_, Producer>)> {
+        let (_, others) = self.most_recent(self.hosting.capacity.producers);
+        self.all_producers()
+            .filter(move |(_, it)| Some(it.last().offset) <= others)
     }
 
     /// Moves the protected producers and the `most` recent ones to disk, and forgets the others. Returns when the last of
@@ -88,13 +95,11 @@ impl Producers {
         protection: Protection,
         most: usize,
     ) -> Option<Timestamp> {
-        let offsets = self.last_offsets();
-        let crowded_from = offsets.get(CROWDED_SNAPSHOTS * self.hosting.capacity.producers);
+        let (_, others) = self.most_recent(most.min(self.hosting.capacity.producers));
         let (mut cold, mut page, mut forgotten) = (None, Vec::new(), None);
         for (id, producer) in self.all_producers() {
             let last = producer.last();
-            if Some(&last.offset) <= offsets.get(most) && !protection.covers(Kind::Producers, &last)
-            {
+            if Some(last.offset) <= others && !protection.covers(Kind::Producers, &last) {
                 forgotten = forgotten.max(Some(last.append_time));
                 continue;
             }
@@ -103,7 +108,6 @@ impl Producers {
                 first_ids: vec![id],
                 len: 0,
                 newest: last,
-                crowded_from: None,
             });
             let filled = page.len();
             put_producer(&mut page, id, &producer);
@@ -113,9 +117,6 @@ impl Producers {
             }
             cold.len += 1;
             cold.newest = std::cmp::max_by_key(cold.newest, last, |it| it.offset);
-            if Some(&last.offset) == crowded_from {
-                cold.crowded_from = Some(last);
-            }
         }
         if let Some(cold) = &mut cold {
             cold.pages.push(&page);

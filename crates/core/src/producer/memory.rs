@@ -10,7 +10,8 @@ use std::sync::Arc;
 pub use super::snapshot::{Capacity, Omitted, read, write};
 
 use super::draft::{SEQUENCES, distance};
-use super::state::{EXPIRE_KEYS_MS, EXPIRE_PRODUCERS_MS, Place, Producer, is_over};
+use super::omission::Omission;
+use super::state::{EXPIRE_KEYS_MS, EXPIRE_PRODUCERS_MS, Place, is_over};
 use super::{Draft, Producers};
 use crate::record::Mark;
 use crate::types::memory::cost;
@@ -155,45 +156,38 @@ pub fn is_unreliable(draft: &Draft<'_>) -> bool {
     has_failed(draft.base)
 }
 
-/// Why a batch that the state does not know has to wait.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Obstacle {
-    /// It could be a retry of something that a snapshot has left out.
-    Incomplete,
-    /// The log has too many protected producers for another one.
-    Crowded,
-}
-
-/// What keeps a batch from being appended, given that the draft has not found it.
-pub fn obstacle(draft: &Draft<'_>, mark: &Mark) -> Option<Obstacle> {
-    let (state, host) = (draft.base, draft.base.hosting.host.as_ref()?);
-    let covers =
-        |kind, place: Option<Place>| place.is_some_and(|it| host.protection().covers(kind, &it));
-    if mark.key.is_some() && covers(Kind::Keys, state.omitted.keys) {
-        return Some(Obstacle::Incomplete);
+/// Whether a batch that the draft has not found could be a retry of something that a snapshot has left out.
+pub fn may_be_omitted(draft: &Draft<'_>, mark: &Mark) -> bool {
+    let Some(host) = &draft.base.hosting.host else {
+        return false;
+    };
+    let is_omitted = |kind, id| {
+        let mut omissions = draft.base.omissions.iter();
+        omissions.any(|it| it.kind == kind && it.is_needed(host.protection()) && it.may_contain(id))
+    };
+    if mark
+        .key
+        .is_some_and(|it| is_omitted(Kind::Keys, u128::from_le_bytes(it.hash)))
+    {
+        return true;
     }
-    let stamp = mark.producer?;
-    let obstacle = match covers(Kind::Producers, state.omitted.producers) {
-        true => Obstacle::Incomplete,
-        false => covers(Kind::Producers, state.cold_producers.as_ref()?.crowded_from)
-            .then_some(Obstacle::Crowded)?,
+    let Some(stamp) = mark
+        .producer
+        .filter(|it| is_omitted(Kind::Producers, it.id.into()))
+    else {
+        return false;
     };
     // A producer that the snapshot has left out may have come back with its later batches only.
-    let lacks_batch = |known: &Producer| {
-        let is_earlier =
-            SEQUENCES / 2 < distance(known.recent[0].base_sequence, stamp.base_sequence);
-        obstacle == Obstacle::Incomplete && known.epoch == stamp.epoch && is_earlier
-    };
-    draft
-        .producer(stamp.id)
-        .is_none_or(|it| lacks_batch(&it))
-        .then_some(obstacle)
+    draft.producer(stamp.id).is_none_or(|known| {
+        known.epoch == stamp.epoch
+            && SEQUENCES / 2 < distance(known.recent[0].base_sequence, stamp.base_sequence)
+    })
 }
 
-/// Whether a snapshot of the state may leave entries out.
+/// Whether a snapshot of the state may leave entries out, unless it is extended.
 pub fn fills_snapshot(state: &Producers) -> bool {
     let ((producers, keys), most) = (state.len(), state.hosting.capacity);
-    most.producers <= producers || most.keys <= keys
+    most.producers <= producers || most.keys <= keys || !state.omissions.is_empty()
 }
 
 /// Shrinks the state's memory to about `bytes`. What is protected moves to disk, and other entries may be forgotten.
@@ -219,11 +213,14 @@ pub fn shrink(state: &mut Producers, bytes: usize) {
 
 /// Frees the entries on disk that have expired. It goes by the node's time too, since a log's own stops with its appends.
 pub fn expire_cold(state: &mut Producers) {
-    let has_cold = state.cold_producers.is_some() || !state.cold_keys.is_empty();
+    let has_cold = state.cold_producers.is_some()
+        || !state.cold_keys.is_empty()
+        || !state.omissions.is_empty();
     let Some(host) = state.hosting.host.clone().filter(|_| has_cold) else {
         return;
     };
     let (protection, most) = (host.protection(), state.hosting.capacity);
+    state.omissions.retain(|it| it.is_needed(protection));
     while let Some((len, newest)) = state.cold_keys.oldest_run()
         && !protection.covers(Kind::Keys, &newest.place)
         && (limits::KEYS_PER_PARTITION <= state.len().1 - len
@@ -250,7 +247,8 @@ impl Producers {
     pub(super) fn memory(&self) -> usize {
         let cold =
             self.cold_producers.as_ref().map_or(0, |it| it.memory()) + self.cold_keys.memory();
-        self.producers.len() * cost::PRODUCER + self.keys.memory() + cold
+        let filters: usize = self.omissions.iter().map(Omission::memory).sum();
+        self.producers.len() * cost::PRODUCER + self.keys.memory() + cold + filters
     }
 
     /// To be called after each new entry. A log that is being read grows faster than the node has it shrink, so it may

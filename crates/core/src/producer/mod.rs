@@ -15,6 +15,8 @@ mod draft;
 mod filter;
 mod keys;
 pub mod memory;
+mod omission;
+mod overflow;
 mod pages;
 mod resume;
 pub mod shares;

@@ -1,4 +1,5 @@
 //! The state as bytes: equal states have equal bytes. A snapshot holds only the newest entries, up to a [`Capacity`].
+//! An extended one also has an [`overflow`] section.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -7,6 +8,8 @@ use std::sync::Arc;
 use super::filter::{Filter, Probe};
 use super::keys::{Hash, tag_of};
 use super::memory::{Host, Kind, Protection, attach, check};
+use super::omission::Omission;
+use super::overflow;
 use super::state::{Age, Keyed, Place, Producer, Producers, Recent, WINDOW};
 use crate::types::{Offset, Timestamp, limits};
 
@@ -16,12 +19,17 @@ pub(super) const KEY_BYTES: usize = 68;
 /// The bytes before the numbers of entries.
 const TIMES_BYTES: usize = 24;
 
-/// The most entries of a snapshot, and of a log's tables in memory. Only tests lower it.
+/// How much snapshots and tables in memory hold.
 #[derive(Debug, Clone, Copy)]
 #[allow(missing_docs, reason = "exported only to our other crates")]
 pub struct Capacity {
+    /// The most entries of a snapshot, and of a log's tables. Only tests lower them.
     pub producers: usize,
     pub keys: usize,
+    /// For further whole entries, in a snapshot that leaves the node. It is in memory on its way.
+    pub overflow_bytes: usize,
+    /// For the idle transactional ids of one coordinator.
+    pub idle_id_bytes: usize,
 }
 
 impl Default for Capacity {
@@ -29,15 +37,17 @@ impl Default for Capacity {
         Self {
             producers: limits::PRODUCERS_PER_PARTITION,
             keys: limits::YOUNG_KEYS_PER_PARTITION,
+            overflow_bytes: 8 * 1024 * 1024,
+            idle_id_bytes: usize::MAX,
         }
     }
 }
 
-/// The oldest entry of each kind that fills a snapshot. Earlier ones may have been left out.
+/// The oldest entry of each kind that fills a snapshot without an overflow section. Earlier ones may have been left out.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Omitted {
-    pub(super) producers: Option<Place>,
-    pub(super) keys: Option<Place>,
+    producers: Option<Place>,
+    keys: Option<Place>,
 }
 
 impl Omitted {
@@ -61,11 +71,18 @@ impl Omitted {
 
     /// Whether a retry may still need what was left out.
     pub fn is_needed(&self, protection: Protection) -> bool {
-        self.producers
-            .is_some_and(|it| protection.covers(Kind::Producers, &it))
-            || self
-                .keys
-                .is_some_and(|it| protection.covers(Kind::Keys, &it))
+        self.omissions().any(|it| it.is_needed(protection))
+    }
+
+    fn omissions(self) -> impl Iterator<Item = Omission> {
+        let places = [(Kind::Producers, self.producers), (Kind::Keys, self.keys)];
+        places.into_iter().filter_map(|(kind, place)| {
+            Some(Omission {
+                kind,
+                newest: place?,
+                filter: None,
+            })
+        })
     }
 }
 
@@ -74,17 +91,17 @@ fn keep_oldest(oldest: &mut Option<Place>, place: Place) {
 }
 
 /// Takes numbers off the front of bytes.
-struct Take<R>(R);
+pub(super) struct Take<R>(pub(super) R);
 
 impl<R: Read> Take<R> {
-    fn bytes<const N: usize>(&mut self) -> Option<[u8; N]> {
+    pub(super) fn bytes<const N: usize>(&mut self) -> Option<[u8; N]> {
         let mut bytes = [0; N];
         self.0.read_exact(&mut bytes).ok().map(|()| bytes)
     }
     fn u16(&mut self) -> Option<u16> {
         self.bytes().map(u16::from_le_bytes)
     }
-    fn u32(&mut self) -> Option<u32> {
+    pub(super) fn u32(&mut self) -> Option<u32> {
         self.bytes().map(u32::from_le_bytes)
     }
     fn u64(&mut self) -> Option<u64> {
@@ -93,7 +110,7 @@ impl<R: Read> Take<R> {
     fn i64(&mut self) -> Option<i64> {
         self.bytes().map(i64::from_le_bytes)
     }
-    fn place(&mut self) -> Option<Place> {
+    pub(super) fn place(&mut self) -> Option<Place> {
         Some(Place {
             offset: Offset(self.u64()?),
             count: self.u32()?,
@@ -103,7 +120,7 @@ impl<R: Read> Take<R> {
     }
 }
 
-fn put_place(to: &mut Vec<u8>, place: &Place) {
+pub(super) fn put_place(to: &mut Vec<u8>, place: &Place) {
     to.extend_from_slice(&place.offset.0.to_le_bytes());
     to.extend_from_slice(&place.count.to_le_bytes());
     to.extend_from_slice(&place.append_time.0.to_le_bytes());
@@ -180,29 +197,45 @@ impl Producers {
         (count, older.chain(self.keys.iter()))
     }
 
+    /// Adds a producer of a snapshot. None if it is there already.
+    pub(super) fn load_producer(&mut self, id: u64, producer: Producer) -> Option<()> {
+        let is_new = self.heard.insert(producer.last().offset, id).is_none()
+            && self.producers.insert(id, producer).is_none();
+        is_new.then(|| self.bound())
+    }
+
     /// The state as bytes. Layout: `docs/internals/log_format.md`, "Producers".
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut to = Vec::new();
         // Writing into memory does not fail.
-        let _ = write(self, &mut to);
+        let _ = write(self, None, &mut to);
         to
     }
 
     /// The state that gave these bytes. `None`: no state gives them.
     pub fn from_bytes(mut bytes: &[u8]) -> Option<Self> {
-        read(&mut bytes, None)
+        read(&mut bytes, false, None)
     }
 }
 
-/// Writes [`Producers::to_bytes`] a little at a time.
+/// Writes [`Producers::to_bytes`] a little at a time. With `overflow_bytes`, it is extended by up to so many bytes of
+/// whole entries.
 ///
 /// # Errors
 /// Those of `output`, and if a page of the state cannot be read.
-pub fn write(state: &Producers, output: &mut dyn Write) -> io::Result<()> {
+pub fn write(
+    state: &Producers,
+    overflow_bytes: Option<usize>,
+    output: &mut dyn Write,
+) -> io::Result<()> {
     let mut to = Vec::new();
     to.extend_from_slice(&state.end.0.to_le_bytes());
     to.extend_from_slice(&state.age.last.map_or(i64::MIN, |time| time.0).to_le_bytes());
     to.extend_from_slice(&state.age.ms.to_le_bytes());
+    if let Some(room) = overflow_bytes {
+        output.write_all(&std::mem::take(&mut to))?;
+        overflow::write(state, room, output)?;
+    }
     let (producer_count, producers) = state.snapshot_producers();
     let (key_count, keys) = state.snapshot_keys();
     to.extend_from_slice(&(producer_count as u32).to_le_bytes());
@@ -222,7 +255,11 @@ pub fn write(state: &Producers, output: &mut dyn Write) -> io::Result<()> {
 }
 
 /// The reverse, into a state that has this host from the start.
-pub fn read(input: &mut dyn Read, host: Option<Arc<dyn Host>>) -> Option<Producers> {
+pub fn read(
+    input: &mut dyn Read,
+    is_extended: bool,
+    host: Option<Arc<dyn Host>>,
+) -> Option<Producers> {
     let mut take = Take(input);
     let mut state = Producers::at(Offset(take.u64()?));
     attach(&mut state, || host);
@@ -231,32 +268,33 @@ pub fn read(input: &mut dyn Read, host: Option<Arc<dyn Host>>) -> Option<Produce
         last: (last != i64::MIN).then_some(Timestamp(last)),
         ms: take.i64()?,
     };
+    if is_extended {
+        overflow::read(&mut take, &mut state)?;
+    }
     let (producers, keys) = (take.u32()? as usize, take.u32()? as usize);
     if limits::PRODUCERS_PER_PARTITION < producers || limits::YOUNG_KEYS_PER_PARTITION < keys {
         return None;
     }
-    let capacity = state.hosting.capacity;
+    let (capacity, mut omitted) = (state.hosting.capacity, Omitted::default());
     for _ in 0..producers {
         let (id, producer) = take_producer(&mut take.0)?;
         if capacity.producers <= producers {
-            keep_oldest(&mut state.omitted.producers, producer.last());
+            keep_oldest(&mut omitted.producers, producer.last());
         }
-        if state.heard.insert(producer.last().offset, id).is_some()
-            || state.producers.insert(id, producer).is_some()
-        {
-            return None;
-        }
-        state.bound();
+        state.load_producer(id, producer)?;
     }
     for _ in 0..keys {
         let (hash, key) = take_key(&take.bytes::<KEY_BYTES>()?)?;
         if capacity.keys <= keys {
-            keep_oldest(&mut state.omitted.keys, key.place);
+            keep_oldest(&mut omitted.keys, key.place);
         }
-        if state.keys.push(&hash, &key, state.hosting.host.as_ref()) {
+        if state.keys.push(&hash, &key, state.hosting.host.as_ref()) && !is_extended {
             return None;
         }
         state.bound();
+    }
+    if !is_extended {
+        state.omissions.extend(omitted.omissions());
     }
     take.bytes::<1>().is_none().then_some(state)
 }

@@ -6,7 +6,7 @@ use super::cold_keys::ColdKeys;
 use super::cold_producers::ColdProducers;
 use super::keys::Keys;
 use super::memory::{Hosting, MINIMUM_MS};
-use super::snapshot::Omitted;
+use super::omission::Omission;
 use crate::record::{Key, Mark};
 use crate::types::{Offset, Timestamp, limits};
 
@@ -127,7 +127,7 @@ pub struct Producers {
     pub(super) cold_producers: Option<Box<ColdProducers>>,
     pub(super) cold_keys: ColdKeys,
     /// What may be missing, because the state began with a full snapshot.
-    pub(super) omitted: Omitted,
+    pub(super) omissions: Vec<Omission>,
     pub(super) hosting: Hosting,
 }
 
@@ -159,7 +159,7 @@ impl Producers {
             keys: Keys::default(),
             cold_producers: None,
             cold_keys: ColdKeys::default(),
-            omitted: Omitted::default(),
+            omissions: Vec::new(),
             hosting: Hosting::default(),
         }
     }

@@ -32,7 +32,7 @@ use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning;
 use pilgrimage_core::types::memory::MemoryPlan;
-use pilgrimage_core::types::{Clock, Incarnation, TopicPatch};
+use pilgrimage_core::types::{Capability, Clock, Incarnation, TopicPatch};
 use pilgrimage_metadata::data_keys::check_master_keys;
 use pilgrimage_metadata::{MasterKeys, Stopped, Store, StoreOptions, View};
 use pilgrimage_storage::deduplication::DeduplicationMemory;
@@ -200,6 +200,8 @@ impl Opened {
         let capacity = Capacity {
             producers: tuning::chosen("snapshot_producers", Capacity::default().producers),
             keys: tuning::chosen("snapshot_keys", Capacity::default().keys),
+            overflow_bytes: tuning::chosen("snapshot_overflow", Capacity::default().overflow_bytes),
+            idle_id_bytes: memory.coordinator_idle_id_bytes(),
         };
         let time = clock.clone();
         let deduplication = DeduplicationMemory::new(
@@ -209,6 +211,10 @@ impl Opened {
             &self.options.storage,
             move || time.now(),
         );
+        let view = self.store.view();
+        deduplication.extend_snapshots_if(move || {
+            view.borrow().catalog.allows(Capability::ExtendedSnapshots)
+        });
         if deduplication.is_limited() {
             super::windows::restore(&self.options.storage, &deduplication);
         }

@@ -172,15 +172,6 @@ pub enum AppendError {
         /// The partition.
         partition: TopicPartition,
     },
-    /// The partition must keep so many producers that it takes no new one.
-    #[unreleased(released::memory_pressure)]
-    #[error(
-        "{partition} has had too many producers in the last ten minutes; reuse producers, or retry later"
-    )]
-    TooManyProducers {
-        /// The partition.
-        partition: TopicPartition,
-    },
     /// The leader's memory budget for forwarded records is exhausted.
     #[unreleased(released::forwarding_budget)]
     #[error(

@@ -11,7 +11,6 @@ use tokio::time::Instant;
 use super::handle::{Appended, Reply};
 use super::job::{Answer, Waiting, Written};
 use super::{AppendError, SequenceError};
-use pilgrimage_core::producer::memory::Obstacle;
 use pilgrimage_core::producer::{Draft, Verdict, memory};
 use pilgrimage_core::record::{Header, Mark, TransactionKey, TransactionTag};
 use pilgrimage_core::types::{Acks, Offset, TopicPartition};
@@ -96,7 +95,7 @@ enum Judged {
     Take(Vec<Option<Appended>>),
     Early(SequenceError),
     Refuse(SequenceError),
-    Blocked(Obstacle),
+    MayBeDuplicate,
 }
 
 /// Whether any batch of the group has a mark.
@@ -165,12 +164,9 @@ impl<'a> Plan<'a> {
                     None => self.planned.early.push((waiting, early)),
                 };
             }
-            Judged::Blocked(obstacle) => {
+            Judged::MayBeDuplicate => {
                 let partition = self.name.clone();
-                let error = match obstacle {
-                    Obstacle::Incomplete => AppendError::MayBeDuplicate { partition },
-                    Obstacle::Crowded => AppendError::TooManyProducers { partition },
-                };
+                let error = AppendError::MayBeDuplicate { partition };
                 return self.planned.answers.push((waiting.reply, Err(error)));
             }
             Judged::Refuse(reason) => {
@@ -304,11 +300,11 @@ impl<'a> Plan<'a> {
             if matches!(
                 verdict,
                 Verdict::Fresh | Verdict::Unknown | Verdict::SequenceReused
-            ) && let Some(obstacle) = memory::obstacle(&ahead, &mark)
+            ) && memory::may_be_omitted(&ahead, &mark)
                 && mark.part_of.is_none()
                 && TransactionTag::of(batch).is_none_or(|tag| tag.marker.is_none())
             {
-                return Judged::Blocked(obstacle);
+                return Judged::MayBeDuplicate;
             }
             if waiting.resumes && verdict == Verdict::Unknown {
                 verdict = Verdict::Fresh;

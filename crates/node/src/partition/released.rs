@@ -25,8 +25,6 @@ pub(super) enum Sent {
         memory_pressure: bool,
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         may_be_duplicate: bool,
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        too_many_producers: bool,
     },
     #[serde(untagged)]
     Other(AppendError),
@@ -36,14 +34,12 @@ impl From<super::AppendError> for Sent {
     fn from(error: super::AppendError) -> Self {
         let memory_pressure = matches!(error, super::AppendError::MemoryPressure { .. });
         let may_be_duplicate = matches!(error, super::AppendError::MayBeDuplicate { .. });
-        let too_many_producers = matches!(error, super::AppendError::TooManyProducers { .. });
         match AppendError::from(error) {
             AppendError::Overloaded { partition, waiting } => Self::Overloaded {
                 partition,
                 waiting,
                 memory_pressure,
                 may_be_duplicate,
-                too_many_producers,
             },
             other => Self::Other(other),
         }
@@ -63,11 +59,6 @@ impl From<Sent> for super::AppendError {
                 may_be_duplicate: true,
                 ..
             } => Self::MayBeDuplicate { partition },
-            Sent::Overloaded {
-                partition,
-                too_many_producers: true,
-                ..
-            } => Self::TooManyProducers { partition },
             Sent::Overloaded {
                 partition, waiting, ..
             } => Self::Overloaded { partition, waiting },

@@ -6,7 +6,7 @@ use super::sim::{Faults, SimDisk};
 use super::*;
 use crate::deduplication::DeduplicationMemory;
 use pilgrimage_account::{Gauge, Meter};
-use pilgrimage_core::producer::memory::{self, Capacity, Kind, MINIMUM_MS, Obstacle};
+use pilgrimage_core::producer::memory::{self, Capacity, Kind, MINIMUM_MS};
 use pilgrimage_core::producer::{Draft, Verdict};
 use pilgrimage_core::record::{Extension, Header, Key, Mark};
 
@@ -93,7 +93,7 @@ fn knows(log: &mut PartitionLog, number: u32) -> Option<bool> {
     let draft = Draft::new(log.producers().unwrap(), Timestamp(KEYS.into()));
     let is_known =
         matches!(draft.judge(&mark), Verdict::Again(it) if it.offset == Offset(number.into()));
-    let is_open = !is_known && memory::obstacle(&draft, &mark) == Some(Obstacle::Incomplete);
+    let is_open = !is_known && memory::may_be_omitted(&draft, &mark);
     (!memory::is_unreliable(&draft) && !is_open).then_some(is_known)
 }
 
@@ -175,6 +175,7 @@ fn young_keys_beyond_a_snapshot_outlast_retention_and_restarts_or_writes_wait() 
         Capacity {
             producers: 10,
             keys: 200,
+            ..Capacity::default()
         },
     );
     let open = |now| {
@@ -207,6 +208,51 @@ fn young_keys_beyond_a_snapshot_outlast_retention_and_restarts_or_writes_wait() 
         [None, Some(true)]
     );
     assert_eq!(knows(&mut open(MINIMUM_MS + 5_000), KEYS), Some(false));
+}
+
+/// A log whose extended snapshots hold 200 keys, and about 1,000 more when they leave the node.
+fn open_extending(disk: &SimDisk) -> PartitionLog {
+    let capacity = Capacity {
+        keys: 200,
+        overflow_bytes: 70_000,
+        ..Capacity::default()
+    };
+    let (mut log, memory) = open_at(disk, 1 << 20, 5_000, capacity);
+    memory.extend_snapshots_if(|| true);
+    log.publish(log.log_end());
+    log
+}
+
+#[test]
+fn a_trimmed_log_opens_with_all_young_keys_and_takes_new_ones() {
+    let disk = SimDisk::default();
+    fill(&mut open_extending(&disk));
+    for start in [KEYS - 1, KEYS] {
+        let mut log = open_extending(&disk);
+        let before = log.reader().stats().bytes;
+        log.trim(Offset(start.into())).unwrap();
+        assert!(log.reader().stats().bytes < before);
+        drop(log);
+        let mut log = open_extending(&disk);
+        assert!((0..2 * KEYS).all(|it| knows(&mut log, it) == Some(it < KEYS)));
+    }
+}
+
+#[test]
+fn a_log_that_begins_behind_young_keys_takes_new_ones_and_none_of_those() {
+    let (mut leader, disk) = (open_extending(&SimDisk::default()), SimDisk::default());
+    fill(&mut leader);
+    let end = leader.log_end();
+    let inherited = leader.reader().producers_at(end).unwrap();
+    assert!(inherited.len() < 110_000, "{}", inherited.len());
+    open_extending(&disk).reset_to(end, &inherited).unwrap();
+    let mut log = open_extending(&disk);
+    assert!((0..KEYS).all(|it| knows(&mut log, it) != Some(false)));
+    assert!((KEYS..2 * KEYS).all(|it| knows(&mut log, it) == Some(false)));
+    assert_eq!(
+        [0, 2_000, KEYS - 1].map(|it| knows(&mut log, it)),
+        [Some(true), None, Some(true)]
+    );
 }
 
 #[test]

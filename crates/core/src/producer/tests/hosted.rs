@@ -4,12 +4,14 @@ use std::sync::{Arc, Mutex};
 
 use super::*;
 use crate::producer::memory::{
-    Capacity, Host, Kind, MINIMUM_MS, Obstacle, Omitted, PAGE_BYTES, Protection, Slot,
+    Capacity, Host, Kind, MINIMUM_MS, Omitted, PAGE_BYTES, Protection, Slot,
 };
 
 const CAPACITY: Capacity = Capacity {
     producers: 10,
     keys: 100,
+    overflow_bytes: 0,
+    idle_id_bytes: 0,
 };
 
 #[derive(Debug, Default)]
@@ -86,8 +88,15 @@ fn numbered(number: u64) -> Mark {
     Mark { key, ..keyed(0, 0) }
 }
 
-fn obstacle(state: &Producers, mark: &Mark) -> Option<Obstacle> {
-    memory::obstacle(&Draft::new(state, Timestamp(0)), mark)
+fn waits(state: &Producers, mark: &Mark) -> bool {
+    memory::may_be_omitted(&Draft::new(state, Timestamp(0)), mark)
+}
+
+/// What a snapshot of the state gives.
+fn reloaded(state: &Producers, overflow_bytes: Option<usize>) -> Producers {
+    let (mut bytes, host) = (Vec::new(), state.hosting.host.clone());
+    memory::write(state, overflow_bytes, &mut bytes).unwrap();
+    memory::read(&mut &bytes[..], overflow_bytes.is_some(), host).unwrap()
 }
 
 #[test]
@@ -125,15 +134,16 @@ fn young_retries_get_the_verdicts_of_a_state_without_bounds() {
                 0 | 1 => memory::shrink(&mut state, rng.below(6_000) as usize),
                 2 => memory::expire_cold(&mut state),
                 3 => {
-                    let loaded =
-                        memory::read(&mut &state.to_bytes()[..], Some(host.clone())).unwrap();
-                    assert!(loaded == state.clone());
+                    let room = [None, Some(0), Some(2_000), Some(usize::MAX)][step as usize % 4];
+                    let loaded = reloaded(&reloaded(&state, room), room);
+                    assert!(room.is_some() || loaded == state.clone());
                     for (retry, ..) in young {
                         assert!(
                             judge(&loaded, now, retry) == judge(&whole, now, retry)
-                                || obstacle(&loaded, retry).is_some()
+                                || (room != Some(usize::MAX) && waits(&loaded, retry))
                         );
                     }
+                    assert!(room.is_none() || !waits(&loaded, &numbered(step + 1)));
                 }
                 _ => {}
             }
@@ -166,28 +176,54 @@ fn the_producer_of_an_open_transaction_outlasts_any_time_and_any_others() {
 }
 
 #[test]
-fn a_crowded_log_refuses_only_new_producers_and_only_for_the_minimum() {
+fn a_log_takes_any_number_of_producers_and_keeps_them_for_the_minimum() {
     let (mut state, host) = hosted();
-    (1..220).for_each(|id| state.apply(&mark(id, 0, 0, 1), Offset(id), Timestamp(1)));
-    let batches = [mark(500, 0, 0, 1), mark(1, 0, 1, 1), numbered(1)];
-    assert_eq!(
-        batches.map(|it| obstacle(&state, &it)),
-        [Some(Obstacle::Crowded), None, None]
-    );
+    (1..500).for_each(|id| state.apply(&mark(id, 0, 0, 1), Offset(id), Timestamp(1)));
+    assert!((1..500).all(|id| judge(&state, 1, &mark(id, 0, 0, 1)) != Verdict::Fresh));
+    assert!(!waits(&state, &mark(500, 0, 0, 1)));
     *host.now.lock().unwrap() = Timestamp(MINIMUM_MS + 2);
-    assert_eq!(obstacle(&state, &batches[0]), None);
     memory::expire_cold(&mut state);
     assert_eq!(state.len(), (CAPACITY.producers, 0));
 }
 
 #[test]
 fn the_retry_of_an_omitted_batch_waits_although_its_producer_has_written_again() {
-    let (mut state, host) = hosted();
+    let (mut state, _) = hosted();
     (1..30).for_each(|id| state.apply(&mark(id, 0, 0, 1), Offset(id), Timestamp(1)));
-    let mut state = memory::read(&mut &state.to_bytes()[..], Some(host)).unwrap();
-    state.apply(&mark(1, 0, 1, 1), Offset(30), Timestamp(1));
-    assert_eq!(
-        [0, 2].map(|it| obstacle(&state, &mark(1, 0, it, 1))),
-        [Some(Obstacle::Incomplete), None]
-    );
+    for room in [None, Some(0)] {
+        let mut state = reloaded(&state, room);
+        state.apply(&mark(1, 0, 1, 1), Offset(30), Timestamp(1));
+        assert_eq!(
+            [0, 2].map(|it| waits(&state, &mark(1, 0, it, 1))),
+            [true, false]
+        );
+    }
+}
+
+#[test]
+fn only_what_an_extended_snapshot_has_omitted_waits_and_only_for_the_minimum() {
+    let (mut state, host) = hosted();
+    let batch = |number| match number % 20 {
+        0 => mark(number, 0, 0, 1),
+        _ => numbered(number),
+    };
+    // The second snapshot passes on what the first has omitted.
+    for numbers in [1..4_000, 4_000..8_000] {
+        numbers.for_each(|it| state.apply(&batch(it), Offset(it), Timestamp(1)));
+        state = reloaded(&state, Some(0));
+    }
+    assert!((1..7_000).all(|it| waits(&state, &batch(it))));
+    assert!((8_000..30_000).all(|it| !waits(&state, &batch(it))));
+    *host.now.lock().unwrap() = Timestamp(MINIMUM_MS + 2);
+    assert!(!waits(&state, &batch(1)));
+    memory::expire_cold(&mut state);
+    assert!(state.omissions.is_empty());
+}
+
+#[test]
+fn an_extended_snapshot_passes_on_that_anything_may_be_missing() {
+    let (mut state, _) = hosted();
+    (0..200).for_each(|it| state.apply(&numbered(it), Offset(it), Timestamp(1)));
+    let state = reloaded(&reloaded(&state, None), Some(usize::MAX));
+    assert!(waits(&state, &numbered(0)));
 }
