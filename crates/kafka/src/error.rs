@@ -217,9 +217,7 @@ pub(crate) fn transaction_code(
         // Producers retry this one, and know that nothing was appended.
         _ if api == ApiKey::Produce => return ErrorCode::NOT_ENOUGH_REPLICAS,
         KafkaTransactionError::NotCoordinator => return ErrorCode::NOT_COORDINATOR,
-        KafkaTransactionError::Unavailable(_) | KafkaTransactionError::TooManyIds => {
-            return ErrorCode::COORDINATOR_NOT_AVAILABLE;
-        }
+        KafkaTransactionError::Unavailable(_) => return ErrorCode::COORDINATOR_NOT_AVAILABLE,
     };
     match refusal {
         InvalidId => ErrorCode::INVALID_REQUEST,

@@ -3,16 +3,21 @@
 use std::path::Path;
 
 use futures_util::{StreamExt, stream};
+use pilgrimage_kafka_wire::ErrorCode;
+use pilgrimage_kafka_wire::messages::DescribeTransactionsRequest;
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::support::caller::{Caller, Reply};
 use crate::support::fake_clock::FakeClock;
+use crate::support::kafka::{Connection, kafka_address};
+use crate::support::kafka_transactional::Transactional;
 use crate::support::{Node, command, wait_until};
 
 async fn start(dir: &Path, tuning: &str, clock: &FakeClock) -> (Node, Caller) {
     let mut start = command(dir);
     start.args(["start", "--memory-limit", "256MiB"]);
+    start.args(["--kafka-listen", "127.0.0.1:0"]);
     start
         .env("TEST_TUNING", tuning)
         .envs(clock.environment(false));
@@ -75,7 +80,7 @@ async fn only_the_largest_topic_forgets_keys_and_only_after_the_minimum() {
 }
 
 #[tokio::test]
-async fn a_partition_knows_more_than_its_snapshots_hold_or_has_writes_wait() {
+async fn a_partition_knows_more_than_its_snapshots_hold_and_takes_new_writes_after_a_trim() {
     let (dir, tuning) = (
         tempfile::tempdir().unwrap(),
         "snapshot_keys=20,snapshot_producers=10",
@@ -107,17 +112,10 @@ async fn a_partition_knows_more_than_its_snapshots_hold_or_has_writes_wait() {
         .await
         .success();
     node.kill();
-    let (mut node, http) = start(dir.path(), tuning, &clock).await;
-    assert!(is_replayed(&http, path, &records, 100).await);
-    send(&http, path, &records, 1)
-        .await
-        .failed(429, "cannot tell");
-    http.post(path, numbered(1))
-        .await
-        .failed(429, "cannot tell");
-    node.kill();
-    clock.set("+11m");
     let (_node, http) = start(dir.path(), tuning, &clock).await;
+    write_all(&http, true).await;
+    let reply = http.post(path, numbered(101)).await.success();
+    assert!(!reply.headers.contains_key("idempotent-replayed"));
     assert!(!is_replayed(&http, path, &records, 101).await);
 }
 
@@ -164,4 +162,51 @@ async fn transactions_beyond_the_budget_are_accepted_and_known_after_a_crash_or_
             .unwrap()
             .contains("cannot read the keys of transactions")
     );
+}
+
+#[tokio::test]
+async fn transactional_ids_beyond_the_budget_are_admitted_and_still_fence_after_a_crash() {
+    let dir = tempfile::tempdir().unwrap();
+    let clock = FakeClock::of(dir.path(), "clock");
+    clock.set("+0");
+    // Each coordinator has room for one id.
+    let tuning = "transactional_ids=16384,deduplication_bytes=20000,coordinator_refilled=5";
+    let connect = async |http: &Caller| Connection::open(&kafka_address(http).await).await;
+    let (mut node, mut http) = start(dir.path(), tuning, &clock).await;
+    http.create("t", json!({"partitions": 1})).await;
+    let mut zombie = Transactional::start(&http, "app").await;
+    let mut successor = Transactional::start(&http, "app").await;
+    for loses_table in [false, true] {
+        stream::iter(0..150)
+            .for_each_concurrent(16, |number| {
+                let (http, id) = (&http, format!("{loses_table}-{number}"));
+                async move { drop(Transactional::start(http, &id).await) }
+            })
+            .await;
+        node.kill();
+        for suffix in ["", "-wal", "-shm"].iter().filter(|_| loses_table) {
+            std::fs::remove_file(dir.path().join(format!("data/consumers.db{suffix}"))).unwrap();
+        }
+        (node, http) = start(dir.path(), tuning, &clock).await;
+        (zombie.kafka, successor.kafka) = (connect(&http).await, connect(&http).await);
+        assert_eq!(zombie.add("t").await, ErrorCode::PRODUCER_FENCED.0);
+        successor.write("t", "k", "v").await;
+        assert_eq!(successor.end(true).await, 0);
+    }
+
+    let known = async |http: &Caller| {
+        let transactional_ids = Vec::from_iter((0..150).map(|it| format!("false-{it}")));
+        let request = DescribeTransactionsRequest { transactional_ids };
+        let states = connect(http).await.call(&request).await.transaction_states;
+        let count = |code| states.iter().filter(|it| it.error_code == code).count();
+        (
+            count(ErrorCode::NONE),
+            count(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND),
+        )
+    };
+    wait_until("all ids", || async { known(&http).await == (150, 0) }).await;
+    node.kill();
+    clock.set("+16m");
+    let (_node, http) = start(dir.path(), tuning, &clock).await;
+    wait_until("their expiry", || async { known(&http).await == (0, 150) }).await;
 }

@@ -25,7 +25,6 @@ pub(super) fn failure(call: &Call<'_>, error: impl Into<KafkaTransactionError>) 
     if matches!(
         error,
         KafkaTransactionError::Level
-            | KafkaTransactionError::TooManyIds
             | KafkaTransactionError::Refused(
                 Refusal::InvalidId | Refusal::TooLarge | Refusal::TooMany
             )

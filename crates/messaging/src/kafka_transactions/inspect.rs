@@ -1,5 +1,6 @@
 //! What operators see of Kafka transactions, and how they abort one.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -65,8 +66,10 @@ impl KafkaTransactions {
         name: &str,
     ) -> Result<Option<TransactionalId>, KafkaTransactionError> {
         let id = self.checked(name)?;
-        self.run(id, move |context| context.transactional_id(id).cloned())
-            .await
+        self.run(id, move |context| {
+            context.transactional_id(id).map(Cow::into_owned)
+        })
+        .await
     }
 
     /// What `select` makes of the ids that this node coordinates, given the milliseconds since their last transactions began.

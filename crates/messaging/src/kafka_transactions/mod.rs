@@ -39,9 +39,6 @@ pub enum KafkaTransactionError {
     Level,
     #[error("this node does not coordinate the transactional id")]
     NotCoordinator,
-    /// Producers retry, and the oldest ids become replaceable meanwhile.
-    #[error("too many transactional ids were used recently; reuse ids, or raise memory_limit")]
-    TooManyIds,
     #[error("{0}")]
     Unavailable(String),
 }
@@ -161,7 +158,7 @@ impl KafkaTransactions {
         let work = move |context: &mut Context<'_>| {
             (
                 work(context),
-                context.transactional_id(id).and_then(Ending::of),
+                context.transactional_id(id).as_deref().and_then(Ending::of),
             )
         };
         let (response, ending) = self.run(id, work).await?;
@@ -180,7 +177,6 @@ impl KafkaTransactions {
         was: Option<ProducerEpoch>,
     ) -> Result<ProducerEpoch, KafkaTransactionError> {
         let (id, mut fresh, mut has_waited) = (self.checked(name)?, None, false);
-        let idle_bytes = self.node.memory().coordinator_idle_id_bytes();
         loop {
             let owner = self.owner();
             let (name, init) = (
@@ -192,11 +188,6 @@ impl KafkaTransactions {
                 },
             );
             let started = self.change(id, move |context| {
-                if context.transactional_id(id).is_none()
-                    && !context.make_room_for_id(&owner, idle_bytes)
-                {
-                    return Some(Err(Refusal::TooMany));
-                }
                 let absent = TransactionalId::new(&name, context.rollback());
                 context.change_id(id, Some(&absent), |state| {
                     let producer = state.init(init)?;
@@ -219,9 +210,6 @@ impl KafkaTransactions {
                 }
                 Err(KafkaTransactionError::Refused(Refusal::Concurrent)) if !has_waited => {
                     has_waited = true
-                }
-                Err(KafkaTransactionError::Refused(Refusal::TooMany)) => {
-                    return Err(KafkaTransactionError::TooManyIds);
                 }
                 Err(error) => return Err(error),
             }

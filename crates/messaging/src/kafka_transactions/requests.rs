@@ -1,5 +1,7 @@
 //! The requests about Kafka transactions that nodes send to each other's coordinators. From cluster level 4.
 
+use std::borrow::Cow;
+
 use serde::{Deserialize, Serialize};
 
 use crate::coordinators::coordinator_request;
@@ -80,7 +82,7 @@ coordinator_request!(
     Option<TransactionalId>,
     |asked, context| {
         context.change_id(asked.0, None, TransactionalId::abort);
-        Ok(context.transactional_id(asked.0).cloned())
+        Ok(context.transactional_id(asked.0).map(Cow::into_owned))
     },
     confirmed
 );

@@ -117,7 +117,7 @@ async fn replay(
     static REPLAYS: Semaphore = Semaphore::const_new(2);
     let _permit = REPLAYS.acquire().await.ok()?;
     let reader = log.reader();
-    let (mut state, mut at) = (State::default(), reader.log_start());
+    let (mut state, mut at) = (State::within(memory.as_ref()), reader.log_start());
     // A memory limit has no room for a second copy of the ended transactions.
     let skips_ended = memory.as_ref().is_some_and(|it| it.is_limited());
     state.subjects.ended = Ended::within(memory.as_ref().filter(|_| !skips_ended));

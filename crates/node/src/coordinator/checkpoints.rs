@@ -8,7 +8,6 @@ use tokio::time::Instant;
 
 use super::Subject;
 use super::state::{State, Stored};
-use super::subjects::Subjects;
 use super::table::{Checkpoint, Position, Table};
 use super::task::COMMIT_POLL_INTERVAL;
 use crate::partition::PartitionHandle;
@@ -57,7 +56,7 @@ impl Checkpoints {
 
     /// The state before the first record.
     pub(super) fn empty(&self) -> State {
-        State::of(Subjects::within(self.table.memory.as_ref()))
+        State::within(self.table.memory.as_ref())
     }
 
     /// Has the next load ignore the table, and the next checkpoint replace it.
@@ -73,7 +72,7 @@ impl Checkpoints {
             return None;
         }
         let file = self.table.file();
-        let (position, subjects) = self.table.load(log.name().partition).await?;
+        let (position, state) = self.table.load(log.name().partition).await?;
         // A new leader knows a little later what is committed.
         while log.reader().high_watermark() < position.end && position.end <= log.reader().log_end()
         {
@@ -83,7 +82,7 @@ impl Checkpoints {
             return None;
         }
         self.file = Some(file);
-        Some((State::of(subjects), position.end))
+        Some((state, position.end))
     }
 
     /// Whether the state has changed, and the pause is over.

@@ -1,20 +1,45 @@
-//! The compact form of a transaction that has ended. It never outlasts the process.
+//! The compact form of a transaction that has ended, or of an idle transactional id. It never outlasts the process.
 
 use super::Transaction;
 use super::state::{Stored, SubjectState};
+use super::transactional_ids::state_of;
 use crate::partition::Appended;
 use pilgrimage_core::record::varint::{put, put_signed, take, take_signed};
 use pilgrimage_core::types::{Offset, Timestamp};
+use pilgrimage_engine::group::of_transactional_id;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Kind {
+    Transaction,
+    IdleId,
+}
+
+impl Kind {
+    pub(super) const ALL: [Self; 2] = [Self::Transaction, Self::IdleId];
+}
 
 #[derive(Debug)]
 pub(super) struct Encoded {
-    pub(super) decided_at: Timestamp,
+    kind: Kind,
+    time: Timestamp,
     fields: Box<[u8]>,
 }
 
 impl Encoded {
-    /// None for anything but a transaction that has ended.
+    /// None for any other state.
     pub(super) fn of(value: &SubjectState) -> Option<Self> {
+        let Some(id) = state_of(value).filter(|it| !it.is_active()) else {
+            return Self::of_transaction(value);
+        };
+        Some(Self {
+            kind: Kind::IdleId,
+            time: id.used,
+            fields: serde_json::to_vec(id).ok()?.into(),
+        })
+    }
+
+    /// None for anything but a transaction that has ended.
+    pub(super) fn of_transaction(value: &SubjectState) -> Option<Self> {
         let ended = match value {
             SubjectState::Transaction(it) if it.is_over() => it,
             _ => return None,
@@ -40,14 +65,18 @@ impl Encoded {
         if !ended.sources.is_empty() || ended.before.is_some() {
             serde_json::to_writer(&mut to, &(&ended.sources, &ended.before)).ok()?;
         }
-        let fields = to.as_slice().into();
-        Some(Self { decided_at, fields })
+        Some(Self {
+            kind: Kind::Transaction,
+            time: decided_at,
+            fields: to.as_slice().into(),
+        })
     }
 
     pub(super) fn row(&self, key: u128, snapshot: Option<Offset>) -> Row<'_> {
         Row {
             key,
-            decided_at: self.decided_at,
+            kind: self.kind,
+            time: self.time,
             snapshot,
             fields: &self.fields,
         }
@@ -58,11 +87,13 @@ impl Encoded {
     }
 }
 
-/// An encoded transaction with its key, as a bucket holds it.
+/// An encoded state with its key, as a bucket holds it.
 #[derive(Debug, Clone, Copy, Hash)]
 pub(super) struct Row<'a> {
     pub(super) key: u128,
-    pub(super) decided_at: Timestamp,
+    pub(super) kind: Kind,
+    /// When the transaction was decided, or the id last used.
+    pub(super) time: Timestamp,
     /// See [`Stored::snapshot`].
     pub(super) snapshot: Option<Offset>,
     fields: &'a [u8],
@@ -71,7 +102,8 @@ pub(super) struct Row<'a> {
 impl<'a> Row<'a> {
     pub(super) fn write(&self, to: &mut Vec<u8>) {
         to.extend_from_slice(&self.key.to_le_bytes());
-        to.extend_from_slice(&self.decided_at.0.to_le_bytes());
+        to.push(self.kind as u8);
+        to.extend_from_slice(&self.time.0.to_le_bytes());
         put(to, self.snapshot.map_or(0, |it| it.0 + 1));
         put(to, self.fields.len() as u64);
         to.extend_from_slice(self.fields);
@@ -80,6 +112,7 @@ impl<'a> Row<'a> {
     /// Reads the first row, and advances `bytes` past it.
     pub(super) fn take(bytes: &mut &'a [u8]) -> Option<Self> {
         let (key, rest) = bytes.split_first_chunk()?;
+        let (kind, rest) = rest.split_first()?;
         let (time, mut rest) = rest.split_first_chunk()?;
         let snapshot = take(&mut rest)?.checked_sub(1).map(Offset);
         let len = take(&mut rest)? as usize;
@@ -87,7 +120,8 @@ impl<'a> Row<'a> {
         *bytes = rest;
         Some(Self {
             key: u128::from_le_bytes(*key),
-            decided_at: Timestamp(i64::from_le_bytes(*time)),
+            kind: *Kind::ALL.get(usize::from(*kind))?,
+            time: Timestamp(i64::from_le_bytes(*time)),
             snapshot,
             fields,
         })
@@ -98,6 +132,20 @@ impl<'a> Row<'a> {
     }
 
     pub(super) fn decode(&self) -> Option<Stored> {
+        let value = match self.kind {
+            Kind::Transaction => SubjectState::Transaction(self.transaction()?),
+            Kind::IdleId => {
+                let id = serde_json::from_slice(self.fields).ok()?;
+                SubjectState::Group(Box::new(of_transactional_id(id)))
+            }
+        };
+        Some(Stored {
+            value,
+            snapshot: self.snapshot,
+        })
+    }
+
+    fn transaction(&self) -> Option<Transaction> {
         let (id, rest) = self.fields.split_first_chunk::<16>()?;
         let (fingerprint, mut rest) = rest.split_first_chunk::<16>()?;
         let (mut spread, mut appended) = (Vec::new(), Vec::new());
@@ -108,7 +156,7 @@ impl<'a> Row<'a> {
             appended.push(Appended {
                 base_offset: Offset(take(&mut rest)?),
                 count: take(&mut rest)? as u32,
-                append_time: Timestamp(take_signed(&mut rest)?.wrapping_add(self.decided_at.0)),
+                append_time: Timestamp(take_signed(&mut rest)?.wrapping_add(self.time.0)),
                 replayed: match take(&mut rest)? {
                     0 => None,
                     _ => Some(Timestamp(take_signed(&mut rest)?)),
@@ -119,20 +167,16 @@ impl<'a> Row<'a> {
             [] => (Vec::new(), None),
             json => serde_json::from_slice(json).ok()?,
         };
-        let value = SubjectState::Transaction(Transaction {
+        Some(Transaction {
             id: u128::from_le_bytes(*id),
             fingerprint: u128::from_le_bytes(*fingerprint),
-            decided_at: self.decided_at,
+            decided_at: self.time,
             sources,
             before,
             spread,
             appends: Vec::new(),
             holds: None,
             appended,
-        });
-        Some(Stored {
-            value,
-            snapshot: self.snapshot,
         })
     }
 }

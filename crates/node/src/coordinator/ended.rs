@@ -1,4 +1,5 @@
-//! The transactions that have ended, which are kept only so that a retry has no further effect (PROTOCOL P8).
+//! The transactions that have ended, which are kept only so that a retry has no further effect (PROTOCOL P8), and the
+//! idle transactional ids that exceed their budget (Y12).
 //!
 //! They are divided into buckets by ranges of their keys. When the node has many, the buckets move to its temporary
 //! file, and about five bytes of each transaction stay in memory. When even that is too much, the buckets grow larger.
@@ -9,7 +10,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::encoded::Row;
+use super::encoded::{Kind, Row};
 use super::state::Stored;
 use pilgrimage_account::{Charge, Meter};
 use pilgrimage_core::producer::memory::PAGE_BYTES;
@@ -23,7 +24,7 @@ const SPLIT_BYTES: usize = 2 * PAGE_BYTES;
 /// The same while memory is short. It bounds the work of one lookup.
 const CROWDED_SPLIT_BYTES: usize = 32 * PAGE_BYTES;
 /// What a bucket takes in the three B-trees.
-const INDEX_BYTES: usize = 190;
+const INDEX_BYTES: usize = 220;
 /// Buckets move to disk once transactions take one of so many parts of the budget for deduplication.
 const SPILL_PARTS: usize = 16;
 /// Memory is short once they take one of so many parts.
@@ -33,6 +34,8 @@ const LARGEST_BUDGET: usize = 1 << 30;
 
 /// The lowest key of a bucket's range. A `u128` would need padding.
 type Start = [u8; 16];
+
+type ByKind<T> = [T; Kind::ALL.len()];
 
 #[derive(Debug)]
 enum Rows {
@@ -53,19 +56,20 @@ impl Rows {
 #[derive(Debug)]
 struct Bucket {
     rows: Rows,
-    oldest: Timestamp,
+    oldest: ByKind<Option<Timestamp>>,
     first_snapshot: Option<Offset>,
 }
 
-/// The ended transactions of one coordinator. The default keeps all in memory.
+/// The ended transactions and displaced ids of one coordinator. The default keeps all in memory.
 #[derive(Debug, Default)]
 pub(super) struct Ended {
     buckets: BTreeMap<Start, Bucket>,
-    by_age: BTreeSet<(Timestamp, Start)>,
+    by_age: ByKind<BTreeSet<(Timestamp, Start)>>,
     by_snapshot: BTreeSet<(Offset, Start)>,
     /// This bucket stays in memory until another one changes, since the table is loaded in the order of its keys.
     last_changed: Start,
-    len: usize,
+    counts: ByKind<usize>,
+    /// Of the transactions only, because which ids are here depends on the order in which they were loaded.
     digest: u64,
     bytes: usize,
     memory: Option<(Arc<DeduplicationMemory>, Charge)>,
@@ -73,7 +77,10 @@ pub(super) struct Ended {
 }
 
 fn hash(row: &Row<'_>) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::default().hash_one(row)
+    match row.kind {
+        Kind::Transaction => BuildHasherDefault::<DefaultHasher>::default().hash_one(row),
+        Kind::IdleId => 0,
+    }
 }
 
 impl Ended {
@@ -99,7 +106,11 @@ impl Ended {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.len
+        self.counts.iter().sum()
+    }
+
+    pub(super) fn count(&self, kind: Kind) -> usize {
+        self.counts[kind as usize]
     }
 
     /// The key of a transaction that only one of the two has in this form.
@@ -123,11 +134,14 @@ impl Ended {
         keys.filter(move |key| first <= *key)
     }
 
-    /// Removes the oldest transaction if it was decided before that time, and returns its key.
-    pub(super) fn remove_oldest(&mut self, before: Timestamp) -> Option<u128> {
-        let (_, start) = self.by_age.first().filter(|(time, _)| *time < before)?;
+    /// Removes the oldest row of a kind if it is from before that time, and returns its key.
+    pub(super) fn remove_oldest(&mut self, kind: Kind, before: Timestamp) -> Option<u128> {
+        let (_, start) = self.by_age[kind as usize]
+            .first()
+            .filter(|(time, _)| *time < before)?;
         let (_, key) = Row::all_in(&self.read(start))
-            .map(|it| (it.decided_at, it.key))
+            .filter(|it| it.kind == kind)
+            .map(|it| (it.time, it.key))
             .min()?;
         self.remove(key);
         Some(key)
@@ -165,7 +179,7 @@ impl Ended {
             .decode()
     }
 
-    /// Adds a transaction whose key is not here.
+    /// Adds a row whose key is not here.
     pub(super) fn push(&mut self, row: Row<'_>) {
         let start = self.start_of(row.key);
         let mut bytes = self.read(&start).into_owned();
@@ -177,7 +191,7 @@ impl Ended {
         self.move_or_remove(key, Some(at));
     }
 
-    /// Removes a transaction, and returns the offset of its record.
+    /// Removes a row, and returns the offset of its record.
     pub(super) fn remove(&mut self, key: u128) -> Option<Offset> {
         self.move_or_remove(key, None)
     }
@@ -193,7 +207,7 @@ impl Ended {
                 break (row, [earlier, rest].concat());
             }
         };
-        self.len -= 1;
+        self.counts[row.kind as usize] -= 1;
         self.digest ^= hash(&row);
         let snapshot = std::mem::replace(&mut row.snapshot, to);
         if to.is_some() {
@@ -204,7 +218,7 @@ impl Ended {
     }
 
     fn add(&mut self, row: Row<'_>, bytes: &mut Vec<u8>) {
-        self.len += 1;
+        self.counts[row.kind as usize] += 1;
         self.digest ^= hash(&row);
         row.write(bytes);
     }
@@ -267,7 +281,11 @@ impl Ended {
         let Some(bucket) = self.buckets.remove(&start) else {
             return;
         };
-        self.by_age.remove(&(bucket.oldest, start));
+        for (by_age, oldest) in self.by_age.iter_mut().zip(bucket.oldest) {
+            if let Some(time) = oldest {
+                by_age.remove(&(time, start));
+            }
+        }
         if let Some(at) = bucket.first_snapshot {
             self.by_snapshot.remove(&(at, start));
         }
@@ -275,13 +293,21 @@ impl Ended {
     }
 
     fn insert(&mut self, start: Start, bytes: Vec<u8>) {
-        let Some(oldest) = Row::all_in(&bytes).map(|it| it.decided_at).min() else {
+        if bytes.is_empty() {
             return;
-        };
+        }
+        let oldest = Kind::ALL.map(|kind| {
+            Row::all_in(&bytes)
+                .filter(|it| it.kind == kind)
+                .map(|it| it.time)
+                .min()
+        });
         let first_snapshot = Row::all_in(&bytes).filter_map(|it| it.snapshot).min();
         let previous = std::mem::replace(&mut self.last_changed, start);
         self.put_aside(previous);
-        self.by_age.insert((oldest, start));
+        for (by_age, oldest) in self.by_age.iter_mut().zip(oldest) {
+            by_age.extend(oldest.map(|time| (time, start)));
+        }
         self.by_snapshot
             .extend(first_snapshot.map(|at| (at, start)));
         let rows = Rows::Loaded(bytes);
@@ -381,8 +407,14 @@ pub(super) mod tests {
                 );
             }
             for (time, key) in BTreeSet::from_iter(model.keys().map(|it| (time_of(*it), *it))) {
-                assert_eq!(ended.remove_oldest(Timestamp(time)), None);
-                assert_eq!(ended.remove_oldest(Timestamp(time + 1)), Some(key));
+                assert_eq!(
+                    ended.remove_oldest(Kind::Transaction, Timestamp(time)),
+                    None
+                );
+                assert_eq!(
+                    ended.remove_oldest(Kind::Transaction, Timestamp(time + 1)),
+                    Some(key)
+                );
             }
             assert_eq!((ended.digest, memory.transactions().used()), (0, 0));
         }

@@ -1,11 +1,13 @@
 //! The state of a coordinator, and how the entries of its log apply to it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Subject;
+use super::encoded::{Encoded, Kind};
 use super::logged::{Logged, parse};
 use super::lost::Stale;
 use super::subjects::Subjects;
@@ -15,6 +17,7 @@ use pilgrimage_core::record::{Batch, Record};
 use pilgrimage_core::types::{Cutoff, Offset, Timestamp, TopicId, limits};
 use pilgrimage_engine::group::{self, Group, Topics};
 use pilgrimage_engine::queue::released::{self as queue, Queue};
+use pilgrimage_storage::deduplication::DeduplicationMemory;
 
 /// The state of one subject.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -96,17 +99,13 @@ pub(super) struct State {
 const TRANSACTIONS: Subject = Subject::Transaction(0);
 
 impl State {
-    /// The state of a checkpoint.
-    pub(super) fn of(mut subjects: Subjects) -> Self {
-        let live = std::mem::take(&mut subjects.live);
-        let mut state = Self {
-            subjects,
+    /// An empty one that keeps to a node's memory.
+    pub(super) fn within(memory: Option<&Arc<DeduplicationMemory>>) -> Self {
+        Self {
+            subjects: Subjects::within(memory),
+            ids: IdIndex::within(memory.map(|it| it.idle_id_bytes())),
             ..Self::default()
-        };
-        for (subject, stored) in live {
-            state.insert(subject, stored);
         }
-        state
     }
 
     /// Replaces the state of a subject. Its old snapshot is needed until the new one is committed.
@@ -116,7 +115,7 @@ impl State {
     }
 
     /// Adds a subject that is not here.
-    fn insert(&mut self, subject: Subject, stored: Stored) {
+    pub(super) fn insert(&mut self, subject: Subject, stored: Stored) {
         self.subjects.insert(subject.clone(), stored);
         let Some(stored) = self.subjects.live.get(&subject) else {
             return;
@@ -129,6 +128,18 @@ impl State {
         }
         if let Some(snapshot) = stored.snapshot {
             self.snapshots.insert(snapshot, subject);
+        }
+        self.displace_ids();
+    }
+
+    /// Moves the idle ids that exceed their budget to the ended transactions, which can leave memory.
+    fn displace_ids(&mut self) {
+        while let Some(id) = self.ids.next_displaced()
+            && let Some(stored) = self.subjects.live.get(&Subject::Transaction(id))
+            && let Some(encoded) = Encoded::of(&stored.value)
+        {
+            let snapshot = self.extract(&Subject::Transaction(id));
+            self.subjects.ended.push(encoded.row(id, snapshot));
         }
     }
 
@@ -236,11 +247,17 @@ impl State {
     }
 
     /// A subject of which `other` says something else. Under a memory limit, a transaction that has ended equals one
-    /// that is forgotten (PROTOCOL G2).
+    /// that is forgotten (PROTOCOL G2), and so does an idle id that `other` may have displaced.
     pub(super) fn differs(&self, other: &Self) -> Option<Subject> {
         let (own, other) = (&self.subjects, &other.subjects);
         let mut live = own.live.keys().chain(other.live.keys());
-        let found = live.find(|it| own.live.get(*it) != other.live.get(*it));
+        let may_be_displaced = |stored: &Stored| {
+            own.ended.is_limited() && state_of(&stored.value).is_some_and(|it| !it.is_active())
+        };
+        let found = live.find(|it| match (own.get(it), other.get(it)) {
+            (Some(stored), None) => !may_be_displaced(&stored),
+            (one, another) => one != another,
+        });
         if found.is_some() || own.ended.is_limited() {
             return found.cloned();
         }
@@ -339,12 +356,14 @@ impl State {
             entries.push((subject, Entry::Gone));
         }
         for _ in 0..FORGOTTEN {
-            let keeps_for = match self.subjects.ended.len() {
+            let keeps_for = match self.subjects.ended.count(Kind::Transaction) {
                 known if known <= KNOWN => KNOWN_MS,
                 _ => YOUNG_MS,
             };
             let before = deletes_by.map(|now| Timestamp(now.0.saturating_sub(keeps_for)));
-            let Some(key) = before.and_then(|it| self.subjects.ended.remove_oldest(it)) else {
+            let Some(key) =
+                before.and_then(|it| self.subjects.ended.remove_oldest(Kind::Transaction, it))
+            else {
                 break;
             };
             entries.push((Subject::Transaction(key), Entry::Gone));
@@ -586,7 +605,7 @@ mod tests {
         let (subject, dir) = (Subject::Transaction(1), tempfile::tempdir().unwrap());
         let limited = crate::coordinator::ended::tests::memory(1_000, &dir);
         for limit in [None, Some(&limited)] {
-            let (mut memory, mut log) = (State::of(Subjects::within(limit)), State::default());
+            let (mut memory, mut log) = (State::within(limit), State::default());
             memory.put(subject.clone(), ended(7));
             assert_eq!(memory.get(&subject), Some(&mut ended(7)));
             assert_eq!(memory.differs(&log).is_none(), limit.is_some());

@@ -39,7 +39,7 @@ impl Subjects {
 
     /// Adds a subject that is not here.
     pub(super) fn insert(&mut self, subject: Subject, stored: Stored) {
-        match (&subject, Encoded::of(&stored.value)) {
+        match (&subject, Encoded::of_transaction(&stored.value)) {
             (Subject::Transaction(key), Some(encoded)) => {
                 self.ended.push(encoded.row(*key, stored.snapshot))
             }

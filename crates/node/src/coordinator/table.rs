@@ -17,8 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::Subject;
 use super::encoded::Encoded;
-use super::state::{Stored, SubjectState};
-use super::subjects::Subjects;
+use super::state::{State, Stored, SubjectState};
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{Offset, Partition, TopicId};
@@ -53,7 +52,7 @@ pub(super) struct Checkpoint {
     pub(super) done: oneshot::Sender<Duration>,
 }
 
-/// The subjects of a checkpoint. Ended transactions stay compact while they wait for the file.
+/// The subjects of a checkpoint. Ended transactions and idle ids stay compact while they wait for the file.
 pub(super) struct Changes(Vec<(Subject, Change)>);
 
 enum Change {
@@ -76,7 +75,7 @@ impl FromIterator<(Subject, Option<Stored>)> for Changes {
 }
 
 /// What the table says of a partition.
-pub(super) type Known = (Position, Subjects);
+pub(super) type Known = (Position, State);
 
 enum Message {
     Checkpoint(Checkpoint),
@@ -336,7 +335,7 @@ impl File {
 
     async fn load(&mut self, partition: Partition) -> Result<Option<Known>, sqlx::Error> {
         let masters = self.masters.as_ref().map(|masters| masters.load_full());
-        let mut subjects = Subjects::within(self.transactions.as_ref());
+        let mut state = State::within(self.transactions.as_ref());
         let Some(open) = self.file(false).await? else {
             return Ok(None);
         };
@@ -358,7 +357,7 @@ impl File {
         }
         let mut add = |line: &str| {
             let (subject, stored) = parse_row(line, masters.as_deref()).ok_or_else(damaged)?;
-            subjects.insert(subject, stored);
+            state.insert(subject, stored);
             Ok::<_, sqlx::Error>(())
         };
         let mut large = query(LARGE_ROWS).bind(partition.0).fetch(&mut *open);
@@ -377,7 +376,7 @@ impl File {
             lines.unwrap_or_default().lines().try_for_each(&mut add)?;
             after = page.try_get(1)?;
         }
-        Ok(Some((position, subjects)))
+        Ok(Some((position, state)))
     }
 
     async fn left(&mut self, partition: Partition) -> Result<(), sqlx::Error> {
@@ -486,9 +485,10 @@ mod tests {
     }
 
     async fn subjects(table: &Table, partition: u32) -> Option<Vec<Subject>> {
-        let (_, subjects) = table.load(Partition(partition)).await?;
+        let (_, state) = table.load(Partition(partition)).await?;
         Some(
-            subjects
+            state
+                .subjects
                 .ended
                 .keys_from(0)
                 .map(Subject::Transaction)

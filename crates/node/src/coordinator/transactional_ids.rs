@@ -2,11 +2,13 @@
 
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Subject;
 use super::context::Context;
-use super::state::SubjectState;
+use super::encoded::Kind;
+use super::state::{Entry, State, SubjectState};
 use pilgrimage_account::RESERVE_PARTS;
 use pilgrimage_core::transaction::{IDLE_MS, MIN_IDLE_MS, OPEN, Phase, Rollback, TransactionalId};
 use pilgrimage_core::types::memory::cost;
@@ -40,13 +42,15 @@ fn reserve(held: usize) -> usize {
     held / (RESERVE_PARTS - 1)
 }
 
-/// The ids by their hashes, so that timers need not look at all of them.
+/// The ids in memory by their hashes, so that timers need not look at all of them.
 #[derive(Debug, Default)]
 pub(super) struct IdIndex {
     active: BTreeSet<u128>,
     /// By their last use.
     idle: BTreeSet<(Timestamp, u128)>,
     idle_bytes: usize,
+    /// The most that those may take.
+    budget: Option<usize>,
     owners: BTreeMap<Owner, Holding>,
     /// The serial of each open transaction, and when this coordinator first saw it. A new coordinator starts over,
     /// because an early abort would lose a commit that is about to be resumed.
@@ -54,6 +58,13 @@ pub(super) struct IdIndex {
 }
 
 impl IdIndex {
+    pub(super) fn within(budget: Option<usize>) -> Self {
+        Self {
+            budget,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn replace(
         &mut self,
         id: u128,
@@ -85,20 +96,13 @@ impl IdIndex {
         }
     }
 
-    /// Active ids count too, because nothing can refuse them when they become idle.
-    fn has_room_for_id(&self, owner: &Owner, size: usize) -> bool {
-        let holding = self.owners.get(owner).filter(|_| owner.is_some());
-        let held = holding.map_or(0, |it| it.idle_bytes + it.active * cost::IDLE_ID);
-        self.idle_bytes + self.active.len() * cost::IDLE_ID + reserve(held) < size
-    }
-
-    /// The oldest idle id of the largest holder, or else of `owner`, unless it was used too recently.
-    fn replaceable_id(&self, owner: &Owner, now: Timestamp) -> Option<u128> {
-        let largest = self.owners.values().max_by_key(|it| it.idle_bytes);
-        let holdings = largest.into_iter().chain(self.owners.get(owner));
-        let mut oldest = holdings.filter_map(|it| it.idle.first());
-        let found = oldest.find(|(used, _)| MIN_IDLE_MS as i64 <= now.0.saturating_sub(used.0));
-        found.map(|(_, id)| *id)
+    /// The oldest idle id of the largest holder, if the idle ids exceed their budget (PROTOCOL Y12).
+    pub(super) fn next_displaced(&self) -> Option<u128> {
+        if self.idle_bytes <= self.budget? {
+            return None;
+        }
+        let largest = self.owners.values().max_by_key(|it| it.idle_bytes)?;
+        largest.idle.first().map(|(_, id)| *id)
     }
 
     /// One owner alone can open [`OPEN`] transactions, and the reserve for the others comes on top.
@@ -112,6 +116,33 @@ impl IdIndex {
     }
 }
 
+impl State {
+    fn id_in_memory(&self, id: u128) -> Option<&TransactionalId> {
+        state_of(&self.subjects.live.get(&Subject::Transaction(id))?.value)
+    }
+
+    fn transactional_id(&self, id: u128) -> Option<Cow<'_, TransactionalId>> {
+        let displaced = || state_of(&self.subjects.ended.get(id)?.value).cloned();
+        self.id_in_memory(id)
+            .map(Cow::Borrowed)
+            .or_else(|| displaced().map(Cow::Owned))
+    }
+
+    /// Removes an id that has been idle for too long, and returns it.
+    fn expire_id(&mut self, cutoff: Cutoff) -> Option<u128> {
+        match self.ids.idle.first() {
+            Some(&(used, id)) if used < cutoff.ago(IDLE_MS) => {
+                self.remove(&Subject::Transaction(id));
+                Some(id)
+            }
+            _ => self
+                .subjects
+                .ended
+                .remove_oldest(Kind::IdleId, cutoff.ago(MIN_IDLE_MS)),
+        }
+    }
+}
+
 #[doc(hidden)]
 impl Context<'_> {
     pub fn rollback(&self) -> Rollback {
@@ -121,15 +152,8 @@ impl Context<'_> {
         }
     }
 
-    pub fn transactional_id(&self, id: u128) -> Option<&TransactionalId> {
-        state_of(
-            &self
-                .state
-                .subjects
-                .live
-                .get(&Subject::Transaction(id))?
-                .value,
-        )
+    pub fn transactional_id(&self, id: u128) -> Option<Cow<'_, TransactionalId>> {
+        self.state.transactional_id(id)
     }
 
     pub fn has_room_for_transaction(&self, owner: &Owner) -> bool {
@@ -142,17 +166,17 @@ impl Context<'_> {
             .ids
             .active
             .iter()
-            .filter_map(|id| self.transactional_id(*id))
+            .filter_map(|id| self.state.id_in_memory(*id))
     }
 
-    /// The others, the last used first.
+    /// The others that are not displaced, the last used first.
     pub fn idle_ids(&self) -> impl Iterator<Item = &TransactionalId> {
         self.state
             .ids
             .idle
             .iter()
             .rev()
-            .filter_map(|(_, id)| self.transactional_id(*id))
+            .filter_map(|(_, id)| self.state.id_in_memory(*id))
     }
 
     /// Runs a request on an id, or else on `absent`, and stores what it changes. None if there is neither.
@@ -162,7 +186,8 @@ impl Context<'_> {
         absent: Option<&TransactionalId>,
         request: impl FnOnce(&mut TransactionalId) -> T,
     ) -> Option<T> {
-        let before = self.transactional_id(id).or(absent)?;
+        let known = self.transactional_id(id);
+        let before = known.as_deref().or(absent)?;
         let mut state = before.clone();
         state.on_rollback(self.rollback());
         let last_unclean = |topic, partition| {
@@ -187,32 +212,8 @@ impl Context<'_> {
         Some(response)
     }
 
-    /// Removes the idle ids that were used before `expired`.
-    fn remove_idle_ids(&mut self, expired: Option<Timestamp>) {
-        for _ in 0..REMOVED_AT_ONCE {
-            match self.state.ids.idle.first() {
-                Some(&(used, id)) if Some(used) < expired => self.remove(Subject::Transaction(id)),
-                _ => return,
-            }
-        }
-    }
-
     pub fn idle_id_bytes(&self) -> usize {
         self.state.ids.idle_bytes
-    }
-
-    /// Returns whether `owner` may add an id to a table of `size` bytes, if need be in place of old ones.
-    pub fn make_room_for_id(&mut self, owner: &Owner, size: usize) -> bool {
-        for _ in 0..REMOVED_AT_ONCE {
-            if self.state.ids.has_room_for_id(owner, size) {
-                break;
-            }
-            match self.state.ids.replaceable_id(owner, self.wall) {
-                Some(id) => self.remove(Subject::Transaction(id)),
-                None => return false,
-            }
-        }
-        true
     }
 
     /// Aborts the transactions that have timed out or were restored, and removes expired ids.
@@ -220,7 +221,8 @@ impl Context<'_> {
         let timers = std::mem::take(&mut self.state.ids.timers);
         for id in self.state.ids.active.clone() {
             let Some(state) = self
-                .transactional_id(id)
+                .state
+                .id_in_memory(id)
                 .filter(|it| it.phase == Phase::Open)
             else {
                 continue;
@@ -237,69 +239,96 @@ impl Context<'_> {
                 self.state.ids.timers.insert(id, timer);
             }
         }
-        let expired = deletes_by.map(|counted| Cutoff::held(self.wall, counted).ago(IDLE_MS));
-        self.remove_idle_ids(expired);
+        let cutoff = deletes_by.map(|counted| Cutoff::held(self.wall, counted));
+        for _ in 0..REMOVED_AT_ONCE {
+            let Some(id) = cutoff.and_then(|it| self.state.expire_id(it)) else {
+                break;
+            };
+            self.write(Subject::Transaction(id), Entry::Gone);
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordinator::state::State;
+    use crate::coordinator::ended::tests::memory;
+    use pilgrimage_core::types::Offset;
 
-    fn user(name: &str) -> Owner {
-        Some(name.to_owned())
-    }
-
-    /// Adds an id, and returns its hash.
-    fn add(ids: &mut IdIndex, owner: &str, phase: Phase, used: i64) -> u128 {
-        let mut state = TransactionalId::new("", Rollback::default());
-        (state.owner, state.phase, state.used) = (user(owner), phase, Timestamp(used));
-        let id = (ids.active.len() + ids.idle.len()) as u128;
-        ids.replace(
-            id,
-            None,
-            Some(&SubjectState::Group(Box::new(of_transactional_id(state)))),
-        );
+    fn id(owner: &str, phase: Phase, used: i64) -> TransactionalId {
+        let mut id = TransactionalId::new("", Rollback::default());
+        (id.owner, id.phase, id.used) = (Some(owner.to_owned()), phase, Timestamp(used));
         id
     }
 
-    /// How many ids two users add, one user after the other.
-    fn fill(phase: Phase, has_room: impl Fn(&IdIndex, &Owner) -> bool) -> [usize; 2] {
-        let ids = &mut IdIndex::default();
-        ["ada", "bob"].map(|name| {
-            std::iter::from_fn(|| has_room(ids, &user(name)).then(|| add(ids, name, phase, 0)))
-                .count()
-        })
-    }
-
-    #[test]
-    fn each_user_leaves_ids_and_transactions_to_the_next() {
-        for phase in [Phase::Empty, Phase::Open] {
-            assert_eq!(
-                fill(phase, |ids, owner| ids
-                    .has_room_for_id(owner, 64 * cost::IDLE_ID)),
-                [56, 7]
-            );
-        }
-        assert_eq!(
-            fill(Phase::Open, IdIndex::has_room_for_transaction),
-            [OPEN, 625]
+    /// Stores an id whose snapshot is at the offset of its hash.
+    fn put(state: &mut State, hash: u128, id: TransactionalId) {
+        let subject = Subject::Transaction(hash);
+        state.put(
+            subject.clone(),
+            SubjectState::Group(Box::new(of_transactional_id(id))),
         );
+        state.on_snapshot(&subject, Offset(hash as u64));
+    }
+
+    /// With room for ten ids, of which Bob has the oldest two. Ada starts the others, one each millisecond.
+    fn flooded(mut state: State, count: u128) -> State {
+        state.ids = IdIndex::within(Some(10 * cost::IDLE_ID));
+        for hash in 0..count {
+            let owner = if hash < 2 { "bob" } else { "ada" };
+            put(&mut state, hash, id(owner, Phase::Empty, hash as i64));
+            assert!(state.subjects.live.len() <= 10);
+        }
+        state
     }
 
     #[test]
-    fn a_new_id_replaces_neither_a_recent_one_nor_that_of_a_smaller_holder() {
-        let ids = &mut IdIndex::default();
-        let [of_bob, of_ada, _] = [("bob", 0), ("ada", 10), ("ada", 20)]
-            .map(|(name, used)| add(ids, name, Phase::Empty, used));
-        let replaced = |late: i64| {
-            let now = Timestamp(MIN_IDLE_MS as i64 + late);
-            ["ada", "bob", "eve"].map(|name| ids.replaceable_id(&user(name), now))
+    fn each_user_leaves_transactions_to_the_next() {
+        let mut state = State::default();
+        let opened = ["ada", "bob"].map(|name| {
+            let before = state.subjects.len();
+            while state.ids.has_room_for_transaction(&Some(name.to_owned())) {
+                let hash = state.subjects.len() as u128;
+                put(&mut state, hash, id(name, Phase::Open, 0));
+            }
+            state.subjects.len() - before
+        });
+        assert_eq!(opened, [OPEN, 625]);
+    }
+
+    #[test]
+    fn ids_beyond_the_budget_stay_for_the_minimum_and_those_of_a_smaller_holder_for_a_week() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut state = flooded(State::within(Some(&memory(0, &dir))), 1_002);
+        for hash in 2..1_002 {
+            let known = state.transactional_id(hash).map(Cow::into_owned);
+            assert_eq!(known, Some(id("ada", Phase::Empty, hash as i64)));
+        }
+        // One that is used again returns to memory.
+        put(&mut state, 3, id("ada", Phase::Open, 2_000));
+        let mut expired = |age: u64| {
+            let cutoff = Cutoff::at(Timestamp(age as i64));
+            Vec::from_iter(std::iter::from_fn(|| state.expire_id(cutoff)))
         };
-        assert_eq!(replaced(-1), [None; 3]);
-        assert_eq!(replaced(9), [None, Some(of_bob), None]);
-        assert_eq!(replaced(10), [Some(of_ada); 3]);
+        assert_eq!(expired(MIN_IDLE_MS + 6), [2, 4, 5]);
+        assert_eq!(expired(IDLE_MS), Vec::from_iter(6..994));
+        assert_eq!(expired(IDLE_MS + 2), [0, 1]);
+        assert_eq!(state.oldest_snapshot(), Some(Offset(3)));
+    }
+
+    #[test]
+    fn the_replay_check_ignores_which_ids_are_displaced() {
+        let (own, mut log) = (flooded(State::default(), 100), State::default());
+        (0..100).for_each(|hash| {
+            put(
+                &mut log,
+                hash,
+                own.transactional_id(hash).unwrap().into_owned(),
+            )
+        });
+        assert_eq!(own.differs(&log), None);
+        put(&mut log, 5, id("ada", Phase::Empty, 6));
+        assert_eq!(own.differs(&log), Some(Subject::Transaction(5)));
     }
 
     #[test]

@@ -1,13 +1,12 @@
 //! Traffic that fills the parts for what a node remembers.
 
 use futures_util::future::join_all;
-use pilgrimage_kafka_wire::ErrorCode;
-use pilgrimage_kafka_wire::messages::InitProducerIdRequest;
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::site::{FLOOD, Site, keep_sending};
 use crate::support::caller::Reply;
+use crate::support::kafka_transactional::Transactional;
 use crate::support::server::{NODE_ID, start_node};
 use crate::support::{eventually, require, wait_until};
 
@@ -64,25 +63,18 @@ pub(super) async fn rejected_messages(site: &Site) {
     site.report_full();
 }
 
-/// It tries twice as many ids as fit, so that each coordinator gets more than its share.
+/// It starts twice as many ids as fit into memory, so that each coordinator gets more than its share.
 pub(super) async fn transactional_ids(site: &Site) {
     let client = async |client| {
-        let (mut kafka, mut codes) = (site.filler.kafka().await, Vec::new());
+        let mut kafka = site.filler.kafka().await;
         for number in 0..70 {
-            let init = InitProducerIdRequest {
-                transactional_id: Some(format!("{client}-{number}")),
-                transaction_timeout_ms: 60_000,
-                ..Default::default()
-            };
-            codes.push(kafka.call(&init).await.error_code);
+            let id = format!("{client}-{number}");
+            kafka = Transactional::init(kafka, &id, 60_000).await.unwrap().kafka;
         }
-        codes
     };
-    let codes = join_all((0..8).map(client)).await.concat();
-    assert!(codes.contains(&ErrorCode::COORDINATOR_NOT_AVAILABLE));
+    join_all((0..8).map(client)).await;
     let (used, size) = site.account().await["transactional_ids"];
     assert!(used <= size, "{used} of {size}");
-    site.report_full();
 }
 
 /// Writes 8,000 entries, which would take more than twice the part.
