@@ -11,6 +11,7 @@ mod connection;
 mod failure;
 #[cfg(feature = "heap-probe")]
 mod heap_probe;
+mod help;
 mod input;
 mod output;
 
@@ -28,6 +29,8 @@ use connection::target::Target;
 use failure::{EXIT_CODES, Exit, Failure};
 use output::Output;
 
+/// The help is wrapped at this column, or at the terminal's last.
+const HELP_WIDTH: usize = 100;
 /// Threads for file I/O, large checksums and compression.
 const BLOCKING_THREADS: usize = 96;
 /// An idle thread ends after this, which frees its memory. With tokio's 10 s, periodic maintenance keeps all alive.
@@ -39,7 +42,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A partitioned, durable message log with an HTTP API.
 #[derive(Debug, Parser)]
-#[command(name = "pilgrimage", version, max_term_width = 100, after_help = EXIT_CODES, arg_required_else_help = true)]
+#[command(name = "pilgrimage", version, max_term_width = HELP_WIDTH, after_help = EXIT_CODES, arg_required_else_help = true)]
 struct Cli {
     #[command(flatten)]
     target: Target,
@@ -62,7 +65,6 @@ struct Cli {
 enum Command {
     Start(Box<start::StartArgs>),
     Stop(brokers::StopArgs),
-    Send(brokers::SendArgs),
     Consume(Box<consume::ConsumeArgs>),
     Status(brokers::StatusArgs),
     Topic(topics::TopicArgs),
@@ -101,6 +103,7 @@ enum Command {
     Log(log::LogArgs),
     Bench(Box<bench::BenchArgs>),
     Completions(completions::CompletionsArgs),
+    Send(brokers::SendArgs),
 }
 
 impl Cli {
@@ -167,6 +170,9 @@ fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(message) => {
+            // Rendering the groups takes time, so only a line that runs no command is parsed again with them.
+            let again = help::grouped(Cli::command()).try_get_matches();
+            let message = again.err().unwrap_or(message);
             // clap's own exit would panic where stdout is closed (`pilgrimage help | head -0`).
             let _ = message.print();
             if message.use_stderr() && consume::is_about_broker_id(&message) {

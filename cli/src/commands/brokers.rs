@@ -23,7 +23,7 @@ pub(crate) struct StopArgs {
     id: BrokerId,
 }
 
-/// Send a message through a broker.
+/// Send one message through a broker on this machine. New scripts should use `produce`.
 #[derive(Debug, Args)]
 pub(crate) struct SendArgs {
     /// The broker's id.

@@ -15,7 +15,7 @@ use crate::connection::target::Target;
 use crate::failure::Failure;
 use crate::output::{self, Output, millis};
 
-/// Create, list, describe and delete queues; show and redrive dead letters.
+/// Pause, resume, describe, configure and delete queues; show and redrive dead letters.
 #[derive(Debug, Args)]
 pub(crate) struct QueueArgs {
     #[command(subcommand)]
