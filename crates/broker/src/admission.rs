@@ -14,6 +14,7 @@ use crate::{
     Logins, Passed, SqsFeatures,
 };
 use pilgrimage_core::auth::AuthError;
+use pilgrimage_core::types::Timestamp;
 use pilgrimage_sources::{Hook, SourceError};
 
 /// What a listener has of its node. Its own methods are all that an unknown caller can reach. `F` is what the
@@ -89,6 +90,11 @@ impl Admission {
     /// Begins a provider's request to a source. A valid signature admits one write, with the rights of its owner.
     pub async fn hook(&self, source: &str) -> Result<Hook<'_>, SourceError> {
         self.own.sources.hook(source).await
+    }
+
+    /// Cluster time.
+    pub fn now(&self) -> Timestamp {
+        self.own.admin.time().now()
     }
 
     /// Whether the node is ready for requests.

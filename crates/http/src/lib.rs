@@ -12,6 +12,7 @@ mod admin;
 mod assets;
 mod auth;
 mod codec;
+mod conditions;
 mod conn;
 mod consume;
 mod docs;

@@ -33,6 +33,7 @@ use super::produce::publish;
 use crate::AdmittedApp;
 use crate::codec::misplaced::RouteOptions;
 use crate::codec::response_encoding::Encoders;
+use crate::conditions::{self, Creations, Unmet};
 use crate::warnings::Warning;
 use pilgrimage_broker::budget::{Holder, Share};
 use pilgrimage_broker::{Admission, Admitted, Authenticated};
@@ -183,6 +184,7 @@ pub struct Router {
     hook: Arc<GateInner>,
     acquire: Option<Gate>,
     encoders: Encoders,
+    creations: Creations,
 }
 
 impl Router {
@@ -206,6 +208,7 @@ impl Router {
         Self {
             acquire: routes.acquire.clone(),
             encoders: routes.encoders.clone(),
+            creations: Creations::default(),
             routes: routes.finish().0.with_state(app.clone()),
             publish: Arc::new((app, gate)),
             hook,
@@ -214,6 +217,19 @@ impl Router {
 
     /// Serves a request of `peer`, or without one a request that another node has checked and forwarded.
     pub(super) fn serve(
+        &self,
+        peer: Option<Arc<Peer>>,
+        request: Request<Body>,
+    ) -> impl Future<Output = Response<Body>> + Send {
+        if peer.is_none() || !conditions::are_given(request.headers()) || is_hook(&request) {
+            return self.dispatch(peer, request).left_future();
+        }
+        let now = self.publish.0.admission.now();
+        let dispatch = move |request| self.dispatch(peer.clone(), request);
+        Box::pin(conditions::serve(request, now, &self.creations, dispatch)).right_future()
+    }
+
+    fn dispatch(
         &self,
         peer: Option<Arc<Peer>>,
         mut request: Request<Body>,
@@ -438,7 +454,7 @@ impl GateInner {
                     Err(refusal) => break 'response refusal,
                 }
             }
-            match self.check_options(&parts) {
+            match self.check_options(&mut parts) {
                 Ok(found) => warning = found,
                 Err(error) => break 'response error.into_response(),
             }
@@ -514,12 +530,16 @@ impl GateInner {
     }
 
     /// Refuses what the route must not ignore, and warns of the rest.
-    fn check_options(&self, parts: &Parts) -> Result<Warning, ApiError> {
+    fn check_options(&self, parts: &mut Parts) -> Result<Warning, ApiError> {
+        if let Some(Unmet(error)) = parts.extensions.remove() {
+            return Err(error);
+        }
         if !matches!(self.checks, Checks::Nothing) {
             self.options.check_headers(parts)?;
+            self.options.drop_idle_dry_run(parts);
         }
         match (self.checks, parts.uri.query().filter(|it| !it.is_empty())) {
-            (Checks::Options, Some(_)) => self.options.check_query(&parts.uri),
+            (Checks::Options, Some(_)) => self.options.check_query(parts),
             (Checks::NoQuery, Some(query)) => {
                 let name = query.split(['=', '&']).next().unwrap_or_default();
                 Err(ApiError::invalid(format!(

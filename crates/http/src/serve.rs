@@ -16,14 +16,15 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use socket2::{Domain, Protocol, Socket, Type};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use super::conn::half_close::HalfClosable;
+use super::conn::io::Io;
 use super::conn::middleware::{self, Peer};
+use super::conn::starting::Kept;
 pub use super::conn::starting::Starting;
-use super::conn::starting::{Io, Kept};
 use super::conn::timeouts::{Activity, Patience, PatientIo};
 use super::conn::tls;
 use super::{App, Router};
@@ -227,6 +228,8 @@ fn builder(memory: MemoryPlan) -> auto::Builder<TokioExecutor> {
         .http1()
         // `PatientIo` bounds heads and idle times, and needs no new timer for each request.
         .header_read_timeout(None)
+        // `HalfClosable` finds out whether the client has gone.
+        .half_close(true)
         .max_buf_size(buffer(BUFFER_BYTES))
         .http2()
         .timer(TokioTimer::new())
@@ -251,9 +254,10 @@ async fn serve_connection<IO>(
     patience: Patience,
     stop: CancellationToken,
 ) where
-    IO: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    IO: Io + 'static,
 {
     let activity = Arc::new(Activity::default());
+    let io = HalfClosable::new(io, activity.clone());
     let io = TokioIo::new(PatientIo::new(io, patience, activity.clone()));
     let peer = Arc::new(peer);
     let (admission, untaken) = (app.admission.clone(), peer.untaken.clone());

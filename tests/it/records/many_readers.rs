@@ -185,7 +185,7 @@ async fn neither_one_token_nor_all_of_them_take_the_connections_of_others() {
     let other = api.user("other", &["consumer"]).await;
     page.events(&page_of(&other, 0).await)
         .await
-        .receive("event: position")
+        .receive("retry: 1000\nid: ")
         .await;
 
     // The issuer is not counted with its tokens, and takes connections back from them.

@@ -8,7 +8,7 @@ use crate::support::caller::{Caller, Reply};
 use crate::support::server::Server;
 
 const BROWSER: (&str, &str) = ("user-agent", "Mozilla/5.0");
-const POSITION: &str = "event: position\ndata: \n";
+const POSITION: &str = "event: position\ndata\n";
 
 async fn get(caller: &Caller, path: &str, headers: &[(&str, &str)]) -> Reply {
     let headers = [headers, &[("accept", "text/event-stream")]].concat();
@@ -50,7 +50,7 @@ async fn only_pages_get_positions_with_data_and_refusals_as_streams() {
             &bearer,
             "from=0",
             vec![("cache-control", "no-cache")],
-            "event: position\rdata: \n",
+            "event: position\rdata\n",
         ),
     ];
     for (caller, query, headers, fields) in &requests {
@@ -67,6 +67,8 @@ async fn only_pages_get_positions_with_data_and_refusals_as_streams() {
         while !text.contains("one") {
             text += &String::from_utf8_lossy(&response.chunk().await.unwrap().unwrap());
         }
+        // A page that may be a plain `fetch` gets no position that its request has given.
+        let fields = if *fields == POSITION { "" } else { fields };
         let from = if query.is_empty() { "earliest" } else { "0:0" };
         let start = format!("retry: 1000\nid: {from}\n{fields}\nid: 0:1@1\ndata: {{");
         assert!(text.starts_with(&start), "{query} {headers:?}: {text:?}");
@@ -89,20 +91,45 @@ async fn only_pages_get_positions_with_data_and_refusals_as_streams() {
             reply.failed(200, "overloaded");
         }
     }
-    for path in [RECORDS, "/v1/groups/g/events?topics=t"] {
+    for (path, line_end) in [(RECORDS, '\r'), ("/v1/groups/g/events?topics=t", '\n')] {
         let headers = [
             BROWSER,
             ("cache-control", "no-cache"),
             ("last-event-id", "0:1@1"),
         ];
         let reply = get(&shop, path, &headers).await;
-        reply.failed(200, "\nid: 0:1@1\nevent: problem\ndata: {");
+        reply.failed(
+            200,
+            &format!("\nid: 0:1@1\nevent: problem{line_end}data: {{"),
+        );
         assert_eq!(reply.header("content-type"), "text/event-stream");
     }
     bearer.get(RECORDS).await.throttled();
     get(admin, "/v1/topics/none/records", &[BROWSER])
         .await
         .expect(404);
+}
+
+#[tokio::test]
+async fn a_page_gets_its_position_and_finds_only_records_in_its_data_lines() {
+    let server = Server::start().await;
+    server.admin.topic("t", &[]).await;
+    let page = server.admin.with_header(BROWSER.0, BROWSER.1);
+    let uncached = page.with_header("cache-control", "no-cache");
+    for (caller, from) in [(&page, "latest"), (&page, "-1ms"), (&uncached, "latest")] {
+        let mut stream = caller
+            .events(&format!("{RECORDS}?limit=1&from={from}"))
+            .await;
+        stream.receive(POSITION).await;
+        server.admin.publish("t", "new").await.success();
+        stream.ends().await;
+        let lines = stream.received.lines();
+        let data = Vec::from_iter(lines.filter_map(|line| line.strip_prefix("data:")));
+        assert!(
+            matches!(data[..], [record] if record.contains("new")),
+            "{data:?}"
+        );
+    }
 }
 
 #[tokio::test]
@@ -118,6 +145,18 @@ async fn a_reader_that_began_on_an_empty_partition_is_told_of_deleted_records() 
     trim.await.success();
     let reply = admin.get(&format!("{RECORDS}?from={next}")).await;
     reply.failed(410, "offset_trimmed");
+}
+
+#[tokio::test]
+async fn the_position_in_a_topic_serves_for_its_only_partition_with_records() {
+    let server = Server::start().await;
+    let api = &server.admin;
+    api.put("/v1/topics/t", json!({"partitions": 3}))
+        .await
+        .success();
+    let next = api.get(RECORDS).await.field("next");
+    let path = format!("/v1/topics/t/partitions/1/records?from={next}");
+    assert_eq!(api.get(&path).await.field("next"), "0");
 }
 
 #[tokio::test]

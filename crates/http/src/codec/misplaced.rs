@@ -1,12 +1,11 @@
-//! Finds what a route would ignore. A misplaced option or a condition is refused, and any other parameter gets a warning.
+//! Finds what a route would ignore. A misplaced option or a condition is refused, unless its value asks for nothing.
+//! Any other parameter gets a warning.
 
-use axum::http::Uri;
 use axum::http::request::Parts;
 use percent_encoding::percent_decode_str;
 use utoipa::openapi::path::{Operation, ParameterIn};
 use utoipa::openapi::{RefOr, Schema};
 
-use super::query::pairs;
 use crate::error::ApiError;
 use crate::extract::cut;
 use crate::warnings::Warning;
@@ -73,46 +72,72 @@ impl RouteOptions {
         }
     }
 
-    /// Refuses a header with a condition that the route does not check.
+    fn reads(&self, given: &str, from: &str) -> bool {
+        let mut options = self.0.iter();
+        options.any(|(name, place)| *place == from && is_spelling_of(given, name))
+    }
+
+    /// Refuses a header with a condition that nothing checks. [`crate::conditions`] has judged the standard ones.
     pub(crate) fn check_headers(&self, parts: &Parts) -> Result<(), ApiError> {
-        let names = parts.headers.keys().map(|it| it.as_str());
-        // This spares ordinary headers the allocations of `stem`.
-        for given in names
-            .filter(|it| it.starts_with("if-") || it.ends_with("offset") || it.ends_with("run"))
-        {
-            let is_checked = self
-                .0
-                .iter()
-                .any(|(name, place)| *place == HEADER && name.eq_ignore_ascii_case(given));
-            // A cache asks with it, and a full response is always right.
-            let is_revalidation = parts.method.is_safe() && given == "if-none-match";
-            if !is_checked && !is_revalidation && CONDITIONS.contains(&stem(given).as_str()) {
+        for (name, value) in &parts.headers {
+            let given = name.as_str();
+            // This spares ordinary headers the allocations of `stem`.
+            if !given.ends_with("offset") && !given.ends_with("run") {
+                continue;
+            }
+            let (stem, value) = (stem(given), String::from_utf8_lossy(value.as_bytes()));
+            if CONDITIONS.contains(&stem.as_str())
+                && !self.reads(given, HEADER)
+                && !asks_for_nothing(parts, &stem, Some(&value))
+            {
                 return Err(unchecked("header", given));
             }
         }
         Ok(())
     }
 
+    /// Removes `dry_run=false` and its like from the query, because many routes refuse every unknown parameter.
+    pub(crate) fn drop_idle_dry_run(&self, parts: &mut Parts) {
+        let Some(query) = parts.uri.query() else {
+            return;
+        };
+        let is_idle = |pair: &&str| {
+            let (name, value) = split(pair);
+            (name.ends_with("run") || name.ends_with("Run"))
+                && stem(name) == "dryrun"
+                && !self.reads(name, QUERY)
+                && asks_for_nothing(parts, "dryrun", value)
+        };
+        if query.split('&').any(|it| is_idle(&it)) {
+            let rest = Vec::from_iter(query.split('&').filter(|it| !is_idle(it)));
+            if let Ok(uri) = format!("{}?{}", parts.uri.path(), rest.join("&")).parse() {
+                parts.uri = uri;
+            }
+        }
+    }
+
     /// Returns the warning for the case that the handler accepts the unknown parameters.
-    pub(crate) fn check_query(&self, uri: &Uri) -> Result<Warning, ApiError> {
+    pub(crate) fn check_query(&self, parts: &Parts) -> Result<Warning, ApiError> {
         let mut unknown = Vec::new();
-        for (encoded, _) in pairs(uri).filter(|(name, _)| !name.is_empty()) {
+        let pairs = parts.uri.query().unwrap_or_default().split('&').map(split);
+        for (encoded, value) in pairs.filter(|(name, _)| !name.is_empty()) {
             let given = percent_decode_str(encoded).decode_utf8_lossy();
-            if self
-                .0
-                .iter()
-                .any(|(name, place)| *place == QUERY && is_spelling_of(&given, name))
-            {
+            if self.reads(&given, QUERY) {
                 continue;
             }
             let given_stem = stem(&given);
-            if let Some((name, place)) = self.0.iter().find(|(name, _)| stem(name) == given_stem) {
+            let value = value.map(|it| percent_decode_str(it).decode_utf8_lossy());
+            let matters = !asks_for_nothing(parts, &given_stem, value.as_deref());
+            if matters
+                && let Some((name, place)) =
+                    self.0.iter().find(|(name, _)| stem(name) == given_stem)
+            {
                 return Err(ApiError::invalid(format!(
                     "query parameter {} would have no effect: give {name} in {place}",
                     cut(&given)
                 )));
             }
-            if CONDITIONS.contains(&given_stem.as_str()) {
+            if matters && CONDITIONS.contains(&given_stem.as_str()) {
                 return Err(unchecked("query parameter", &given));
             }
             if unknown.len() < NAMED {
@@ -126,6 +151,38 @@ impl RouteOptions {
             )
         };
         Ok(Warning((!unknown.is_empty()).then(text)))
+    }
+}
+
+/// A parameter's name, and its value unless it is a bare flag.
+fn split(pair: &str) -> (&str, Option<&str>) {
+    pair.split_once('=')
+        .map_or((pair, None), |(name, value)| (name, Some(value)))
+}
+
+/// Whether the request does what its sender wants although the option with this [`stem`] is ignored.
+fn asks_for_nothing(parts: &Parts, stem: &str, value: Option<&str>) -> bool {
+    let is_any = |words: &[&str]| {
+        value.is_some_and(|it| {
+            words
+                .iter()
+                .any(|word| it.trim().eq_ignore_ascii_case(word))
+        })
+    };
+    let path = parts.uri.path();
+    // The event stream of a group joins it and commits.
+    let changes_nothing = (parts.method.is_safe()
+        && !(path.starts_with("/v1/groups/") && path.ends_with("/events")))
+        || path.starts_with("/v1/dry-run")
+        || path.starts_with("/compatibility/");
+    // Programs write an unset variable in these ways.
+    let is_unset = is_any(&["", "null", "none", "undefined"]);
+    match stem {
+        "dryrun" => changes_nothing || is_unset || is_any(&["false", "0", "no", "off"]),
+        "expectedoffset" | "ifmatch" | "ifunmodifiedsince" => is_unset,
+        "ifnonematch" => changes_nothing || is_unset,
+        "deliverafter" => is_unset || is_any(&["0", "0s", "0ms"]),
+        _ => is_any(&[""]),
     }
 }
 

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use hyper::body::{Frame, Incoming, SizeHint};
 
+use super::half_close::Serving;
 use super::origins::Origins;
 use super::pages::PageStream;
 use super::proxy_hints::explain_refusal;
@@ -79,6 +80,9 @@ impl hyper::body::Body for Answer {
 /// An HTTP/1 body of up to this size has usually arrived when it is refused, and hyper skips it.
 const SMALL_BODY_BYTES: u64 = 16 * 1024;
 
+/// Marks a response that waits between its parts.
+static UNBUFFERED: HeaderName = HeaderName::from_static("x-accel-buffering");
+
 /// Answers one request. Never fails and never panics.
 pub(crate) async fn answer(
     app: &Arc<App>,
@@ -90,6 +94,8 @@ pub(crate) async fn answer(
     app.requests.fetch_add(1, Ordering::Relaxed);
     let origin = cors_origin(&app.origins, request.headers());
     let page = PageStream::of(&request);
+    let (serving, version) = (Serving::of(&request), request.version());
+    answering.serves(serving);
     let is_head = request.method() == Method::HEAD;
     let trace = request
         .headers()
@@ -162,6 +168,15 @@ pub(crate) async fn answer(
     protect(response.headers_mut());
     if let Some(origin) = origin {
         share_with(response.headers_mut(), origin);
+    }
+    // A write that goes on to wait, as that of jobs does, is done by now.
+    let waits = || version < Version::HTTP_2 && response.headers().contains_key(&UNBUFFERED);
+    if serving.is_some() || waits() {
+        let is_stream = hyper::body::Body::size_hint(response.body())
+            .exact()
+            .is_none()
+            && !response.headers().contains_key(header::CONTENT_LENGTH);
+        answering.serves(is_stream.then(|| Serving::stream(version)));
     }
     response.map(|body| Answer {
         body,

@@ -1,6 +1,8 @@
 //! What applies to every connection and request: middleware, timeouts and memory budgets.
 
+pub(super) mod half_close;
 pub(super) mod holding;
+pub(super) mod io;
 pub(super) mod middleware;
 pub(super) mod origins;
 pub(super) mod pages;

@@ -1,6 +1,9 @@
 //! Recognises the event streams of web pages, and gives them what `EventSource` needs to continue.
 //!
 //! It gives up for good at any status but 200, and some implementations keep only the id of an event that has data.
+//!
+//! No header tells it for certain from a page that calls `fetch` and takes every line that starts with `data:` for a
+//! record. So the events that only `EventSource` needs are written in forms of the standard that have no such line.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -28,7 +31,10 @@ const PROBLEM_BYTES_MAX: usize = 64 * 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Audience {
     Script,
+    /// A page that calls `fetch`, or a polyfill that uses `XMLHttpRequest`.
     Page,
+    /// A page that bypasses the cache, as `EventSource` does.
+    UncachedPage,
     /// A polyfill with a Bearer token, or our `LiveStream` in a browser whose cache is switched off.
     PageOrLiveStream,
 }
@@ -39,22 +45,26 @@ impl Audience {
             || !(is_browser(headers) || tokens::find(uri, headers).is_some())
         {
             Self::Script
-        } else if !may_be_live_stream(uri, headers) {
-            Self::Page
-        } else if headers.contains_key(header::CACHE_CONTROL) {
-            Self::PageOrLiveStream
         } else {
-            Self::Script
+            let is_uncached = headers.contains_key(header::CACHE_CONTROL);
+            match (may_be_live_stream(uri, headers), is_uncached) {
+                (false, false) => Self::Page,
+                (false, true) => Self::UncachedPage,
+                (true, false) => Self::Script,
+                (true, true) => Self::PageOrLiveStream,
+            }
         }
     }
 
-    /// The event that carries only a position. Its data is empty, so that a page that parses all other data skips it.
-    pub(crate) fn position_event(self, position: &str) -> String {
+    /// The event that carries only a position. It `is_news` unless the request or an event with data has given it.
+    pub(crate) fn position_event(self, position: &str, is_news: bool) -> String {
         let fields = match self {
             Self::Script => "",
-            Self::Page => "event: position\ndata: \n",
+            Self::Page if !is_news => "",
+            // A field without a colon has an empty value.
+            Self::Page | Self::UncachedPage => "event: position\ndata\n",
             // The `LiveStream` of 0.5.0 takes all data for records. Unlike the standard, it ends no line at a carriage return.
-            Self::PageOrLiveStream => "event: position\rdata: \n",
+            Self::PageOrLiveStream => "event: position\rdata\n",
         };
         format!("id: {position}\n{fields}\n")
     }
@@ -92,6 +102,8 @@ pub(crate) struct PageStream {
     is_firefox: bool,
     /// Whether it may be a plain `fetch`, whose libraries retry an error but take the end of a stream for final.
     needs_status: bool,
+    /// Whether it may take all data for records. Readers of groups and jobs look at the name of each event.
+    expects_records: bool,
 }
 
 impl PageStream {
@@ -106,6 +118,7 @@ impl PageStream {
             last_event_id: headers.get("last-event-id").cloned(),
             is_firefox: user_agent(headers).contains("Firefox/"),
             needs_status: has_bearer_token(headers) && !headers.contains_key(header::CACHE_CONTROL),
+            expects_records: uri.path().ends_with("/records") && !may_be_live_stream(uri, headers),
         })
     }
 
@@ -146,7 +159,18 @@ impl PageStream {
         let problem = to_bytes(problem, PROBLEM_BYTES_MAX)
             .await
             .unwrap_or_default();
-        event.extend([&b"event: problem\ndata: "[..], &problem, b"\n\n"].concat());
+        // A carriage return ends a line for `EventSource`, but not for a page that splits the text at line feeds.
+        let line_end = if self.expects_records { b"\r" } else { b"\n" };
+        event.extend(
+            [
+                &b"event: problem"[..],
+                line_end,
+                b"data: ",
+                &problem,
+                b"\n\n",
+            ]
+            .concat(),
+        );
         head.status = StatusCode::OK;
         head.headers.remove(header::CONTENT_LENGTH);
         head.headers

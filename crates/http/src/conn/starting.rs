@@ -12,12 +12,13 @@ use axum::response::IntoResponse;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use super::io::Io;
 use super::middleware::{cors_origin, is_preflight, preflight, protect, share_with};
 use super::origins::Origins;
 use super::pages::PageStream;
@@ -38,10 +39,6 @@ const CONNECTIONS: usize = 256;
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a webhook waits for the routes. Most providers give up after ten seconds.
 const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(8);
-
-pub(crate) trait Io: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Io for T {}
 
 /// A connection whose first request has had no response.
 pub(crate) struct Kept {

@@ -7,14 +7,15 @@
 use std::future::Future;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
+use super::half_close::Serving;
 use crate::error::ApiError;
 use pilgrimage_core::types::Code;
 
@@ -46,6 +47,7 @@ pub(crate) struct Activity {
     answered: AtomicU32,
     /// The client may still be sending the body of a refused request, which is the connection's last.
     is_uploading: AtomicBool,
+    serving: Mutex<Option<Serving>>,
 }
 
 impl Activity {
@@ -55,7 +57,13 @@ impl Activity {
         Answering(self.clone())
     }
 
-    fn begun(&self) -> u32 {
+    /// What the request in progress does, if that depends on its client being there.
+    pub(super) fn serving(&self) -> Option<Serving> {
+        let serving = self.serving.lock().unwrap_or_else(PoisonError::into_inner);
+        serving.filter(|_| self.is_busy())
+    }
+
+    pub(super) fn begun(&self) -> u32 {
         self.begun.load(Ordering::Relaxed)
     }
 
@@ -69,6 +77,14 @@ impl Activity {
 pub(crate) struct Answering(Arc<Activity>);
 
 impl Answering {
+    pub(crate) fn serves(&self, serving: Option<Serving>) {
+        *self
+            .0
+            .serving
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = serving;
+    }
+
     /// The response may be sent before the request's body has arrived.
     pub(crate) fn precedes_body(&self) {
         self.0.is_uploading.store(true, Ordering::Relaxed);

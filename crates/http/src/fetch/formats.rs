@@ -15,6 +15,8 @@ pub(crate) struct Renderer {
     pub(crate) out: Vec<u8>,
     pub(crate) shape: Shape,
     pub(crate) audience: Audience,
+    /// Where a reader of events would resume if it kept only the ids of events with data.
+    pub(crate) resumes_at: Option<String>,
     /// Of the records of a page.
     pub(crate) layout: Layout,
     pub(crate) count: usize,
@@ -73,7 +75,10 @@ impl Renderer {
     /// Says how far a stream of events is that has none to give: whoever comes back with that is not looked
     /// through again what the filters have held back.
     pub(crate) fn show_life(&mut self, scan: &Scan) {
-        let event = self.audience.position_event(&scan.next());
+        let next = scan.next();
+        let is_news = self.resumes_at.as_ref() != Some(&next);
+        let event = self.audience.position_event(&next, is_news);
+        self.resumes_at = Some(next);
         self.out.extend_from_slice(event.as_bytes());
     }
 
@@ -95,7 +100,7 @@ impl Sink for Renderer {
             return;
         }
         let id = match self.every_position {
-            true => format!("id: {}\n", next()),
+            true => format!("id: {}\n", self.resumes_at.insert(next())),
             false => String::new(),
         };
         let data = serde_json::to_string(&gap).unwrap_or_default();
@@ -121,7 +126,8 @@ impl Sink for Renderer {
             Shape::Events => {
                 if self.every_position {
                     self.out.extend_from_slice(b"id: ");
-                    self.out.extend_from_slice(next().as_bytes());
+                    let next = self.resumes_at.insert(next());
+                    self.out.extend_from_slice(next.as_bytes());
                     self.out.push(b'\n');
                 }
                 self.out.extend_from_slice(b"data: ");

@@ -75,6 +75,11 @@ impl Start {
         })
     }
 
+    /// Whether the same request would begin at a later record if it were sent again.
+    pub(crate) fn moves_with_time(&self) -> bool {
+        matches!(self.from, From::Every(Begin::Latest | Begin::Timestamp(_)))
+    }
+
     /// The highest partition that it names.
     pub(crate) fn last_partition(&self) -> Option<Partition> {
         let last = |from: &From| match from {
@@ -156,6 +161,15 @@ impl From {
             each.push((partition, FetchPosition::parse(at).ok_or_else(refused)?));
         }
         Ok(Self::Each(each))
+    }
+
+    /// Lets the position in a whole topic serve for one partition, as long as nothing was read from the others.
+    pub(crate) fn narrow_to(&mut self, partition: Partition) {
+        if let Self::Each(each) = self
+            && each.iter().any(|(named, _)| *named == partition)
+        {
+            each.retain(|(named, at)| *named == partition || at.offset != Offset::ZERO);
+        }
     }
 
     /// The offset that it names for a partition.

@@ -229,8 +229,8 @@ fn shape(headers: &HeaderMap, follow: bool) -> Result<Shape, ApiError> {
 /// (`text/event-stream`; `Last-Event-ID` resumes), or one record raw (`application/octet-stream`
 /// with `limit=1`).
 ///
-/// The event stream of a browser or a browser token also has `position` events with empty data. In place of 408, 429
-/// or 5xx, it gets 200 and one `problem` event, so that `EventSource` reconnects.
+/// The event stream of a browser or a browser token can also have `position` events with empty data. In place of 408, 429
+/// or 5xx, it gets 200 and one `problem` event, so that `EventSource` reconnects. Neither adds a line that starts with `data:`.
 #[utoipa::path(get, path = "/v1/topics/{topic}/records", tag = "Records",
     params(("topic" = String, Path, description = "Name of the topic"), ReadParams, ValuesHeader),
     responses(
@@ -281,10 +281,11 @@ pub(crate) async fn read_partition(
     _: Direct,
     Topic(topic): Topic,
     PathPartition(partition): PathPartition,
-    wanted: Wanted,
+    mut wanted: Wanted,
     desk: Desk,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
+    wanted.start.from.narrow_to(partition);
     read(app, topic, Some(partition), wanted, desk, &headers).await
 }
 
@@ -385,6 +386,8 @@ async fn rendered(
     .decoding(wanted.decode)
     .waiting(follow || !wanted.wait.is_zero())?;
     let every_position = has_token || scan.partitions() <= POSITION_PER_EVENT;
+    let is_fixed = shape == Shape::Events && !wanted.start.moves_with_time();
+    let resumes_at = is_fixed.then(|| scan.next());
     let mut flow = Flow {
         scan,
         renderer: Renderer {
@@ -392,6 +395,7 @@ async fn rendered(
             shape,
             layout,
             audience: wanted.audience,
+            resumes_at,
             count: 0,
             every_position,
             gaps: wanted.start.skips_trimmed.then(Vec::new),

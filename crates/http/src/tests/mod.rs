@@ -8,6 +8,7 @@ mod consumers;
 mod damage;
 mod exchanges;
 mod group_events;
+mod half_close;
 mod hostile;
 mod input;
 mod object_storage;

@@ -491,23 +491,52 @@ fn weight(batch: &Batch) -> usize {
     batch.bytes().len().max(batch.header.unpacked_len as usize)
 }
 
+/// The most partitions that a position names at offset 0. With more, it would not fit into the head of a request.
+const EMPTY_PARTITIONS_MAX: usize = 4_000;
+
 /// One partition's offset, or `PARTITION:OFFSET,...` without those that are at their beginning.
 fn position_of(cursors: &[Cursor], all_partitions: bool) -> String {
-    use std::fmt::Write;
     if let ([cursor], false) = (cursors, all_partitions) {
         return cursor.at.to_string();
     }
-    let mut text = String::new();
     // Who is still at the beginning goes along when that moves on; others are told what they miss.
-    let told = |cursor: &&Cursor| !cursor.floating;
-    for cursor in cursors.iter().filter(told) {
+    let told = cursors.iter().filter(|cursor| !cursor.floating);
+    list(told.map(|cursor| (cursor.source.partition(), cursor.at)))
+}
+
+fn list(places: impl Iterator<Item = (Partition, FetchPosition)>) -> String {
+    use std::fmt::Write;
+    let (mut text, mut empty) = (String::new(), 0);
+    for (partition, at) in places {
+        empty += usize::from(at.offset == Offset::ZERO);
+        if at.offset == Offset::ZERO && EMPTY_PARTITIONS_MAX < empty {
+            continue;
+        }
         let comma = if text.is_empty() { "" } else { "," };
         // Writing into a text does not fail.
-        let _ = write!(text, "{comma}{}:{}", cursor.source.partition(), cursor.at);
+        let _ = write!(text, "{comma}{partition}:{at}");
     }
     if text.is_empty() {
         "earliest".into()
     } else {
         text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_position_in_a_wide_and_almost_empty_topic_can_be_sent_back() {
+        let at = |partition| {
+            (
+                Partition(partition),
+                Offset(u64::from(partition == 9_999)).into(),
+            )
+        };
+        let text = list((0..10_000).map(at));
+        assert!(text.starts_with("0:0,1:0,") && text.ends_with(",3999:0,9999:1"));
+        assert!(text.len() < crate::serve::HEAD_BYTES as usize - 4096);
     }
 }
