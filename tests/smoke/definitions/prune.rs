@@ -278,6 +278,25 @@ async fn what_a_failed_template_leaves_prunes_nothing() {
 }
 
 #[tokio::test]
+async fn spare_copies_and_rendered_templates_do_not_stop_a_prune() {
+    let team = Team::start().await;
+    team.apply(&json!({"topics": {"a": {}, "b": {}}}), "").ok();
+    let root = team.0.dir.path().join("all");
+    for dir in ["old", "templates"] {
+        std::fs::create_dir_all(root.join(dir)).unwrap();
+    }
+    #[cfg(unix)]
+    std::os::unix::fs::symlink("../gone.md", root.join("README.md")).unwrap();
+    team.write("all/queues.yaml", "queues:\n# mails: {}");
+    team.write("all/old/topics.yaml.bak", "");
+    team.write("all/templates/topics.yaml.j2", "");
+    let prune = || team.run("apply -f all --prune --scope topics --allow-loss");
+    prune().failed(2, "all/templates has no");
+    team.write("all/topics.yaml", "topics: {a: }");
+    assert_says(prune().text(), "delete topic b");
+}
+
+#[tokio::test]
 async fn an_empty_document_prunes_nothing_but_a_spare_separator_is_accepted() {
     let team = Team::start().await;
     team.apply(&json!({"topics": {"a": {}, "b": {}}}), "").ok();

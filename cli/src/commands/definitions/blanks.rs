@@ -86,8 +86,12 @@ fn bare_sections(file: &str, text: &str) -> Vec<Blank> {
         let (section, empty) = (kind.section(), if kind == Kind::Acl { "[]" } else { "{}" });
         let why =
             format!("{what}, so nothing is pruned; if that is intended, write {section}: {empty}");
+        // A file that is named after its section would have had no other.
+        let is_named = Path::new(file)
+            .file_stem()
+            .is_some_and(|it| it == &*section);
         Blank {
-            kind: is_stated.then_some(kind),
+            kind: (is_stated || is_named).then_some(kind),
             mistake: Mistake::new(line, why).in_file(file),
         }
     };

@@ -13,6 +13,17 @@ use super::{file, secrets};
 use crate::failure::Failure;
 
 const EXTENSIONS: [&str; 3] = [".yaml", ".yml", ".json"];
+/// The endings of notes and spare copies. No template has them, and no definitions are missing with them.
+const INERT: [&str; 8] = [
+    ".md",
+    ".txt",
+    ".bak",
+    ".orig",
+    ".old",
+    ".example",
+    ".sample",
+    ".disabled",
+];
 const STDIN: &str = "-";
 /// As for a file.
 const STDIN_BYTES: u64 = 4 << 20;
@@ -110,20 +121,34 @@ fn text(path: &Path) -> io::Result<(String, String)> {
     Ok(("stdin".into(), text_file::decode(bytes)?))
 }
 
+/// Whether a template such as `templates/a.yaml.j2` has its output beside its directory, or in a neighbour of that.
+fn is_rendered(template: &Path, files: &[PathBuf]) -> bool {
+    let dir = directory(template);
+    let is_output = |file: &PathBuf| {
+        file.file_name() == template.file_stem() && file.starts_with(directory(dir))
+    };
+    dir.ends_with("templates") && files.iter().any(is_output)
+}
+
 /// The YAML and JSON files below a directory. Leaving out subdirectories would let `--prune` delete their objects.
 fn files_in(root: &Path, blanks: &mut Vec<Blank>) -> Result<Vec<PathBuf>, Failure> {
     let (mut files, mut open, mut seen) = (Vec::new(), vec![root.to_owned()], BTreeSet::new());
+    let mut without_output = Vec::new();
     while let Some(dir) = open.pop() {
         if !seen.insert(identity(&dir)) {
             continue;
         }
-        let mut is_blank = true;
+        let (mut is_blank, mut templates) = (true, Vec::new());
         for entry in dir.read_dir().map_err(|it| unreadable(&dir, &it))? {
             let entry = entry.map_err(|it| unreadable(&dir, &it))?;
             let name = entry.file_name().to_string_lossy().to_lowercase();
             // Other files, such as schemas or secrets, give a directory its purpose. A template such as a.yaml.j2 does not.
-            is_blank &= name.starts_with('.')
-                || EXTENSIONS.iter().any(|it| name.contains(&format!("{it}.")));
+            let is_inert = INERT.iter().any(|it| name.ends_with(it));
+            if !name.starts_with('.') {
+                is_blank &=
+                    !is_inert && EXTENSIONS.iter().any(|it| name.contains(&format!("{it}.")));
+                templates.push(entry.path());
+            }
             // Hidden entries belong to editors, to git, or to the mount of a ConfigMap.
             if name.starts_with('.') || name.ends_with(".schema.json") {
                 continue;
@@ -132,7 +157,7 @@ fn files_in(root: &Path, blanks: &mut Vec<Blank>) -> Result<Vec<PathBuf>, Failur
                 open.push(entry.path());
             } else if EXTENSIONS.iter().any(|it| name.ends_with(it)) {
                 files.push(entry.path());
-            } else if !entry.path().exists() {
+            } else if !is_inert && !entry.path().exists() {
                 blanks.push(Blank::entry(&entry.path(), "is a broken link"));
             }
             if PATHS < files.len() + open.len() + seen.len() {
@@ -141,6 +166,11 @@ fn files_in(root: &Path, blanks: &mut Vec<Blank>) -> Result<Vec<PathBuf>, Failur
             }
         }
         if is_blank {
+            without_output.push((dir, templates));
+        }
+    }
+    for (dir, templates) in without_output {
+        if templates.is_empty() || !templates.iter().all(|it| is_rendered(it, &files)) {
             blanks.push(Blank::entry(&dir, "has no .yaml, .yml or .json file"));
         }
     }
