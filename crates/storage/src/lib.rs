@@ -61,7 +61,7 @@ pub use encryption::KeySource;
 pub use error::{AppendError, OpenError, ReadError, ReplicateError, StorageError};
 pub use files::FileCache;
 pub use journal::Replayed;
-pub use journal::{Journal, JournalFile, Unflushed};
+pub use journal::{Journal, JournalFile, NewMarker, Unflushed};
 pub use keys::KnownKeys;
 pub use log::{LogOptions, PartitionLog};
 pub use loss::loss_is_known;

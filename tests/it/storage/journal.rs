@@ -45,11 +45,23 @@ fn lose_journaled_writes(storage: &Path) -> Vec<Vec<u8>> {
 async fn publish(client: &Client, values: &mut Vec<String>) {
     for _ in 0..5 {
         let value = format!("classified-{}", values.len());
-        for topic in TOPICS.map(|name| name.parse::<TopicName>().unwrap()) {
-            let (record, options) = (Publish::new(value.clone()), ProduceOptions::default());
-            client.publish(&topic, &record, &options).await.unwrap();
-        }
+        let (record, options) = (&Publish::new(value.clone()), &ProduceOptions::default());
+        let published = TOPICS.map(|name| async move {
+            let topic: TopicName = name.parse().unwrap();
+            client.publish(&topic, record, options).await.unwrap();
+        });
+        futures_util::future::join_all(published).await;
         values.push(value);
+    }
+}
+
+/// Publishes until the node is busy, and has a journal file with an entry.
+async fn publish_until_journaled(node: &Node, values: &mut Vec<String>) {
+    let has_entry = |path: &PathBuf| std::fs::read(path).is_ok_and(|it| it.starts_with(b"PLJ"));
+    let client = node.client();
+    while !journal_files(node.storage()).iter().any(has_entry) {
+        assert!(values.len() < 500, "nothing is journaled");
+        publish(&client, values).await;
     }
 }
 
@@ -58,9 +70,8 @@ async fn survives_a_power_loss(storage: &Path, arguments: &[&str]) -> bool {
     let (mut values, mut lost) = (Vec::new(), Vec::new());
     // On a slow machine, the journal may have been discarded just before the kill.
     while lost.is_empty() {
-        assert!(values.len() < 25, "nothing is journaled");
         let mut node = Node::start_in(storage, arguments).await;
-        publish(&node.client(), &mut values).await;
+        publish_until_journaled(&node, &mut values).await;
         node.kill();
         lost = lose_journaled_writes(storage);
     }
@@ -100,11 +111,28 @@ async fn the_journal_of_an_encrypted_node_holds_no_plaintext() {
 }
 
 #[tokio::test]
+async fn a_few_writes_create_no_journal_and_survive_a_kill() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = dir.path().join("data");
+    let mut node = Node::start_in(&storage, &[]).await;
+    let (client, topic) = (node.client(), "quiet".parse::<TopicName>().unwrap());
+    for value in ["a", "b", "c", "d"] {
+        let (record, options) = (Publish::new(value), ProduceOptions::default());
+        client.publish(&topic, &record, &options).await.unwrap();
+    }
+    node.kill();
+    assert!(!storage.join("journal").exists());
+
+    let node = Node::start_in(&storage, &[]).await;
+    let page = node.client().read(&topic, None, &Read::default()).await;
+    assert_eq!(page.unwrap().records.len(), 4);
+}
+
+#[tokio::test]
 async fn an_idle_node_has_no_journal_file() {
     let node = Node::start().await;
     assert!(journal_files(node.storage()).is_empty());
-    publish(&node.client(), &mut Vec::new()).await;
-    assert!(node.storage().join("journal").is_dir());
+    publish_until_journaled(&node, &mut Vec::new()).await;
     wait_until("an empty journal", || async {
         journal_files(node.storage()).is_empty()
     })
@@ -171,6 +199,7 @@ async fn a_busy_journal_reuses_its_files_and_survives_a_power_loss() {
                 if File::open(&path)
                     .and_then(|file| file.read_exact_at(&mut start, 0))
                     .is_ok()
+                    && start.starts_with(b"PLJ")
                     && *starts.entry(path).or_insert(start) != start
                 {
                     return;

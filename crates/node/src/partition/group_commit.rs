@@ -3,26 +3,33 @@
 //!
 //! Whatever may take long stays on the partition's own blocking thread: large appends, new segments, reserving
 //! space, and the flush of a log that the journal could not take.
+//!
+//! An append never waits for the journal's file or for its log's marker. While either is missing, it flushes its own
+//! segment. Both are prepared in the background, and only while the node is busy.
 
 mod flusher;
+mod load;
 mod lone;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use self::flusher::Flusher;
+use self::load::Load;
 use self::lone::SharedWriter;
 use super::job::{self, Done, Job, Outcome, Surroundings, Waiting};
 use super::{AppendError, chain, once};
 use pilgrimage_core::record;
 use pilgrimage_core::telemetry::Stats;
 use pilgrimage_core::types::{Durability, TopicPartition};
-use pilgrimage_storage::{FileCache, Journal, JournalFile, PartitionLog, Replayed, StorageError};
+use pilgrimage_storage::{
+    FileCache, Journal, JournalFile, NewMarker, PartitionLog, Replayed, StorageError,
+};
 
 /// The age at which a journal file is retired. This bounds how long deleted records remain in it, and how long
 /// the journal pauses after a failure.
@@ -31,6 +38,8 @@ const FILE_AGE: Duration = Duration::from_secs(5);
 const REUSED_BYTES: u64 = 1024 * 1024;
 /// Poll interval while the previous file is still being discarded.
 const DISCARD_POLL: Duration = Duration::from_millis(100);
+/// Poll interval while the next file is being created.
+const CREATE_POLL: Duration = Duration::from_millis(2);
 /// Most bytes and appends that share a flush.
 const GROUP_BYTES: usize = 1024 * 1024;
 const GROUP_APPENDS: usize = 512;
@@ -42,8 +51,10 @@ const DEFERRING_TIME: Duration = Duration::from_secs(1);
 /// A handle to the thread. It ends with the last handle.
 #[derive(Clone)]
 pub(crate) struct GroupCommit {
-    /// Bounded by the number of partitions: each has one job at a time.
+    /// Bounded by the number of partitions: each has one job at a time. [`Request::Bypassed`] is sent only while
+    /// the thread has no file that it could wait for.
     requests: mpsc::Sender<Request>,
+    has_file: Arc<AtomicBool>,
     replayed: Arc<Replayed>,
     /// The thread owns it.
     writer: Weak<SharedWriter>,
@@ -51,6 +62,8 @@ pub(crate) struct GroupCommit {
 
 enum Request {
     Append(Box<Work>, oneshot::Sender<Unflushed>),
+    /// A small append has found no file.
+    Bypassed,
     Close(oneshot::Sender<bool>),
 }
 
@@ -69,13 +82,16 @@ impl GroupCommit {
         files: Arc<FileCache>,
     ) -> Self {
         let (requests, received) = mpsc::channel();
+        let has_file = Arc::new(AtomicBool::new(false));
         let writer = Writer {
             journal,
+            has_file: has_file.clone(),
+            load: Load::new(Instant::now()),
             stats,
             files: Some(files),
             state: State::Running,
             defers_until: Instant::now(),
-            retire_at: None,
+            change_at: None,
             flusher: Flusher::new(),
         };
         let thread = thread::Builder::new().name("journal".into());
@@ -87,9 +103,19 @@ impl GroupCommit {
         let replayed = Arc::new(replayed);
         Self {
             requests,
+            has_file,
             replayed,
             writer,
         }
+    }
+
+    /// The answer may be outdated. An append that then finds no file is flushed separately.
+    pub(super) fn has_file(&self) -> bool {
+        self.has_file.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn report_bypass(&self) {
+        let _ = self.requests.send(Request::Bypassed);
     }
 
     /// Has the journal take an append, whose outcome goes to `reply`. Gives the work back if the thread is gone.
@@ -128,26 +154,55 @@ impl Work {
         group: Option<GroupCommit>,
         writers: Arc<Semaphore>,
     ) -> Option<Done> {
-        if let (Some(group), Some(bytes)) = (group, self.journal_bytes()) {
-            if !self.log.is_ready_for_journal(bytes) {
-                let run = group.replayed.run();
-                let prepare = move || {
-                    if let Err(error) = self.log.prepare_for_journal(bytes, run) {
-                        tracing::debug!(error = chain(&error), "cannot join the journal");
-                    }
-                    self
-                };
-                self = blocking(writers.clone(), prepare).await?;
-            }
-            if self.log.is_ready_for_journal(bytes) {
-                let (reply, done) = oneshot::channel();
-                match group.append(self, reply) {
-                    Some(work) => self = work,
-                    None => return done.await.ok()?.finish(writers).await,
-                }
+        let (Some(group), Some(bytes)) = (group, self.journal_bytes()) else {
+            return blocking(writers, move || self.job.run(self.log, self.around)).await;
+        };
+        if !group.has_file() {
+            group.report_bypass();
+            let permit = writers.clone().acquire_owned().await.ok();
+            // In a burst over many logs, the file is there before most of them get their turn.
+            if !group.has_file() {
+                return self.run_separately(permit, None).await;
             }
         }
-        blocking(writers, move || self.job.run(self.log, self.around)).await
+        let mut marker = None;
+        if !self.log.is_ready_for_journal(bytes) {
+            let run = group.replayed.run();
+            let prepare = move || (self.prepare(bytes, run), self);
+            (marker, self) = blocking(writers.clone(), prepare).await?;
+        }
+        if self.log.is_ready_for_journal(bytes) {
+            let (reply, done) = oneshot::channel();
+            match group.append(self, reply) {
+                Some(work) => self = work,
+                None => return done.await.ok()?.finish(writers).await,
+            }
+        }
+        let permit = writers.acquire_owned().await.ok();
+        self.run_separately(permit, marker).await
+    }
+
+    /// Reserves space and joins the journal. Blocking, but it flushes nothing.
+    fn prepare(&mut self, bytes: usize, run: u64) -> Option<NewMarker> {
+        let prepared = self.log.prepare_for_journal(bytes, run);
+        prepared.inspect_err(log_not_joined).ok().flatten()
+    }
+
+    /// Runs the job with a flush of its own log. The same thread then flushes `marker`, which nobody waits for.
+    async fn run_separately(
+        self: Box<Self>,
+        permit: Option<OwnedSemaphorePermit>,
+        marker: Option<NewMarker>,
+    ) -> Option<Done> {
+        let (reply, done) = oneshot::channel();
+        tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            let _ = reply.send(self.job.run(self.log, self.around));
+            if let Some(Err(error)) = marker.map(NewMarker::flush) {
+                log_not_joined(&error);
+            }
+        });
+        done.await.ok()
     }
 
     /// The job's size, if it is a small append that needs a flush and nothing else.
@@ -256,23 +311,33 @@ enum State {
 
 struct Writer {
     journal: Journal,
+    /// Shows the partitions whether `journal` has a file.
+    has_file: Arc<AtomicBool>,
+    load: Load,
     stats: Arc<Stats>,
     files: Option<Arc<FileCache>>,
     state: State,
     defers_until: Instant,
-    retire_at: Option<Instant>,
+    /// When the file is next changed. None while there is no file, and none is on its way.
+    change_at: Option<Instant>,
     flusher: Flusher,
 }
 
 impl Writer {
+    fn is_journaling(&self) -> bool {
+        self.state == State::Running && self.journal.has_file() && !self.journal.is_full()
+    }
+
     /// Runs the appends that wait, or arrive meanwhile, and commits them as one group.
     fn serve(&mut self, requests: impl Iterator<Item = Request>) {
-        let journaling = self.state == State::Running && !self.journal.is_full();
+        let (journaling, now) = (self.is_journaling(), Instant::now());
         let (mut group, mut bytes, mut close) = (Vec::new(), 0, None);
-        let defers = Instant::now() < self.defers_until;
+        let defers = now < self.defers_until;
         for request in requests.take(GROUP_APPENDS) {
+            self.load.count_append(now);
             let (mut work, reply) = match request {
                 Request::Append(work, reply) => (work, reply),
+                Request::Bypassed => continue,
                 Request::Close(reply) => {
                     close = Some(reply);
                     break;
@@ -312,13 +377,10 @@ impl Writer {
         begun.fetch_add(u64::from(flushes), Ordering::Relaxed);
         let early = self.flusher.next_early(logs);
         if let Err(error) = self.journal.commit(logs) {
-            let error = chain(&error);
-            tracing::warn!(error, "the journal pauses; every log is flushed separately");
-            self.state = State::Paused;
+            self.pause(&error);
         }
         if flushes {
             self.stats.fsynced(began.elapsed());
-            self.retire_at.get_or_insert(began + FILE_AGE);
         }
         // Only now, or this group would wait for it.
         if let Some(segment) = early {
@@ -326,25 +388,69 @@ impl Writer {
         }
     }
 
-    /// Has the current file discarded or recycled in the background, once the previous one is.
-    fn retire(&mut self) {
+    fn pause(&mut self, error: &dyn std::error::Error) {
+        let error = chain(error);
+        tracing::warn!(error, "the journal pauses; every log is flushed separately");
+        self.state = State::Paused;
+    }
+
+    fn wants_file(&self, now: Instant) -> bool {
+        self.state == State::Running && self.load.is_busy(now)
+    }
+
+    fn should_change_file(&self, now: Instant) -> bool {
+        match self.change_at {
+            Some(at) if at <= now => true,
+            _ if self.journal.has_file() => self.journal.is_full(),
+            _ => self.wants_file(now),
+        }
+    }
+
+    /// Goes on with a recycled file, with a new one if the node is busy, or with none. The current file takes
+    /// entries until the previous one is discarded and the next one is ready.
+    fn change_file(&mut self, now: Instant) {
         if self.flusher.is_discarding() {
             self.flusher.hurry();
-            self.retire_at = Some(Instant::now() + DISCARD_POLL);
+            self.change_at = Some(now + DISCARD_POLL);
             return;
         }
-        let (retired, has_next) = match self.await_discarded() {
-            Some(recycled) => (self.journal.reuse(recycled), true),
-            None => (self.journal.retire(), false),
+        if self.flusher.is_creating() {
+            self.change_at = Some(now + CREATE_POLL);
+            return;
+        }
+        if self.state == State::Paused {
+            self.state = State::Running;
+        }
+        let next = match self.flusher.await_created() {
+            Some(created) => created.inspect_err(|error| self.pause(error)).ok(),
+            None => self.await_discarded(),
+        };
+        if next.is_none() && self.wants_file(now) {
+            match self.flusher.create(&self.journal) {
+                Ok(()) => {
+                    self.change_at = Some(now + CREATE_POLL);
+                    return;
+                }
+                Err(error) => self.pause(&error),
+            }
+        }
+        self.switch_to(next, now);
+    }
+
+    /// Has the current file discarded or recycled in the background.
+    fn switch_to(&mut self, next: Option<JournalFile>, now: Instant) {
+        let has_next = next.is_some();
+        self.has_file.store(has_next, Ordering::Relaxed);
+        let retired = match next {
+            Some(next) => self.journal.switch_to(next),
+            None => self.journal.retire(),
         };
         let recycles = retired
             .as_ref()
             .is_some_and(|file| REUSED_BYTES <= file.written_bytes());
         // Also without further appends, so that an idle node deletes its files.
-        self.retire_at = (has_next || recycles).then(|| Instant::now() + FILE_AGE);
-        if self.state == State::Paused {
-            self.state = State::Running;
-        }
+        let goes_on = has_next || recycles || self.state == State::Paused;
+        self.change_at = goes_on.then_some(now + FILE_AGE);
         let Some(file) = retired else {
             return;
         };
@@ -366,10 +472,10 @@ impl Writer {
     /// Returns whether no file is left.
     fn close(&mut self) -> bool {
         self.flusher.await_early();
-        for file in [self.await_discarded(), self.journal.retire()]
-            .into_iter()
-            .flatten()
-        {
+        self.has_file.store(false, Ordering::Relaxed);
+        let created = self.flusher.await_created().and_then(Result::ok);
+        let files = [created, self.await_discarded(), self.journal.retire()];
+        for file in files.into_iter().flatten() {
             if file.discard().inspect_err(log_kept_file).is_err() {
                 self.state = State::Failed;
             }
@@ -377,9 +483,13 @@ impl Writer {
         if self.state != State::Failed {
             self.state = State::Closed;
         }
-        (self.retire_at, self.files) = (None, None);
+        (self.change_at, self.files) = (None, None);
         self.state == State::Closed
     }
+}
+
+fn log_not_joined(error: &StorageError) {
+    tracing::debug!(error = chain(error), "cannot join the journal");
 }
 
 fn log_kept_file(error: &StorageError) {

@@ -1,20 +1,21 @@
 //! A log's side of the journal.
 //!
 //! A log *joins* the journal by creating a marker file that is named after a random token. Its entries carry the
-//! token, and are replayed only while the marker exists. Before its active segment changes in any way other than an
-//! append, the log flushes it and removes the marker. That cancels all its entries without a write to the journal.
+//! token, and are replayed only while the marker exists, so it writes none until the marker is durable. Before its
+//! active segment changes in any way other than an append, the log flushes it and removes the marker. That cancels
+//! all its entries without a write to the journal.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use uuid::Uuid;
 
 use super::entry::{self, Target};
 use crate::append::reserve;
 use crate::deferred::Deferred;
-use crate::disk::{DiskFile, OpenMode};
+use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{Attempt, StorageError};
 use crate::log::{Active, PartitionLog, remove_if_there};
 use crate::segment::{FIRST, Segment};
@@ -45,20 +46,53 @@ struct Lease {
     /// The segment no longer depends on the journal.
     ended: AtomicBool,
     failed: AtomicBool,
-    flushing: Mutex<()>,
+    /// One for each [`Side`], held during its flush.
+    flushing: [Mutex<()>; 2],
     deferred: Arc<Deferred>,
 }
 
+/// Who flushes a segment.
+#[derive(Clone, Copy)]
+enum Side {
+    Log,
+    Background,
+}
+
 impl Lease {
-    /// The kernel reports a lost write to one flush only. Flushes take turns and remember a failure, so that neither
-    /// thread takes its own success for proof. Deferred appends are written first.
-    fn flush(&self, flush: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        let _turn = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
-        if self.failed.load(Ordering::Acquire) {
-            return Err(io::Error::other("an earlier flush of the file has failed"));
+    /// Writes deferred appends, and flushes. The two sides may do so at once, because a write must not wait for two
+    /// flushes in a row. The kernel reports a lost write to one flush only, so each side remembers a failure, and
+    /// believes its own success only after the other's flush has ended.
+    fn flush(&self, side: Side, flush: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let [log, background] = &self.flushing;
+        let attempt = || {
+            self.check()?;
+            let flushed = self.deferred.write_out().and_then(|()| flush());
+            flushed.inspect_err(|_| self.failed.store(true, Ordering::Release))
+        };
+        // The log keeps its lock to the end, and the background waits for it first. Otherwise the log could wait for a
+        // flush that began after its own.
+        let log_turn = log.lock();
+        match side {
+            Side::Log => {
+                attempt()?;
+                drop(background.lock());
+            }
+            Side::Background => {
+                drop(log_turn);
+                let background_turn = background.lock();
+                attempt()?;
+                drop(background_turn);
+                drop(log.lock());
+            }
         }
-        let flushed = self.deferred.write_out().and_then(|()| flush());
-        flushed.inspect_err(|_| self.failed.store(true, Ordering::Release))
+        self.check()
+    }
+
+    fn check(&self) -> io::Result<()> {
+        match self.failed.load(Ordering::Acquire) {
+            true => Err(io::Error::other("an earlier flush of the file has failed")),
+            false => Ok(()),
+        }
     }
 }
 
@@ -77,14 +111,38 @@ impl Unflushed {
         if self.lease.ended.load(Ordering::Acquire) {
             return Ok(());
         }
-        let flushed = self.lease.flush(|| self.file.sync_data());
+        let flushed = self.lease.flush(Side::Background, || self.file.sync_data());
         flushed.attempt("fsync", &self.lease.path)
+    }
+}
+
+/// A marker that is not durable yet. Until it is, its log flushes its own segment.
+#[must_use]
+pub struct NewMarker {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    file: Arc<dyn DiskFile>,
+    is_durable: Arc<OnceLock<bool>>,
+}
+
+impl NewMarker {
+    /// Makes the marker durable. Blocking, and the log may do anything meanwhile.
+    ///
+    /// # Errors
+    /// If it cannot be flushed. The log's next [preparation](PartitionLog::prepare_for_journal) replaces it.
+    pub fn flush(self) -> Result<(), StorageError> {
+        let flushed = self.file.sync_all();
+        let flushed = flushed.and_then(|()| self.disk.sync_dir(&self.dir));
+        let _ = self.is_durable.set(flushed.is_ok());
+        flushed.attempt("fsync the journal's marker in", &self.dir)
     }
 }
 
 /// The state of a log that has joined the journal.
 pub(crate) struct Joined {
     target: Target,
+    /// Set when the flush of the marker has ended.
+    marker_is_durable: Arc<OnceLock<bool>>,
     lease: Arc<Lease>,
     /// The last journal file that lists the segment as unflushed.
     listed_in: u64,
@@ -94,6 +152,12 @@ pub(crate) struct Joined {
     staged: Option<Vec<u8>>,
     /// Whether the staged append may reach its segment later.
     defers: bool,
+}
+
+impl Joined {
+    fn may_write_entries(&self) -> bool {
+        self.marker_is_durable.get() == Some(&true)
+    }
 }
 
 impl PartitionLog {
@@ -113,20 +177,27 @@ impl PartitionLog {
             && !(active.new || self.poisoned || self.joined.as_deref().is_some_and(failed))
     }
 
-    /// Whether the log has joined the journal, and has reserved space for `bytes`.
+    /// Whether the log has a durable marker, and has reserved space for `bytes`.
     #[doc(hidden)]
     pub fn is_ready_for_journal(&self, bytes: usize) -> bool {
         let has_room = |active: &Active| active.len + bytes as u64 <= active.allocated;
-        self.joined.is_some() && self.active.as_ref().is_some_and(has_room)
+        self.joined
+            .as_deref()
+            .is_some_and(Joined::may_write_entries)
+            && self.active.as_ref().is_some_and(has_room)
     }
 
-    /// Tries to make the log [ready](Self::is_ready_for_journal), without a flush of its segment: replay extends a
-    /// file that has lost its reserved space. `run` is [`Replayed::run`](super::Replayed::run).
+    /// Tries to make the log [ready](Self::is_ready_for_journal), without any flush: replay extends a file that
+    /// has lost its reserved space, and the caller flushes a new marker. `run` is [`Replayed::run`](super::Replayed::run).
     ///
     /// # Errors
-    /// When the segment cannot be opened, or the marker cannot be made durable. The log can still be used.
+    /// When the segment cannot be opened, or the marker cannot be created. The log can still be used.
     #[doc(hidden)]
-    pub fn prepare_for_journal(&mut self, bytes: usize, run: u64) -> Result<(), StorageError> {
+    pub fn prepare_for_journal(
+        &mut self,
+        bytes: usize,
+        run: u64,
+    ) -> Result<Option<NewMarker>, StorageError> {
         if let Some(active) = &mut self.active {
             let file = active.segment.open_bare(&self.shared.place)?;
             let end = active.len + bytes as u64;
@@ -135,18 +206,27 @@ impl PartitionLog {
         self.join_journal(run)
     }
 
-    fn join_journal(&mut self, run: u64) -> Result<(), StorageError> {
+    fn join_journal(&mut self, run: u64) -> Result<Option<NewMarker>, StorageError> {
+        let place = &self.shared.place;
+        if let Some(failed) = self
+            .joined
+            .take_if(|it| it.marker_is_durable.get() == Some(&false))
+        {
+            // No entry has its token.
+            place.remove_quietly(&marker_path(&place.dir, failed.target.token));
+        }
         let (Some(active), None) = (&self.active, &self.joined) else {
-            return Ok(());
+            return Ok(None);
         };
-        let place = self.place();
         let token = Uuid::from_u64_pair(run, Uuid::new_v4().as_u64_pair().1);
         let path = marker_path(&place.dir, token);
-        let marker = place.disk.open(&path, OpenMode::Create);
-        let marker = marker.attempt("create", &path)?;
-        let synced = marker.sync_all().attempt("fsync", &path);
-        let synced = synced.and_then(|()| place.sync_dir());
-        synced.inspect_err(|_| place.remove_quietly(&path))?;
+        let file = place.disk.open(&path, OpenMode::Create);
+        let marker = NewMarker {
+            disk: place.disk.clone(),
+            dir: place.dir.clone(),
+            file: file.attempt("create", &path)?,
+            is_durable: Arc::default(),
+        };
         self.joined = Some(Box::new(Joined {
             target: Target {
                 topic_id: place.topic_id,
@@ -154,11 +234,12 @@ impl PartitionLog {
                 token,
                 segment: active.segment.base,
             },
+            marker_is_durable: marker.is_durable.clone(),
             lease: Arc::new(Lease {
                 path: active.segment.path.clone(),
                 ended: AtomicBool::new(false),
                 failed: AtomicBool::new(false),
-                flushing: Mutex::new(()),
+                flushing: Default::default(),
                 deferred: active.segment.deferred().cloned().unwrap_or_default(),
             }),
             listed_in: 0,
@@ -166,13 +247,13 @@ impl PartitionLog {
             staged: None,
             defers: false,
         }));
-        Ok(())
+        Ok(Some(marker))
     }
 
     /// Has the next append copied into `buffer`.
     pub(super) fn stage(&mut self, mut buffer: Vec<u8>, defers: bool) {
         buffer.clear();
-        if let Some(joined) = &mut self.joined {
+        if let Some(joined) = self.joined.as_mut().filter(|it| it.may_write_entries()) {
             (joined.staged, joined.defers) = (Some(buffer), defers);
         }
     }
@@ -245,14 +326,14 @@ impl PartitionLog {
         })
     }
 
-    /// Flushes the active segment, in turn with the background flush.
+    /// Flushes the active segment. A failure of the background flush counts too.
     pub(crate) fn fsync(
         &self,
         path: &Path,
         sync: impl FnOnce() -> io::Result<()>,
     ) -> Result<(), StorageError> {
         let synced = match &self.joined {
-            Some(joined) => joined.lease.flush(sync),
+            Some(joined) => joined.lease.flush(Side::Log, sync),
             None => sync(),
         };
         synced.attempt("fsync", path)
@@ -292,5 +373,44 @@ impl PartitionLog {
         // The flush matters only if a crash interrupts the deletion.
         let _ = self.leave_journal();
         let _ = self.cancel_entries();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+
+    use super::*;
+
+    #[test]
+    fn a_log_flushes_beside_the_background_and_shares_the_failure_of_either() {
+        let outcome = |succeeds: bool| succeeds.then_some(()).ok_or(io::Error::other("lost"));
+        for (own, background) in [(true, true), (true, false), (false, true)] {
+            let lease = &Lease {
+                path: PathBuf::new(),
+                ended: AtomicBool::new(false),
+                failed: AtomicBool::new(false),
+                flushing: Default::default(),
+                deferred: Arc::default(),
+            };
+            let ((begin, begun), (end, ended)) = (channel(), channel());
+            let succeeded = std::thread::scope(|scope| {
+                // This flush lasts until the log's own has begun.
+                let first = scope.spawn(move || {
+                    lease.flush(Side::Background, || {
+                        begin.send(()).unwrap();
+                        ended.recv().unwrap();
+                        outcome(background)
+                    })
+                });
+                begun.recv().unwrap();
+                let second = lease.flush(Side::Log, || {
+                    end.send(()).unwrap();
+                    outcome(own)
+                });
+                [first.join().unwrap().is_ok(), second.is_ok()]
+            });
+            assert_eq!(succeeded, [own && background; 2]);
+        }
     }
 }

@@ -24,8 +24,8 @@ use uuid::Uuid;
 use super::disk::{Disk, DiskFile, OpenMode, create_dirs};
 use super::error::{Attempt, StorageError};
 use super::log::{PartitionLog, remove_if_there};
-pub use lease::Unflushed;
 pub(super) use lease::{Joined, marker_token};
+pub use lease::{NewMarker, Unflushed};
 pub use overlay::JournalView;
 pub use replay::Replayed;
 
@@ -54,7 +54,7 @@ pub struct Journal {
     dir: PathBuf,
     file_bytes: u64,
     file_segments: u64,
-    /// The number of files that were created or reused.
+    /// How often the journal has switched to a file.
     serial: u64,
     current: Option<JournalFile>,
     spare_buffers: Vec<Vec<u8>>,
@@ -98,6 +98,11 @@ impl Journal {
         Ok((journal, replayed))
     }
 
+    /// Whether there is a file to commit to.
+    pub fn has_file(&self) -> bool {
+        self.current.is_some()
+    }
+
     /// Whether the current file should be [retired](Self::retire) before the next commit.
     pub fn is_full(&self) -> bool {
         self.current.as_ref().is_some_and(|file| {
@@ -119,6 +124,7 @@ impl Journal {
 
     /// Makes durable, with one flush, what these logs have appended since [`stage`](Self::stage). A log whose
     /// append cannot be journaled is left as it is: its durable end shows that it needs [`PartitionLog::sync`].
+    /// Without a file, that holds for every log.
     ///
     /// # Errors
     /// When the journal cannot be written or flushed. Every log is then left as it is, and can still be synced.
@@ -129,14 +135,10 @@ impl Journal {
             .map(|log| log.take_staged(&mut entries))
             .map(|buffer| buffer.map(|it| self.keep_spare(it)).is_some())
             .collect();
-        if entries.is_empty() || self.current.as_ref().is_some_and(|file| file.failed) {
+        let usable = |file: &&mut JournalFile| !(file.failed || entries.is_empty());
+        let Some(file) = self.current.as_mut().filter(usable) else {
             return Ok(());
-        }
-        let file = match self.current.take() {
-            Some(file) => file,
-            None => self.create()?,
         };
-        let file = self.current.insert(file);
         file.append(&entries).inspect_err(|_| file.failed = true)?;
         for (log, _) in logs.iter_mut().zip(staged).filter(|(_, staged)| *staged) {
             file.segments.extend(log.journaled(self.serial));
@@ -144,45 +146,55 @@ impl Journal {
         Ok(())
     }
 
-    /// Ends the current file, if there is one. The next commit creates another.
+    /// Ends the current file, if there is one.
     pub fn retire(&mut self) -> Option<JournalFile> {
         self.current.take()
     }
 
-    /// Has the next commits overwrite a [recycled](JournalFile::recycle) file. Returns the file that it replaces.
-    pub fn reuse(&mut self, file: JournalFile) -> Option<JournalFile> {
+    /// Has the next commits go to a new or [recycled](JournalFile::recycle) file. Returns the file that it replaces.
+    pub fn switch_to(&mut self, file: JournalFile) -> Option<JournalFile> {
         self.serial += 1;
         self.current.replace(file)
     }
 
-    fn create(&mut self) -> Result<JournalFile, StorageError> {
-        let (disk, dir) = (self.disk.as_ref(), &self.dir);
-        if self.serial == 0 {
-            create_dirs(disk, dir).attempt("create", dir)?;
+    /// A blocking function that creates a file. It takes several flushes, so it is meant for another thread.
+    pub fn file_creator(&self) -> impl FnOnce() -> Result<JournalFile, StorageError> + use<> {
+        let (disk, dir, is_first) = (self.disk.clone(), self.dir.clone(), self.serial == 0);
+        move || {
+            if is_first {
+                create_dirs(disk.as_ref(), &dir).attempt("create", &dir)?;
+            }
+            JournalFile::create(disk, &dir)
         }
-        let path = dir.join(format!("{}{EXTENSION}", Uuid::now_v7().simple()));
-        let file = disk.open(&path, OpenMode::Create);
-        let file = file.attempt("create", &path)?;
-        let named = file.sync_all().and_then(|()| disk.sync_dir(dir));
-        if named.is_err() {
-            // An empty file that stays is deleted by the next start.
-            let _ = disk.remove(&path);
-        }
-        named.attempt("fsync", &path)?;
-        self.serial += 1;
-        Ok(JournalFile {
-            disk: self.disk.clone(),
-            path,
-            file,
-            end: 0,
-            len: 0,
-            failed: false,
-            segments: Vec::new(),
-        })
     }
 }
 
 impl JournalFile {
+    /// Returns the file once its name and its first padding are durable.
+    fn create(disk: Arc<dyn Disk>, dir: &Path) -> Result<Self, StorageError> {
+        let path = dir.join(format!("{}{EXTENSION}", Uuid::now_v7().simple()));
+        let file = disk.open(&path, OpenMode::Create);
+        let file = file.attempt("create", &path)?;
+        let named = file
+            .write_all_at(&mut [IoSlice::new(&PADDING)], 0)
+            .and_then(|()| file.sync_all())
+            .and_then(|()| disk.sync_dir(dir));
+        if named.is_err() {
+            // A file that stays is deleted by the next start.
+            let _ = disk.remove(&path);
+        }
+        named.attempt("create", &path)?;
+        Ok(Self {
+            disk,
+            path,
+            file,
+            end: 0,
+            len: PADDING.len() as u64,
+            failed: false,
+            segments: Vec::new(),
+        })
+    }
+
     fn append(&mut self, entries: &[u8]) -> Result<(), StorageError> {
         let end = self.end + entries.len() as u64;
         let padding: &[u8] = match self.len < end && entries.len() <= PADDED_GROUP_BYTES {
@@ -212,7 +224,7 @@ impl JournalFile {
         self.end
     }
 
-    /// As [`discard`](Self::discard), but keeps a sound file for [`Journal::reuse`]: overwriting its blocks makes a flush
+    /// As [`discard`](Self::discard), but keeps a sound file for [`Journal::switch_to`]: overwriting its blocks makes a flush
     /// about twice as fast. Its old entries do no harm, because replay is idempotent.
     ///
     /// `pace` is called before each segment, with the share of them that come before it, and may wait.

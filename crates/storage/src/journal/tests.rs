@@ -21,8 +21,16 @@ const NOW: Timestamp = Timestamp(1_000);
 /// A step of a workload. The number names a log, unless it is described.
 #[derive(Debug, Clone, Copy)]
 enum Step {
-    /// Appends a record to every log as a node does: with one commit, and a sync of the logs that it left out.
+    /// Appends a record to every log as a busy node does: with one commit, and a sync of the logs that it left out.
     Group,
+    /// The same, but neither a missing journal file is created first, nor a new marker flushed.
+    Unprepared,
+    /// Creates a journal file, and does not use it yet.
+    Create,
+    /// Switches to the file that was created, and discards the previous one.
+    Switch,
+    /// Flushes the markers that were created so far, whatever has become of their logs.
+    Markers,
     /// Appends a record with a flush of its own, as for a large batch.
     Direct(usize),
     Checkpoint(usize),
@@ -112,6 +120,8 @@ struct Run {
     defers: bool,
     /// The early flushes that have become due.
     early: Vec<Unflushed>,
+    created: Option<JournalFile>,
+    markers: Vec<NewMarker>,
 }
 
 impl Run {
@@ -127,6 +137,8 @@ impl Run {
             journaled: 0,
             defers: false,
             early: Vec::new(),
+            created: None,
+            markers: Vec::new(),
         }
     }
 
@@ -136,7 +148,10 @@ impl Run {
         for step in steps {
             if self.step(*step).is_none() {
                 succeeded = false;
-                if !matches!(step, Group | Direct(_) | Discard | Reuse) {
+                if !matches!(
+                    step,
+                    Group | Unprepared | Create | Switch | Markers | Direct(_) | Discard | Reuse
+                ) {
                     break;
                 }
             }
@@ -167,13 +182,36 @@ impl Run {
         Some(())
     }
 
-    fn group(&mut self) -> Option<()> {
+    fn flush_markers(&mut self) -> Option<()> {
+        let failed = self.markers.drain(..).filter_map(|it| it.flush().err());
+        (failed.count() == 0).then_some(())
+    }
+
+    fn prepare(&mut self, index: usize, bytes: usize) {
+        let (log, run) = (&mut self.node.logs[index], self.node.replayed.run());
+        if log.suits_journal(bytes, NOW) {
+            let marker = log.prepare_for_journal(bytes, run).ok().flatten();
+            self.markers.extend(marker);
+        }
+    }
+
+    fn group(&mut self, is_prepared: bool) -> Option<()> {
+        let journal = &mut self.node.journal;
+        if is_prepared
+            && !journal.has_file()
+            && let Ok(file) = journal.file_creator()()
+        {
+            journal.switch_to(file);
+        }
         let mut appended = Vec::new();
         for index in 0..self.expected.len() {
-            let log = &mut self.node.logs[index];
             // The estimate is too low on purpose: some appends start a segment after all.
-            let run = self.node.replayed.run();
-            if log.suits_journal(1, NOW) && log.prepare_for_journal(1, run).is_ok() {
+            self.prepare(index, 1);
+            if is_prepared {
+                self.flush_markers();
+            }
+            let log = &mut self.node.logs[index];
+            if log.suits_journal(1, NOW) && self.node.journal.has_file() {
                 self.node.journal.stage(log, self.defers);
             }
             appended.extend(self.append(index).then_some(index));
@@ -188,13 +226,20 @@ impl Run {
     fn step(&mut self, step: Step) -> Option<()> {
         let Self { node, expected, .. } = self;
         match step {
-            Group => self.group()?,
+            Group => self.group(true)?,
+            Unprepared => self.group(false)?,
+            Create => self.created = Some(node.journal.file_creator()().ok()?),
+            Switch => {
+                let previous = node.journal.switch_to(self.created.take()?);
+                previous.map_or(Ok(()), JournalFile::discard).ok()?;
+            }
+            Markers => self.flush_markers()?,
             Direct(log) => self.append(log).then(|| self.acknowledge(log))??,
             Checkpoint(log) => node.logs[log].checkpoint(),
             Discard => node.journal.retire()?.discard().ok()?,
             Reuse => {
                 let file = node.journal.retire()?.recycle(|_| ()).ok()??;
-                node.journal.reuse(file);
+                node.journal.switch_to(file);
             }
             Truncate(log, records) => {
                 let to = node.logs[log].log_end().0.checked_sub(records)?;
@@ -274,7 +319,7 @@ fn crashes(seed: u64) -> [Crash; 4] {
 }
 
 #[rustfmt::skip]
-const WORKLOADS: [&[Step]; 5] = [
+const WORKLOADS: [&[Step]; 7] = [
     // Old entries, whole and partly overwritten, lie behind new ones, and some are of records that were replaced.
     &[Group, Group, Group, Group, Reuse, Truncate(0, 2), Direct(0), Group, Reuse, Group, Group, Discard, Group],
     // Segments are sealed, recompressed and deleted while the journal has entries of theirs.
@@ -286,6 +331,12 @@ const WORKLOADS: [&[Step]; 5] = [
     &[Group, Group, Group, Recreate(0), Direct(0), Direct(0), Group, Discard, Group, Checkpoint(0), Discard, Group],
     // The crash interrupts a replay, or a graceful shutdown.
     &[Group, Group, Group, Kill, Group, Group, Restart, Group, Group],
+    // A quiet node becomes busy, and quiet again. Writes go on while files and markers are prepared.
+    &[Unprepared, Unprepared, Create, Unprepared, Switch, Unprepared, Markers, Unprepared, Unprepared, Create,
+      Unprepared, Switch, Unprepared, Unprepared, Discard, Unprepared, Create, Switch, Group],
+    // Logs change, and are deleted, before their markers are flushed.
+    &[Group, Unprepared, Unprepared, Truncate(0, 1), Reset(1), Unprepared, Unprepared, Markers, Unprepared,
+      Truncate(0, 1), Unprepared, Recreate(0), Direct(0), Group, Group, Group, Group],
 ];
 
 /// Runs each workload with a fault at every point in turn, and checks the logs after each kind of crash.
@@ -358,13 +409,14 @@ fn logs_go_on_without_a_journal_on_a_full_disk() {
     for free in [0, 100, 2_000] {
         let disk = SimDisk::default();
         let mut run = Run::start(&disk);
-        assert!(run.steps(&[Group]));
+        assert!(run.steps(&[Unprepared]));
         let (unused, capacity) = disk.space(Path::new("/")).unwrap();
         disk.set_faults(Faults {
             quota: Some(capacity - unused + free),
             ..Faults::default()
         });
-        assert!(run.steps(&[Group, Group, Truncate(0, 1), Recreate(1), Discard]));
+        assert!(run.steps(&[Group, Group, Truncate(0, 1), Recreate(1)]));
+        assert!(!run.node.journal.has_file());
         assert_eq!(run.journaled, 0);
         run.check(disk.crash(Crash::DropAll), "full");
         disk.set_faults(Faults::default());
@@ -389,6 +441,37 @@ fn a_group_costs_one_write_for_each_log_and_one_write_and_flush_in_all() {
     let before = disk.changes();
     assert!(run.steps(&[Group]));
     assert_eq!(disk.changes() - before, LOGS as u64 + 2);
+}
+
+#[test]
+fn a_log_has_no_entry_before_the_file_and_its_marker_are_durable() {
+    for prepared in [&[Create, Switch][..], &[Markers], &[Markers, Create]] {
+        let disk = SimDisk::default();
+        let mut run = Run::start(&disk);
+        assert!(run.steps(&[Unprepared; 2]) && run.steps(prepared));
+        let before = disk.changes();
+        assert!(run.steps(&[Unprepared]));
+        let cost = (run.journaled, disk.changes() - before);
+        // A write and a flush for each log.
+        assert_eq!(cost, (0, 2 * LOGS as u64), "{prepared:?}");
+    }
+}
+
+#[test]
+fn a_marker_that_cannot_be_flushed_is_replaced() {
+    let disk = SimDisk::default();
+    let mut run = Run::with_logs(&disk, 1);
+    assert!(run.steps(&[Group, Unprepared]));
+    disk.set_faults(Faults {
+        fail_sync_after: Some(0),
+        ..Faults::default()
+    });
+    assert!(!run.steps(&[Markers]));
+    assert!(run.steps(&[Unprepared]));
+    assert_eq!(run.journaled, 0);
+    assert!(run.steps(&[Markers, Unprepared]));
+    assert_eq!((run.journaled, leftovers(&disk).len()), (1, 2));
+    run.check(disk.crash(Crash::DropAll), "replaced");
 }
 
 /// A node with one log, whose segment is large and has its first record.
@@ -424,9 +507,9 @@ fn records_survive_in_space_whose_reservation_was_never_flushed() {
 /// Appends until an early flush is due, and returns it with the segment's records by then.
 fn append_until_early_flush(run: &mut Run) -> (Unflushed, usize) {
     while run.early.is_empty() {
+        run.prepare(0, 100_000);
+        run.flush_markers().unwrap();
         let log = &mut run.node.logs[0];
-        log.prepare_for_journal(100_000, run.node.replayed.run())
-            .unwrap();
         run.node.journal.stage(log, false);
         let value = Bytes::from(vec![b'x'; 100_000]);
         log.append(vec![batch(&[&value])], EPOCH, NOW).unwrap();

@@ -260,7 +260,7 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/storage/src/deferred.rs", 1),
     // The compaction state: a run stores it beside the writer, which changes it when old records change.
     ("crates/storage/src/compaction/state.rs", 1),
-    // Flushes of a journaled segment: its log and the background flush take turns, so that both learn of a failure.
+    // Flushes of a journaled segment: its log and the background flush each wait for the other's outcome.
     ("crates/storage/src/journal/lease.rs", 2),
     // The segments of a retired journal file: each flushing thread takes the next one.
     ("crates/storage/src/journal/mod.rs", 1),
@@ -275,7 +275,7 @@ pub(super) const LOOSE_TASKS: &[(&str, usize)] = &[
     ("crates/metadata/src/members.rs", 1),
     // The thread that writes the Raft log: it ends with the store, which waits for it.
     ("crates/metadata/src/raft/log.rs", 1),
-    // The journal's writer and its background flush: closing the replicas waits for both.
+    // The journal's writer and its background work: closing the replicas waits for both.
     ("crates/node/src/partition/group_commit.rs", 1),
     ("crates/node/src/partition/group_commit/flusher.rs", 1),
     // Scoped threads of a replay, before any task runs.

@@ -1,4 +1,4 @@
-//! Flushes the segments whose appends the journal holds, in the background and a little at a time.
+//! The journal's background work: it creates files, and flushes the segments that they cover a little at a time.
 //!
 //! A flush of the journal waits for all that the disk was given before it. In one burst, the segments of a full
 //! journal file would hold up every write of the node for tens of milliseconds.
@@ -9,7 +9,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use super::{FILE_AGE, log_kept_file};
-use pilgrimage_storage::{JournalFile, PartitionLog, StorageError, Unflushed};
+use pilgrimage_storage::{Journal, JournalFile, PartitionLog, StorageError, Unflushed};
 
 /// A retired file that is to be reused; none if it was deleted.
 type Discarded = Result<Option<JournalFile>, StorageError>;
@@ -17,6 +17,8 @@ type Discarded = Result<Option<JournalFile>, StorageError>;
 pub(super) struct Flusher {
     /// Flushes one segment that has grown much.
     early: Option<JoinHandle<()>>,
+    /// Creates the next file. It never runs beside `discarding`, so there are two files at most.
+    creating: Option<JoinHandle<Result<JournalFile, StorageError>>>,
     /// Flushes the segments of the previous file.
     discarding: Option<JoinHandle<Discarded>>,
     /// That thread pauses between segments until this is dropped.
@@ -28,6 +30,7 @@ impl Flusher {
     pub(super) fn new() -> Self {
         Self {
             early: None,
+            creating: None,
             discarding: None,
             pausing: None,
             last_retired: Instant::now(),
@@ -49,6 +52,20 @@ impl Flusher {
 
     pub(super) fn await_early(&mut self) {
         drop(self.early.take().map(JoinHandle::join));
+    }
+
+    pub(super) fn create(&mut self, journal: &Journal) -> io::Result<()> {
+        self.creating = Some(spawn(journal.file_creator())?);
+        Ok(())
+    }
+
+    pub(super) fn is_creating(&self) -> bool {
+        self.creating.as_ref().is_some_and(|it| !it.is_finished())
+    }
+
+    /// None if no file was asked for since the last call, or if its thread has panicked.
+    pub(super) fn await_created(&mut self) -> Option<Result<JournalFile, StorageError>> {
+        self.creating.take()?.join().ok()
     }
 
     /// Flushes the file's segments, and then recycles or deletes it. Only a file that is recycled has enough of them to

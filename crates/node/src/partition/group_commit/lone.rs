@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
 
-use super::{Job, Request, State, Work, Writer};
+use super::{Job, Request, Work, Writer};
 
 /// A writer is lone after so many single appends in a row, each of which took less than [`FAST_COMMIT`].
 const LONE_COMMITS: u32 = 8;
@@ -99,14 +99,14 @@ impl SharedWriter {
                 }
             }
             let (writer, now) = (&mut turn.writer, Instant::now());
-            if writer.journal.is_full() || writer.retire_at.is_some_and(|at| at <= now) {
-                writer.retire();
-                // The next file is created on this thread, and an idle node needs no watch.
+            if writer.should_change_file(now) {
+                writer.change_file(now);
+                // An idle node needs no watch.
                 turn.lone_commits = 0;
             }
             wake_at = match self.runtime.is_some() && turn.is_lone() {
                 true => Some(now + WATCH_INTERVAL),
-                false => turn.writer.retire_at,
+                false => turn.writer.change_at,
             };
         }
     }
@@ -136,10 +136,7 @@ impl SharedWriter {
 
 impl Turn {
     fn is_lone(&self) -> bool {
-        LONE_COMMITS <= self.lone_commits
-            && self.writer.state == State::Running
-            && self.writer.retire_at.is_some()
-            && !self.writer.journal.is_full()
+        LONE_COMMITS <= self.lone_commits && self.writer.is_journaling()
     }
 
     fn serve(&mut self, requests: impl Iterator<Item = Request>) {

@@ -32,9 +32,22 @@ fn ends_after_power_loss(disk: &SimDisk, partition: u32) -> (u64, u64) {
     (end(&without), end(&after))
 }
 
-fn group_commit(disk: &SimDisk) -> GroupCommit {
+fn quiet_group_commit(disk: &SimDisk) -> GroupCommit {
     let journal = Journal::open(Arc::new(disk.clone()), Path::new(TOPICS)).unwrap();
     GroupCommit::start(journal, Arc::default(), Arc::new(FileCache::new(1)))
+}
+
+/// That of a busy node, whose journal has a file.
+async fn group_commit(disk: &SimDisk) -> GroupCommit {
+    let group = quiet_group_commit(disk);
+    let busy = async {
+        while !group.has_file() {
+            group.report_bypass();
+            tokio::task::yield_now().await;
+        }
+    };
+    soon(busy).await;
+    group
 }
 
 fn replica(disk: &SimDisk, group: &GroupCommit, partition: u32) -> PartitionHandle {
@@ -56,15 +69,20 @@ fn replica(disk: &SimDisk, group: &GroupCommit, partition: u32) -> PartitionHand
     spawn_with(name, log, hosted, group, None, &Executor::default())
 }
 
-/// A leader with three records. The first starts the segment, and the others are in the journal.
-async fn leader(disk: &SimDisk, group: &GroupCommit, partition: u32) -> PartitionHandle {
+async fn empty_leader(disk: &SimDisk, group: &GroupCommit, partition: u32) -> PartitionHandle {
     let handle = replica(disk, group, partition);
     handle.assume(assignment(&[OWN], OWN, Durability::Fsync));
     handle.roles().wait_for(|role| role.leads).await.unwrap();
+    handle
+}
+
+/// A leader with three records. The first starts the segment, the second creates the marker, and the third is in the journal.
+async fn leader(disk: &SimDisk, group: &GroupCommit, partition: u32) -> PartitionHandle {
+    let handle = empty_leader(disk, group, partition).await;
     for _ in 0..3 {
         append(&handle, "a").await.unwrap();
     }
-    assert_eq!(ends_after_power_loss(disk, partition), (1, 3));
+    assert_eq!(ends_after_power_loss(disk, partition), (2, 3));
     handle
 }
 
@@ -73,13 +91,44 @@ async fn append(handle: &PartitionHandle, value: &str) -> Result<Vec<Appended>, 
 }
 
 #[tokio::test]
+async fn a_quiet_node_flushes_the_segment_and_prepares_nothing() {
+    let disk = SimDisk::default();
+    let handle = empty_leader(&disk, &quiet_group_commit(&disk), 0).await;
+    for end in 1..=10 {
+        append(&handle, "a").await.unwrap();
+        assert_eq!(ends_after_power_loss(&disk, 0), (end, end));
+    }
+    let is_journal = |path: &&std::path::PathBuf| path.to_string_lossy().contains(".journal");
+    assert_eq!(disk.files().iter().find(is_journal), None);
+}
+
+#[tokio::test]
+async fn a_node_that_becomes_busy_starts_the_journal_and_loses_nothing_on_the_way() {
+    let disk = SimDisk::default();
+    let group = quiet_group_commit(&disk);
+    let handle = empty_leader(&disk, &group, 0).await;
+    let appending = async {
+        for end in 1.. {
+            append(&handle, "a").await.unwrap();
+            let (without_journal, with_journal) = ends_after_power_loss(&disk, 0);
+            assert_eq!(with_journal, end);
+            if without_journal < end {
+                break;
+            }
+        }
+    };
+    soon(appending).await;
+    assert!(group.close().await);
+}
+
+#[tokio::test]
 async fn small_appends_are_acknowledged_from_the_journal_and_large_ones_bypass_it() {
     let disk = SimDisk::default();
-    let group = group_commit(&disk);
+    let group = group_commit(&disk).await;
     let (one, two) = tokio::join!(leader(&disk, &group, 0), leader(&disk, &group, 1));
     let large = "x".repeat(200_000);
     tokio::try_join!(append(&one, "b"), append(&two, &large)).unwrap();
-    assert_eq!(ends_after_power_loss(&disk, 0), (1, 4));
+    assert_eq!(ends_after_power_loss(&disk, 0), (2, 4));
     assert_eq!(ends_after_power_loss(&disk, 1), (4, 4));
 
     assert!(group.close().await);
@@ -91,13 +140,13 @@ async fn small_appends_are_acknowledged_from_the_journal_and_large_ones_bypass_i
 #[tokio::test]
 async fn reserving_space_flushes_no_segment_and_a_mebibyte_of_appends_does() {
     let disk = SimDisk::default();
-    let group = group_commit(&disk);
+    let group = group_commit(&disk).await;
     let handle = leader(&disk, &group, 0).await;
     let value = "x".repeat(100_000);
     for _ in 0..3 {
         append(&handle, &value).await.unwrap();
     }
-    assert_eq!(ends_after_power_loss(&disk, 0), (1, 6));
+    assert_eq!(ends_after_power_loss(&disk, 0), (2, 6));
     for _ in 0..8 {
         append(&handle, &value).await.unwrap();
     }
@@ -112,7 +161,7 @@ async fn reserving_space_flushes_no_segment_and_a_mebibyte_of_appends_does() {
 #[tokio::test]
 async fn a_log_is_flushed_separately_when_the_journal_fails() {
     let disk = SimDisk::default();
-    let handle = leader(&disk, &group_commit(&disk), 0).await;
+    let handle = leader(&disk, &group_commit(&disk).await, 0).await;
     disk.set_faults(Faults {
         fail_sync_after: Some(0),
         ..Faults::default()
@@ -126,7 +175,7 @@ async fn a_log_is_flushed_separately_when_the_journal_fails() {
 #[tokio::test]
 async fn nothing_is_acknowledged_when_neither_the_journal_nor_the_log_can_be_flushed() {
     let disk = SimDisk::default();
-    let group = group_commit(&disk);
+    let group = group_commit(&disk).await;
     let handle = leader(&disk, &group, 0).await;
     disk.set_faults(Faults {
         halt_after: Some(1),
@@ -143,13 +192,13 @@ async fn nothing_is_acknowledged_when_neither_the_journal_nor_the_log_can_be_flu
     assert!(matches!(later, Err(AppendError::Offline { .. })));
     assert_eq!(handle.reader().high_watermark(), Offset(3));
     assert!(!group.close().await, "the journal is still needed");
-    assert_eq!(ends_after_power_loss(&disk, 0), (1, 3));
+    assert_eq!(ends_after_power_loss(&disk, 0), (2, 3));
 }
 
 #[tokio::test]
 async fn a_follower_reports_records_as_durable_once_they_are_in_the_journal() {
     let disk = SimDisk::default();
-    let handle = replica(&disk, &group_commit(&disk), 0);
+    let handle = replica(&disk, &group_commit(&disk).await, 0);
     let given = assignment(&[OWN, OTHER], OTHER, Durability::Fsync);
     let epoch = given.view.record.leader_epoch;
     handle.assume(given);
@@ -172,7 +221,7 @@ async fn a_follower_reports_records_as_durable_once_they_are_in_the_journal() {
             durable = durable.max(request.fetch.durable_offset);
             next = next.or(request.wants.then_some(request.fetch));
         }
-        assert_eq!(ends_after_power_loss(&disk, 0), (1, end));
+        assert_eq!(ends_after_power_loss(&disk, 0), (end.min(2), end));
     }
 }
 
@@ -190,7 +239,7 @@ async fn become_lone(handle: &PartitionHandle, group: &GroupCommit) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lone_writer_is_acknowledged_only_after_a_flush() {
     let disk = SimDisk::default();
-    let group = group_commit(&disk);
+    let group = group_commit(&disk).await;
     let handle = leader(&disk, &group, 0).await;
     let end = become_lone(&handle, &group).await;
     append(&handle, "c").await.unwrap();
@@ -209,7 +258,7 @@ async fn a_lone_writer_is_acknowledged_only_after_a_flush() {
 async fn timers_go_on_while_the_flush_of_a_lone_writer_stalls() {
     let pause = |ms| tokio::time::timeout(Duration::from_millis(ms), std::future::pending::<()>());
     let disk = SimDisk::default();
-    let group = group_commit(&disk);
+    let group = group_commit(&disk).await;
     let handle = leader(&disk, &group, 0).await;
     loop {
         become_lone(&handle, &group).await;
