@@ -76,7 +76,7 @@ async fn a_star_asks_whether_the_resource_exists() {
         (
             "PUT",
             "/v1/schedules/s",
-            r#"{"topic": "t", "every": "300d"}"#,
+            r#"{"topic": "t", "every": "300d", "record": {"value": 1}}"#,
         ),
         (
             "PUT",
