@@ -72,7 +72,8 @@ pub mod subscriptions {
 /// What protocols name of jobs.
 pub mod jobs {
     pub use pilgrimage_messaging::jobs::{
-        FollowedJob, JobError, JobEvent, JobEvents, results_topic,
+        Completed, Completion, Ending, FollowedJob, JobEndings, JobError, JobEvent, JobEvents,
+        results_topic,
     };
 }
 

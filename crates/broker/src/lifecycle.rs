@@ -167,6 +167,7 @@ impl Broker {
             replicas,
             ..
         } = &*self.features;
+        self.features.jobs.finish_copies().await;
         shutdown
             .run(Step::AUDIT, self.features.access.flush_audit())
             .await;

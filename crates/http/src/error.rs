@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::num::NonZeroU32;
+use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, StatusCode, header};
@@ -18,7 +19,7 @@ use pilgrimage_broker::sources::SourceError;
 use pilgrimage_broker::subscriptions::SubscriptionError;
 use pilgrimage_broker::{
     AccessError, AuthError, ClusterError, FetchError, GroupError, MessageError, ObjectStoreError,
-    ProduceError, TopicError, released,
+    Placed, ProduceError, TopicError, released,
 };
 use pilgrimage_core::types::{Code, InvalidName, Offset, Outcome, TopicName};
 
@@ -37,6 +38,10 @@ pub(super) struct ProblemMembers {
     /// The record of the request that was refused, counted from 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     record: Option<usize>,
+    /// If only some partitions have stored the records of a JSON write of up to 1,000, the records that are stored.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false, inline)]
+    stored: Vec<StoredRecord>,
     /// In a transaction: the topic in whose list `record` counts.
     #[serde(skip_serializing_if = "Option::is_none")]
     topic: Option<String>,
@@ -48,7 +53,37 @@ pub(super) struct ProblemMembers {
     cause: Option<RefusalCause>,
 }
 
+/// A record of a write that has failed for others.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+struct StoredRecord {
+    /// The record of the request, counted from 0.
+    record: usize,
+    partition: u32,
+    offset: u64,
+    timestamp: i64,
+}
+
+/// A longer write is not told which of its records are stored, so that problems stay small.
+const MAX_STORED_RECORDS: usize = 1_000;
+
 impl ApiError {
+    /// Lists the records of the request that have a place.
+    pub(super) fn with_stored(mut self, places: &[Option<Placed>]) -> Self {
+        let listed = places
+            .iter()
+            .enumerate()
+            .filter(|_| places.len() <= MAX_STORED_RECORDS);
+        self.2.stored.extend(listed.filter_map(|(record, place)| {
+            place.map(|it| StoredRecord {
+                record,
+                partition: it.partition.0,
+                offset: it.offset.0,
+                timestamp: it.timestamp.0,
+            })
+        }));
+        self
+    }
+
     pub(super) fn new(code: Code, detail: impl Into<String>) -> Self {
         let members = ProblemMembers {
             missing: (code == Code::Forbidden).then_some("rights"),
@@ -293,6 +328,15 @@ impl From<JobError> for ApiError {
         match error {
             JobError::Queue(error) => error.into(),
             error => Self::new(error.code(), error.to_string()),
+        }
+    }
+}
+
+impl From<Arc<JobError>> for ApiError {
+    fn from(error: Arc<JobError>) -> Self {
+        match Arc::try_unwrap(error) {
+            Ok(error) => error.into(),
+            Err(shared) => Self::from_cause(shared.code(), &*shared),
         }
     }
 }

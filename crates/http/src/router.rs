@@ -520,7 +520,7 @@ impl GateInner {
                 return Ok(Default::default());
             }
             (_, On::Public) => Holder::unauthenticated(),
-            (Some(peer), _) => claim(peer, user.map(Authenticated::name), parts.version)?,
+            (Some(peer), _) => claim(peer, user.map(Authenticated::name), parts)?,
         };
         let stream = take_stream(admission.budgets(), &holder, parts.version);
         Ok((

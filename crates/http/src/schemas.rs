@@ -13,9 +13,9 @@ use utoipa::{IntoParams, PartialSchema, ToSchema};
 use super::error::ProblemMembers;
 use super::fetch::position::Gap;
 use pilgrimage_api::v1::{
-    Ack, CompactionStatus, FindingDetails, FindingKind, ObjectStoreState, PartitionTiers, Produced,
-    ProducedBatches, QueueConfigPatch, QueueDetails, QueueExits, QueueItem, RedriveOutcome,
-    ReleaseWithReason, Snooze, StreamAck,
+    Ack, CompactionStatus, FindingDetails, FindingKind, JobCompletion, ObjectStoreState,
+    PartitionTiers, Produced, ProducedBatches, QueueConfigPatch, QueueDetails, QueueExits,
+    QueueItem, RedriveOutcome, RefusedResult, ReleaseWithReason, Snooze, StreamAck,
 };
 
 use pilgrimage_core::types::{
@@ -129,7 +129,14 @@ pub(super) fn add_later_fields(document: &mut OpenApi) {
         .description(Some(
             "Messages to put off without spending a delivery; a bare token is accepted.",
         ));
-    let snoozes = ObjectBuilder::new().property("snooze", snoozes);
+    schemas.insert(JobCompletion::name().into(), JobCompletion::schema());
+    schemas.insert(RefusedResult::name().into(), RefusedResult::schema());
+    let completions = ArrayBuilder::new()
+        .items(Ref::from_schema_name(JobCompletion::name()))
+        .description(Some("Jobs to accept with their results."));
+    let actions = ObjectBuilder::new()
+        .property("snooze", snoozes)
+        .property("complete", completions);
     let gaps = ArrayBuilder::new()
         .items(Ref::from_schema_name(Gap::name()))
         .description(Some(
@@ -158,7 +165,9 @@ pub(super) fn add_later_fields(document: &mut OpenApi) {
     for (name, mut more) in [
         ("ClusterNode", kafka.into()),
         ("Finding", FindingDetails::schema()),
-        ("AcknowledgeRequest", snoozes.into()),
+        ("AcknowledgeRequest", actions.into()),
+        ("Acknowledged", refused_results().into()),
+        ("Acquired", refused_results().into()),
         ("AcquireRequest", carried.into()),
         ("Acquired", acknowledgement_results().into()),
         ("Topic", status.into()),
@@ -186,6 +195,13 @@ pub(super) fn add_later_fields(document: &mut OpenApi) {
                 .extend(std::mem::take(&mut more.properties));
         }
     }
+}
+
+fn refused_results() -> ObjectBuilder {
+    let refused = ArrayBuilder::new()
+        .items(Ref::from_schema_name(RefusedResult::name()))
+        .description(Some("The results of `complete` that are not stored, apart from those whose tokens are `lost`."));
+    ObjectBuilder::new().property("refused", refused)
 }
 
 fn acknowledgement_results() -> ObjectBuilder {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::coordinators::Hosted;
 use super::dead_letters::copier;
 use super::transactions::{self, two_phase};
-use crate::Messaging;
 use crate::kafka_transactions::completion;
+use crate::{Messaging, jobs};
 use pilgrimage_core::types::{Partition, TopicName};
 use pilgrimage_node::coordinator::{self, DeletesBy};
 use pilgrimage_node::node::Topic;
@@ -69,6 +69,9 @@ impl Messaging {
                     coordinator::spawn(handle.clone(), views, clock, deletes_by, table, tasks);
                 let burying = copier::run(Arc::downgrade(&self.dead_letters), coordinator.clone());
                 local.tasks().spawn("dead-letters", burying);
+                let copying =
+                    jobs::copier::run(Arc::downgrade(&self.jobs), coordinator.clone(), partition);
+                tasks.spawn("job-results", copying);
                 let finishing = transactions::completion::run(
                     Arc::downgrade(&self.transactions),
                     coordinator.clone(),

@@ -10,7 +10,7 @@ use crate::coordinators::{Coordinators, stable_offset};
 use crate::dead_letters::DeadLetters;
 use crate::enforcement::Enforcement;
 use crate::groups::Groups;
-use crate::jobs::{Jobs, Polls};
+use crate::jobs::{Jobs, Waits, Watchers};
 use crate::kafka_transactions::{KafkaTransactions, orphans};
 use crate::local::LocalTopics;
 use crate::move_tasks::MoveTasks;
@@ -112,8 +112,10 @@ impl Messaging {
             deliveries: deliveries.clone(),
             dead_letters: dead_letters.clone(),
             transactions: transactions.clone(),
-            waits: budgets.key_readers.clone(),
-            polls: Polls::new(node, coordinators),
+            topics: topics.clone(),
+            enforcement: enforcement.clone(),
+            waits: Waits::new(&budgets),
+            watchers: Watchers::new(node, coordinators, &reader),
         });
         let access = Access::new(
             node,

@@ -6,6 +6,7 @@ use hyper::{Response, StatusCode};
 
 use crate::consumers::history::ReadConsumerHistory;
 use crate::consumers::withheld::FindWithheld;
+use crate::coordinators::announcements::ReadAnnouncements;
 use crate::coordinators::stable_offset::{self, Complete};
 use crate::coordinators::wakeups::ReadWakeups;
 use crate::dead_letters::{chosen, handled, letter_queue};
@@ -128,6 +129,7 @@ pub async fn serve(messaging: &Messaging, path: &str, bytes: Bytes) -> Served {
         FindWithheld::PATH => plain(bytes, |ask| consumers.serve_withheld(ask)).await,
         Complete::PATH => plain(bytes, |ask| coordinators.serve_complete(ask)).await,
         ReadWakeups::PATH => plain(bytes, |ask| coordinators.serve_wakeups(ask)).await,
+        ReadAnnouncements::PATH => plain(bytes, |ask| coordinators.serve_announcements(ask)).await,
         Reserve::PATH => plain(bytes, |ask| coordinators.objects.serve_reserve(ask)).await,
         Trim::PATH => plain(bytes, |ask| topics.serve_trim(ask)).await,
         Describe::PATH => plain(bytes, |ask: Describe| topics.led(ask.topics)).await,
@@ -182,6 +184,8 @@ carried!(
     queues::Acknowledge,
     queues::exchange::AcknowledgeAndReserve,
     queues::exchange::CommitDeferred,
+    queues::results::StoreResults,
+    queues::results::outbox::FindUncopiedResults,
     queues::exits::CutQueue,
     queues::exits::ResetQueue,
     queues::replay::EndPauses,

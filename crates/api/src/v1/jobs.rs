@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::{Message, MessageState};
+use super::{Message, MessageState, NewRecord, Problem};
 use crate::fields::{Fields, macro_rules_derive};
 use pilgrimage_core::types::TopicName;
 
@@ -200,6 +200,77 @@ pub struct JobResult {
     /// Any JSON value that fits into a record of the results' topic.
     #[schema(value_type = Value)]
     pub value: Box<RawValue>,
+}
+
+/// The result with which an acknowledgement finishes a job.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct JobCompletion {
+    /// The token of its delivery.
+    pub token: String,
+    /// The job's id.
+    #[schema(value_type = String)]
+    pub id: JobId,
+    /// Any JSON value that fits into a record of the results' topic.
+    #[schema(value_type = Value)]
+    pub value: Box<RawValue>,
+    /// False if this delivery has reported no progress, which lets the job's callers have it sooner; absent = true.
+    #[serde(default = "yes")]
+    #[schema(required = false)]
+    pub has_progress: bool,
+}
+
+fn yes() -> bool {
+    true
+}
+
+/// A result that is not stored. Its job is still locked.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[macro_rules_derive(Fields!)]
+#[non_exhaustive]
+pub struct RefusedResult {
+    /// The token of its delivery.
+    pub token: String,
+    /// Why, and whether a retry may succeed.
+    pub problem: Problem,
+}
+
+/// New jobs, and earlier ones to wait for.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct JobSubmission {
+    /// Up to 10,000 records for the queue's topic.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub jobs: Vec<NewRecord>,
+    /// The ids of up to 10,000 earlier jobs.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub ids: Vec<JobId>,
+}
+
+/// A line of the response to a [`JobSubmission`]. It has `ids`, or `job`, or `id` and `problem`.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct JobLine {
+    /// The ids of the new jobs, in their order. Only the first line has them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<String>>, nullable = false)]
+    pub ids: Option<Vec<JobId>>,
+    /// A job that has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub job: Option<Job>,
+    /// A job that this response cannot follow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, nullable = false)]
+    pub id: Option<JobId>,
+    /// Why it cannot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub problem: Option<Problem>,
 }
 
 /// A message to put off without spending a delivery. Build it from the token.

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::body::Body;
+use axum::http::request::Parts;
 use axum::http::{HeaderValue, Response, Version, header};
 use axum::response::IntoResponse;
 use http_body_util::BodyExt;
@@ -10,6 +11,7 @@ use hyper::body::Body as _;
 
 use super::middleware::Peer;
 use crate::error::ApiError;
+use crate::jobs::is_wait_path;
 use pilgrimage_broker::budget::{
     Budgets, Holder, Share, TooManyConnections, TooManyReaders, Transport,
 };
@@ -40,10 +42,14 @@ impl From<TooManyReaders> for ApiError {
 pub(crate) fn claim(
     peer: &Peer,
     user: Option<&str>,
-    version: Version,
+    parts: &Parts,
 ) -> Result<Holder, Box<Response<Body>>> {
-    let claimed = peer.connection.claim(user);
-    claimed.map_err(|error| closing(error.into(), version))
+    let refusal = |error: TooManyConnections| match is_wait_path(parts.uri.path()) {
+        // A burst of callers fills the connections before any of them is refused for its wait.
+        true => ApiError::new(Code::Overloaded, error.to_string()),
+        false => error.into(),
+    };
+    (peer.connection.claim(user)).map_err(|error| closing(refusal(error), parts.version))
 }
 
 /// Charges a request with a browser token, and its connection, to the share of tokens. The error is the response.
@@ -60,6 +66,14 @@ pub(crate) fn claim_for_token(
     };
     let admitted = (budgets.token_readers).admit(issuer, token, &peer.connection, transport);
     admitted.map_err(|error| closing(error.into(), version))
+}
+
+/// The response to a refusal for lack of connections, which frees its own. Other errors leave that open.
+pub(crate) fn closes(error: ApiError, version: Version) -> Response<Body> {
+    match error.problem().code {
+        Code::Overloaded => *closing(error, version),
+        _ => error.into_response(),
+    }
 }
 
 fn closing(error: ApiError, version: Version) -> Box<Response<Body>> {
@@ -91,11 +105,8 @@ pub(crate) fn take_stream(
 }
 
 /// Refuses a wait for a job that would take one of its user's last connections or streams, without which no worker could
-/// finish that job. The error is the response.
-pub(crate) fn leave_room_for_workers(
-    budgets: &Budgets,
-    version: Version,
-) -> Result<(), Box<Response<Body>>> {
+/// finish that job.
+pub(crate) fn leave_room_for_workers(budgets: &Budgets, version: Version) -> Result<(), ApiError> {
     let is_short = match (version < Version::HTTP_2, &budgets.streams) {
         (true, _) => budgets.connections.are_short_for_caller(WORKER_PARTS),
         (false, Some(streams)) => streams
@@ -105,7 +116,7 @@ pub(crate) fn leave_room_for_workers(
         (false, None) => false,
     };
     match is_short {
-        true => Err(closing(JobError::TooManyWaits.into(), version)),
+        true => Err(JobError::TooManyWaits.into()),
         false => Ok(()),
     }
 }

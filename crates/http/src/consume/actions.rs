@@ -1,4 +1,4 @@
-//! The acknowledgements in a request. The released types that document them have no snoozes, and no reason for a release.
+//! The acknowledgements in a request. The released types that document them have no snoozes or results, and no reason for a release.
 
 use std::time::Duration;
 
@@ -30,6 +30,7 @@ pub(crate) struct Actions {
     renew: Vec<Renew>,
     #[serde(deserialize_with = "tokens_or")]
     snooze: Vec<v1::Snooze>,
+    pub(super) complete: Vec<v1::JobCompletion>,
 }
 
 impl Actions {
@@ -39,6 +40,7 @@ impl Actions {
             + self.reject.len()
             + self.renew.len()
             + self.snooze.len()
+            + self.complete.len()
     }
 
     pub(super) fn snoozes(&self) -> Result<Vec<Snooze>, ApiError> {

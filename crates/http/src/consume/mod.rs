@@ -2,6 +2,7 @@
 
 pub(super) mod actions;
 pub(super) mod all_keys;
+mod completions;
 mod event_id;
 mod exchange;
 pub(super) mod fairness;

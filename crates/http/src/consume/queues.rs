@@ -13,7 +13,8 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::actions::{Actions, actions, snooze};
-use super::exchange::{AcquireBody, acknowledged, head};
+use super::completions::Completions;
+use super::exchange::{AcquireBody, Settled, acknowledged, head};
 use super::groups::{PageParams, default_topic, known, start, visible};
 use super::offsets::{result, wanted};
 use super::params::AcquireParams;
@@ -369,7 +370,7 @@ pub(crate) async fn acquire(
     let options: AcquireParams = query::parse(request.uri())?;
     let OptionalJson(body) =
         OptionalJson::<AcquireBody>::from_request(request, &app.shared).await?;
-    let (mut request, carried) = body.split();
+    let (mut request, mut carried) = body.split();
     options.add_to(&mut request)?;
     default_topic(&queue)?;
     let topics = request.topics.as_deref().map(names).transpose()?;
@@ -405,8 +406,12 @@ pub(crate) async fn acquire(
         None => Default::default(),
     };
     let tokens: Vec<Token> = actions.iter().map(|(token, _)| *token).collect();
+    let results = carried.as_mut().map(|it| std::mem::take(&mut it.complete));
+    let mut completions =
+        Completions::authorize(&app, &caller, &queue, results.unwrap_or_default()).await?;
+    let is_plain = tokens.is_empty() && completions.is_empty();
     // With acknowledgements, it creates no queue and needs the same rights as they do.
-    if tokens.is_empty() && snoozes.is_empty() {
+    if is_plain && snoozes.is_empty() {
         let mut settings = Settings::of(&queue);
         settings.topics = topics.unwrap_or(settings.topics);
         acquire.make = Some((settings, pilgrimage_broker::From::Earliest));
@@ -419,14 +424,24 @@ pub(crate) async fn acquire(
     }
     // Once messages are locked it is too late to turn their client away: they would count as tried.
     desk.await_room(ROOM).await?;
-    let snoozed = snooze(&app, &queue, snoozes).await?;
-    if snoozed.results.iter().any(Result::is_err) {
+    let mut others = snooze(&app, &queue, snoozes).await?;
+    if others.results.iter().any(Result::is_err) || !completions.refused.is_empty() {
         acquire.wait = Duration::ZERO;
     }
-    let exchanging = app
-        .deliveries
-        .exchange(&queue, actions, &acquire, &app.shared.stop);
-    let exchanged = exchanging.await?;
+    let (results, stop) = (completions.take(), &app.shared.stop);
+    let exchanged = match results.is_empty() {
+        true => {
+            app.deliveries
+                .exchange(&queue, actions, &acquire, stop)
+                .await?
+        }
+        false => {
+            let exchanging = app.jobs.exchange(&queue, (results, actions), acquire, stop);
+            let (completed, exchanged) = exchanging.await?;
+            completions.on_completed(completed, &mut others);
+            exchanged
+        }
+    };
     // An error response would hide the results of acknowledgements that are committed.
     let ((mut messages, share), mut acquire_error) = match exchanged.acquired {
         Ok(acquired) => (acquired, None),
@@ -434,15 +449,18 @@ pub(crate) async fn acquire(
     };
     if let Some(user) = caller.user() {
         let allowed = user.authorize_messages(&messages).await;
-        if tokens.is_empty() {
+        if is_plain {
             allowed?;
         } else if let Err(error) = allowed {
             messages.clear();
             acquire_error = Some(error.to_string());
         }
     }
-    let results = carried.map(|_| acknowledged(&tokens, &exchanged.results, &snoozed));
-    let mut out = head(results, acquire_error);
+    let settled = carried.map(|_| Settled {
+        acknowledged: acknowledged(&tokens, &exchanged.results, &others),
+        refused: completions.refused,
+    });
+    let mut out = head(settled, acquire_error);
     if params.decode && !messages.is_empty() {
         let list = decoded_list(
             (app.features.clone(), desk, share),
@@ -451,7 +469,7 @@ pub(crate) async fn acquire(
             |message| (&message.topic, &message.record.record),
             move |out, message, decoded| put_message(out, message, decoded, layout),
         );
-        return Ok((snoozed.warning, json_response(list)).into_response());
+        return Ok((others.warning, json_response(list)).into_response());
     }
     for (index, message) in messages.iter().enumerate() {
         if index != 0 {
@@ -464,7 +482,7 @@ pub(crate) async fn acquire(
     let out = Bytes::from(out);
     let body = desk.body(share, vec![out.clone()]).await;
     Ok((
-        snoozed.warning,
+        others.warning,
         json_response(body.unwrap_or_else(|_| out.into())),
     )
         .into_response())
@@ -494,7 +512,9 @@ fn put_message(out: &mut Vec<u8>, message: &Message, decoded: &Decoded, layout: 
 }
 
 /// Acknowledges messages: `accept` them, `release` them for redelivery, `reject` them as dead letters,
-/// `renew` their locks, or `snooze` them without spending a delivery.
+/// `renew` their locks, `snooze` them without spending a delivery, or `complete` them as jobs with their results.
+///
+/// A result needs `write` on the topic `QUEUE.results`. One that is refused leaves the rest of the request as it is.
 #[utoipa::path(post, path = "/v1/queues/{group}/acknowledge", tag = "Queues",
     params(("group" = String, Path, description = "Name of the queue")),
     request_body(content = AcknowledgeRequest),
@@ -505,21 +525,31 @@ pub(crate) async fn acknowledge(
     app: AdmittedApp,
     Group(queue): Group,
     caller: Caller,
-    Json(request): Json<Actions>,
-) -> Result<(Warning, axum::Json<Acknowledged>), ApiError> {
+    Json(mut request): Json<Actions>,
+) -> Result<(Warning, axum::Json<Settled>), ApiError> {
     let snoozes = request.snoozes()?;
     let actions = bounded_actions(&app, &caller, &queue, &request).await?;
     if let Some(user) = caller.user() {
         user.authorize_acknowledge(&queue).await?;
     }
     let tokens: Vec<Token> = actions.iter().map(|(token, _)| *token).collect();
-    let snoozed = snooze(&app, &queue, snoozes).await?;
-    let answers = match actions.is_empty() && !snoozed.results.is_empty() {
+    let results = std::mem::take(&mut request.complete);
+    let mut completions = Completions::authorize(&app, &caller, &queue, results).await?;
+    let mut others = snooze(&app, &queue, snoozes).await?;
+    if !completions.is_empty() {
+        let completed = app.jobs.complete(&queue, completions.take()).await?;
+        completions.on_completed(completed, &mut others);
+    }
+    let has_others = !others.results.is_empty() || !completions.is_empty();
+    let answers = match actions.is_empty() && has_others {
         true => Vec::new(),
         false => app.deliveries.acknowledge(&queue, actions).await?,
     };
-    let acknowledged = acknowledged(&tokens, &answers, &snoozed);
-    Ok((snoozed.warning, axum::Json(acknowledged)))
+    let settled = Settled {
+        acknowledged: acknowledged(&tokens, &answers, &others),
+        refused: completions.refused,
+    };
+    Ok((others.warning, axum::Json(settled)))
 }
 
 async fn bounded_actions(

@@ -107,6 +107,7 @@ async fn look_up(
     params: LookupParams,
     desk: Desk,
 ) -> Result<Response, ApiError> {
+    app.jobs.before_read(topic).await;
     let partition = params.partition.map(Partition);
     let mut room = desk.take(0).await?;
     let latest = room

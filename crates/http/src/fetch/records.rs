@@ -303,6 +303,7 @@ async fn read(
             "trimmed=skip needs a format that can report a gap: set Accept to application/json or text/event-stream",
         ));
     }
+    app.jobs.before_read(&topic).await;
     let cursors = match partition {
         None => charge_cursors(&app, &topic)?,
         Some(_) => Share::default(),

@@ -11,7 +11,7 @@ use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::auth::tokens;
 use crate::codec::accept::prefers_to_json;
-use crate::conn::holding::leave_room_for_workers;
+use crate::conn::holding::{closes, leave_room_for_workers};
 use crate::conn::response_budget::{Desk, Room};
 use crate::consume::messages::page_start;
 use crate::consume::queues::{ROOM, json_response};
@@ -58,7 +58,7 @@ pub(crate) struct JobListParams {
 }
 
 /// Whether the caller may see why jobs have failed, as their dead letters would tell.
-fn sees_errors(caller: &Caller, dead_letter: Option<&TopicName>) -> bool {
+pub(super) fn sees_errors(caller: &Caller, dead_letter: Option<&TopicName>) -> bool {
     caller.user().is_none_or(|user| {
         user.browser_token().is_none()
             && dead_letter.is_none_or(|it| user.may(Operation::Read, &Resource::Topic(it.clone())))
@@ -155,7 +155,7 @@ pub(crate) async fn get_job(
         && !is_page(&caller)
         && let Err(refusal) = leave_room_for_workers(&app.budgets, parts.version)
     {
-        return Ok(*refusal);
+        return Ok(closes(refusal, parts.version));
     }
     if streams {
         let header = parts

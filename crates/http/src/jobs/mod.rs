@@ -1,7 +1,9 @@
 //! The routes of jobs: for their callers, their workers and the pages that follow them.
 
 pub(super) mod callers;
+mod endings;
 mod events;
+pub(super) mod submit;
 pub(super) mod workers;
 
 use axum::extract::FromRequestParts;
@@ -30,6 +32,11 @@ impl<S: Sync> FromRequestParts<S> for JobPath {
             .map_err(|error| ApiError::invalid(format!("{:?}: {error}", cut(&text))))?;
         Ok(Self { id })
     }
+}
+
+/// Whether this is a route on which callers wait for jobs.
+pub(crate) fn is_wait_path(path: &str) -> bool {
+    is_job_path(path) || path.starts_with("/v1/queues/") && path.ends_with("/jobs")
 }
 
 /// Whether this is `/v1/queues/QUEUE/jobs/ID`.

@@ -14,7 +14,7 @@ use crate::extract::{Group, expect_json, parse, within};
 use crate::produce::idempotency::once;
 use pilgrimage_api::v1::{JobId, JobProgress, JobResult, Problem};
 use pilgrimage_broker::Once;
-use pilgrimage_broker::jobs::results_topic;
+use pilgrimage_broker::jobs::{Completion, results_topic};
 use pilgrimage_core::types::{GroupName, limits};
 
 const MAX_VALUES: usize = 10_000;
@@ -102,6 +102,8 @@ pub(crate) async fn add_job_progress(
 ///
 /// The result is appended to the topic `QUEUE.results`, on which it needs `write`, with the key `ID/result`. A retry
 /// with the same token and value succeeds again. After a refusal, the job is still locked.
+///
+/// It responds once that topic has the result. The list `complete` of an acknowledgement is faster, and takes many results.
 #[utoipa::path(post, path = "/v1/queues/{group}/jobs/{id}/result", tag = "Jobs",
     params(("group" = String, Path, description = "Name of the queue"), JobPath),
     request_body = JobResult,
@@ -120,8 +122,12 @@ pub(crate) async fn store_job_result(
     let submitted = read::<JobResult>(&app, &caller, (&queue, &id), request).await?;
     let token = token(&submitted.body.token)?;
     app.count_written(|| submitted.bytes);
-    app.jobs
-        .store_result((&queue, &id), token, submitted.body.value)
-        .await?;
+    let completion = Completion {
+        id,
+        token,
+        value: submitted.body.value,
+        has_progress: true,
+    };
+    app.jobs.store_result(&queue, completion).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -92,8 +92,11 @@ pub(crate) async fn append(
     let checked = checked
         .traced(trace(headers))
         .compressed(is_compressed(headers));
-    let produced = app.writer.produce_checked(topic, checked, how, None);
-    Ok(produced.await?)
+    let mut placed = Vec::new();
+    let produced = app
+        .writer
+        .produce_placing(topic, checked, how, None, &mut placed);
+    (produced.await).map_err(|error| ApiError::from(error).with_stored(&placed))
 }
 
 /// The answer to a produce request.

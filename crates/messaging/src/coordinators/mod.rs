@@ -1,6 +1,7 @@
 //! Finds the coordinator of a group or queue, on this node or another, and sends it requests.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
+pub(super) mod announcements;
 mod erased;
 pub mod error;
 pub mod released;

@@ -2,7 +2,7 @@
 
 use crate::{FetchError, GroupError};
 use pilgrimage_api::v1::JobId;
-use pilgrimage_core::types::{Code, GroupName, TopicName};
+use pilgrimage_core::types::{Code, GroupName, TopicName, TopicPartition};
 
 /// Why a request about a job has failed. Unless the queue or a topic has failed, nothing has changed.
 #[derive(Debug, thiserror::Error)]
@@ -14,6 +14,16 @@ pub enum JobError {
         "queue {0} has no job {1}, because it does not consume that topic; submit jobs to one of its topics"
     )]
     NotConsumed(GroupName, JobId),
+    #[error(
+        "queue {0} does not consume topic {1}, so the job would never run; name one of the queue's topics"
+    )]
+    ForeignTopic(GroupName, TopicName),
+    #[error("a result is stored, but {0} does not have it yet; try again shortly")]
+    Uncopied(TopicName),
+    #[error("{0} has no leader that could store the result; try again shortly")]
+    NoLeader(TopicPartition),
+    #[error("too many results are waiting to be written to {0}; try again shortly")]
+    OutboxFull(TopicName),
     #[error("the token belongs to another message than job {0}")]
     ForeignToken(JobId),
     #[error("the lock on job {0} is lost: it was cancelled, delivered again or already finished")]
@@ -47,11 +57,14 @@ impl JobError {
     pub fn code(&self) -> Code {
         match self {
             Self::NotFound(..) | Self::NotConsumed(..) => Code::RecordNotFound,
-            Self::ForeignToken(_) | Self::InvalidEventId | Self::InvalidPage => {
-                Code::InvalidRequest
-            }
+            Self::ForeignTopic(..)
+            | Self::ForeignToken(_)
+            | Self::InvalidEventId
+            | Self::InvalidPage => Code::InvalidRequest,
             Self::LockLost(_) => Code::LockLost,
-            Self::Busy(_) | Self::TooManyWaits => Code::Overloaded,
+            Self::Busy(_) | Self::TooManyWaits | Self::OutboxFull(_) => Code::Overloaded,
+            Self::NoLeader(_) => Code::NoLeader,
+            Self::Uncopied(_) => Code::AckTimeout,
             Self::TooScattered(_) => Code::LimitReached,
             Self::ConsumesResults(_) => Code::Conflict,
             Self::Queue(error) => error.code(),

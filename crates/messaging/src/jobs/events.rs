@@ -8,9 +8,9 @@ use serde_json::value::RawValue;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::output::{Delivery, progress_key, value_of};
-use super::polls::POLL_INTERVAL;
+use super::watchers::POLL_INTERVAL;
 use super::{FollowedJob, JobError};
+use crate::queues::results::records::{Delivery, progress_key, value_of};
 use crate::read::{KeyWait, NextRead, RecordCursor, report_corrupt};
 use crate::{FetchError, GroupError};
 use pilgrimage_api::v1::Job;
@@ -143,7 +143,7 @@ impl JobEvents {
     /// Reads on, and returns the events that this brings. None if there is nothing to do but [`wait`](Self::wait).
     #[boxed]
     pub async fn step(&mut self) -> Result<Option<Vec<JobEvent>>, JobError> {
-        self.job.update().await;
+        self.job.update().await?;
         self.find_partitions().await?;
         let mut events = Vec::new();
         for index in 0..self.seen.positions.len() {
@@ -349,7 +349,7 @@ mod tests {
         };
         let mut shown = Vec::new();
         for (offset, attempt) in [(1, 1), (2, 2), (3, 1), (4, 2)] {
-            let value = serde_json::value::to_raw_value(&offset).unwrap();
+            let value = Bytes::from(offset.to_string());
             let (record, mut events) = (
                 Delivery {
                     generation: 7,

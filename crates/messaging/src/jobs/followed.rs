@@ -2,29 +2,28 @@
 
 use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::output::{Delivery, progress_key, result_key, results_topic, value_of};
-use super::polls::Polled;
-use super::requests::ReadJobs;
-use super::{JobError, Jobs, Located, Origin, state};
+use super::completions::COPY_TIMEOUT;
+use super::copier::READ_TIMEOUT;
+use super::locate::{Located, Origin};
+use super::watchers::{News, Reading, Watcher};
+use super::{JobError, Jobs, state};
+use crate::GroupError;
 use crate::budget::Share;
-use crate::read::keys::{Search, partitions_of};
-use crate::read::{KeyWait, NextRead, RecordCursor};
-use crate::{FetchError, GroupError};
+use crate::queues::results::records::{
+    Delivery, on_one_line, progress_key, result_key, results_topic, value_of,
+};
 use pilgrimage_api::v1::{Job, JobFields, JobId, MessageState};
 use pilgrimage_core::record::Record;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{
-    Code, FetchPosition, GroupName, Offset, Partition, ReadReplica, Timestamp, TopicName,
-};
-use pilgrimage_engine::queue::{JobStatus, Position, Settings};
-
-/// What a waiting caller takes in the tables of polls and of readers by key, besides its job's key.
-const WAIT_BYTES: usize = 768;
+use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, Timestamp, TopicName};
+use pilgrimage_engine::queue::{JobStatus, Outcome, Position, Settings, Status};
 
 /// A job, and what one caller has learnt of it.
 pub struct FollowedJob {
@@ -39,24 +38,14 @@ pub struct FollowedJob {
     dead_letter: Option<TopicName>,
     /// Whether its queue does not exist yet, and will consume it once a worker creates that.
     awaits_queue: bool,
-    /// A result that has come while the caller waited. It is small, or it would not have been copied.
-    result: Option<Record>,
-    wait: Option<Wait>,
-}
-
-/// What wakes a caller.
-struct Wait {
-    _share: Share,
-    polled: Option<Polled>,
-    /// None if the topic of results did not exist. Its first result is then left to the polls.
-    result: Option<ResultWait>,
-    has_news: bool,
-}
-
-struct ResultWait {
-    key: KeyWait,
-    partition: Partition,
-    at: FetchPosition,
+    /// Whether its result may still be in the coordinator's outbox.
+    may_be_uncopied: bool,
+    may_have_progress: bool,
+    /// Whether a poll has contradicted what this caller knows, and may be the older of the two.
+    is_in_doubt: bool,
+    /// The result that was announced while the caller waited.
+    result: Option<Box<RawValue>>,
+    wait: Option<(Watcher, Share)>,
 }
 
 impl Jobs {
@@ -73,48 +62,51 @@ impl Jobs {
             Located::Job(at, origin) => (Some(at), origin),
             Located::Removed(_) | Located::Nothing => (None, Origin::default()),
         };
-        let mut job = FollowedJob {
-            jobs: self.clone(),
-            queue: queue.clone(),
-            results: results_topic(queue).map_err(GroupError::from)?,
-            awaits_queue: at.is_some() && id.topic.as_str() == queue.as_str(),
-            id,
-            at,
-            origin,
-            status: None,
-            dead_letter: Settings::of(queue).dead_letter,
-            result: None,
-            wait: None,
-        };
+        let results = results_topic(queue).map_err(GroupError::from)?;
+        let mut job = FollowedJob::new(self, (queue.clone(), results), id, at, origin);
+        job.dead_letter = Settings::of(queue).dead_letter;
         // Before the status is read, so that no result can come in between.
-        let result = match waits {
-            true => job.wait_for_result().await.ok(),
-            false => None,
-        };
+        let watcher = at.filter(|_| waits).map(|at| {
+            let watcher = self.watchers.watch(queue, self.waits.for_results(), true);
+            watcher.add([(0, at)]);
+            watcher
+        });
         job.refresh().await?;
-        if job.status.is_none() {
-            // A deleted queue leaves its results behind.
-            let has_result = job.last_record(&result_key(&job.id)).await?.is_some();
-            if !has_result && !job.awaits_queue {
-                return Err(job.not_found());
-            }
-            job.awaits_queue &= !has_result;
-        }
-        if let Some(at) = at.filter(|_| waits && !job.is_final()) {
-            let bytes = WAIT_BYTES + job.origin.key.as_ref().map_or(0, Bytes::len);
-            let share = self.waits.of_caller().try_take(bytes);
-            job.wait = Some(Wait {
-                _share: share.map_err(|_| JobError::TooManyWaits)?,
-                polled: Some(self.polls.watch(queue, at, job.status.as_ref())),
-                result,
-                has_news: false,
-            });
+        job.check_exists().await?;
+        if let Some(watcher) = watcher.filter(|_| !job.is_final()) {
+            let bytes = job.origin.key.as_ref().map_or(0, Bytes::len);
+            job.wait = Some((watcher, self.waits.take(bytes)?));
         }
         Ok(job)
     }
 }
 
 impl FollowedJob {
+    pub(super) fn new(
+        jobs: &Arc<Jobs>,
+        (queue, results): (GroupName, TopicName),
+        id: JobId,
+        at: Option<Position>,
+        origin: Origin,
+    ) -> Self {
+        Self {
+            jobs: jobs.clone(),
+            awaits_queue: at.is_some() && id.topic.as_str() == queue.as_str(),
+            may_be_uncopied: jobs.node.allows(Capability::QueuedResults),
+            may_have_progress: true,
+            is_in_doubt: false,
+            queue,
+            results,
+            id,
+            at,
+            origin,
+            status: None,
+            dead_letter: None,
+            result: None,
+            wait: None,
+        }
+    }
+
     /// The queue's dead-letter topic, whose readers may see why its jobs have failed.
     pub fn dead_letter(&self) -> Option<&TopicName> {
         self.dead_letter.as_ref()
@@ -131,11 +123,7 @@ impl FollowedJob {
     }
 
     pub(super) fn is_final(&self) -> bool {
-        self.result.is_some()
-            || self
-                .status
-                .as_ref()
-                .map_or(!self.awaits_queue, |it| state::is_final(it.status))
+        (self.status.as_ref()).map_or(!self.awaits_queue, |it| state::is_final(it.status))
     }
 
     fn not_found(&self) -> JobError {
@@ -146,89 +134,91 @@ impl FollowedJob {
         }
     }
 
-    /// Reads its status from the coordinator.
-    pub(super) async fn refresh(&mut self) -> Result<(), JobError> {
-        let Some(at) = self.at else { return Ok(()) };
-        let request = ReadJobs(self.queue.clone(), vec![at]);
-        match self.jobs.coordinators.request(&self.queue, request).await {
-            Ok(mut read) => {
-                self.status = read.statuses.pop().flatten();
-                (self.dead_letter, self.awaits_queue) = (read.dead_letter, false);
+    /// Fails for a job that no queue has or will have, unless a deleted queue has left its result behind.
+    pub(super) async fn check_exists(&mut self) -> Result<(), JobError> {
+        if self.status.is_none() {
+            let has_result = self.stored_result().await?.is_some();
+            if !has_result && !self.awaits_queue {
+                return Err(self.not_found());
             }
-            Err(error) if error.code() == Code::GroupNotFound => self.status = None,
-            Err(error) => return Err(error.into()),
+            self.awaits_queue &= !has_result;
         }
         Ok(())
     }
 
-    async fn wait_for_result(&self) -> Result<ResultWait, FetchError> {
-        let (reader, key) = (&self.jobs.reader, result_key(&self.id));
-        let homes = reader.homes_of_key(&self.results, &key)?;
-        let partition = homes.last().map_or(Partition(0), |it| it.0);
-        let key = reader.wait_for_key((&self.results, ReadReplica::Leader), &key, false)?;
-        let at = reader.bounds(&self.results, partition).await?.1.into();
-        key.on_end(partition, at);
-        Ok(ResultWait { key, partition, at })
+    /// Reads its status from the coordinator.
+    pub(super) async fn refresh(&mut self) -> Result<(), JobError> {
+        let Some(at) = self.at else { return Ok(()) };
+        let mut readings = self.jobs.watchers.read(&self.queue, vec![at]).await?;
+        self.on_reading(readings.pop().flatten());
+        Ok(())
     }
 
-    /// Returns when [`update`](Self::update) may learn something. Safe to cancel.
-    pub(super) async fn news(&mut self) {
-        let Some(wait) = &mut self.wait else {
-            return pending().await;
-        };
-        while !wait.has_news {
-            tokio::select! {
-                Some(()) = async { wait.result.as_ref()?.key.woken().await; Some(()) } => wait.has_news = true,
-                Some(polled) = async { Some(wait.polled.as_mut()?.changed().await) } => {
-                    let status = wait.polled.as_ref().and_then(|it| it.borrow().clone());
-                    let known = self.status.as_ref().map(|it| it.token);
-                    match status {
-                        _ if polled.is_err() => wait.polled = None,
-                        // A poll may be older than what this caller has read.
-                        Some(status) if state::is_final(status.status) || known < Some(status.token) => {
-                            (self.status, self.awaits_queue) = (Some(status), false);
-                            return;
-                        }
-                        Some(_) => {}
-                        None => wait.has_news = true,
-                    }
-                }
-                else => pending().await,
-            }
-        }
-    }
-
-    /// Takes in a result that has woken the caller, or else reads the status. The polls make up for a failure.
-    pub(super) async fn update(&mut self) {
-        let Some(wait) = self.wait.as_mut().filter(|it| it.has_news) else {
+    fn on_reading(&mut self, reading: Option<Reading>) {
+        let Some(reading) = reading else {
+            self.status = None;
+            self.may_be_uncopied = self.jobs.node.allows(Capability::QueuedResults);
             return;
         };
-        wait.has_news = false;
-        let next = (wait.result.as_mut()).map(|it| {
-            it.key
-                .next(it.partition, &mut it.at, &mut Offset::default())
-        });
-        if let Some(NextRead::Copy(batch)) = next {
-            let cursor = RecordCursor::open(self.jobs.reader.decompression(), batch).await;
-            let copy = cursor
-                .first_from(Offset::ZERO)
-                .ok()
-                .flatten()
-                .map(|it| it.record);
-            self.result =
-                copy.filter(|it| it.key == Some(result_key(&self.id)) && it.value.is_some());
-        }
-        if self.result.is_none() {
-            let _ = self.refresh().await;
+        (self.status, self.dead_letter) = (reading.status, reading.dead_letter);
+        (self.awaits_queue, self.may_be_uncopied) = (false, reading.has_uncopied_results);
+    }
+
+    pub(super) fn on_news(&mut self, news: News) {
+        match news {
+            News::Announced(announced, _) => {
+                self.status = Some(JobStatus {
+                    status: Status::Ended(Outcome::Accepted),
+                    token: announced.token,
+                    last_error: None,
+                });
+                self.result = announced.value.as_deref().and_then(on_one_line);
+                (self.awaits_queue, self.may_be_uncopied) = (false, true);
+                self.may_have_progress = announced.has_progress;
+            }
+            News::Polled(reading) => self.on_reading(reading),
         }
     }
 
-    /// Waits until the job has ended, the time has come, or the node stops.
+    /// Returns once it has learnt something. Safe to cancel.
+    pub(super) async fn news(&mut self) {
+        loop {
+            let Some((watcher, _)) = &mut self.wait else {
+                return pending().await;
+            };
+            let Some(letter) = watcher.news.recv().await else {
+                return pending().await;
+            };
+            // A poll may be older than what this caller has read.
+            if let News::Polled(reading) = &letter.2 {
+                let known = self.status.as_ref().map(|it| it.token);
+                match reading.as_ref().and_then(|it| it.status.as_ref()) {
+                    Some(it) if !state::is_final(it.status) && Some(it.token) <= known => continue,
+                    None if known.is_some() => self.is_in_doubt = true,
+                    _ => {}
+                }
+            }
+            if !self.is_in_doubt {
+                self.on_news(letter.2);
+            }
+            return;
+        }
+    }
+
+    /// Reads the status again if a poll has not found the job in its queue. A failure ends the wait.
+    pub(super) async fn update(&mut self) -> Result<(), JobError> {
+        match std::mem::take(&mut self.is_in_doubt) {
+            true => self.refresh().await,
+            false => Ok(()),
+        }
+    }
+
+    /// Waits until the job has ended, the time has come, or the node stops. A result can then be read in its topic.
     #[boxed]
     pub async fn wait(&mut self, until: Instant, stop: &CancellationToken) {
         while !self.is_final() {
             tokio::select! {
-                () = self.news() => self.update().await,
+                () = self.news() => if self.update().await.is_err() { break },
                 () = stop.cancelled() => break,
                 () = sleep_until(until) => {
                     // Without a coordinator, the last known state is still better than an error.
@@ -238,55 +228,57 @@ impl FollowedJob {
             }
         }
         self.wait = None;
+        if self.result.is_some() {
+            // The result is durable either way.
+            let _ = self.await_copy(READ_TIMEOUT).await;
+        }
     }
 
-    /// The last record with this key in the topic of results.
-    async fn last_record(&self, key: &[u8]) -> Result<Option<Record>, JobError> {
-        let topic = self.jobs.node.known_topic(&self.results).await;
-        let Some(topic) = topic.map_err(GroupError::from)? else {
-            return Ok(None);
+    async fn await_copy(&self, within: Duration) -> Result<(), JobError> {
+        let (names, keys) = ((&self.queue, &self.results), [result_key(&self.id)]);
+        self.jobs.await_copies(names, Some(&keys), within).await
+    }
+
+    /// The record of its result, for which it may have to wait.
+    async fn stored_result(&self) -> Result<Option<Record>, JobError> {
+        let (jobs, key) = (&self.jobs, result_key(&self.id));
+        let found = jobs.last_record(&self.results, &key).await?;
+        // A job that has run again after a reset also has its earlier result.
+        let is_latest = |record: &Record| {
+            let writer = Delivery::that_wrote(record).map(|it| it.generation);
+            (self.status.as_ref()).is_none_or(|it| writer == Some(it.token.generation()))
         };
-        let how = Search {
-            in_any_tier: true,
-            ..Search::default()
-        };
-        let last = self
-            .jobs
-            .reader
-            .last_among(&topic, &partitions_of(&topic, key), key, how)
-            .await?;
-        Ok(last
-            .map(|(_, stored)| stored.record)
-            .filter(|it| it.value.is_some()))
+        if !self.may_be_uncopied || found.as_ref().is_some_and(is_latest) {
+            return Ok(found);
+        }
+        self.await_copy(COPY_TIMEOUT).await?;
+        jobs.last_record(&self.results, &key).await
+    }
+
+    /// What it knows without a read.
+    pub(super) fn summary(&self) -> JobFields {
+        let (status, now) = (self.status.as_ref(), self.jobs.node.now());
+        let mut job = state::describe(self.id.clone(), &self.origin, status, now);
+        job.result = self.result.clone();
+        job
     }
 
     /// The job as it was last seen, with its progress and result. It has a last error only if the caller `sees_errors`.
     #[boxed]
     pub async fn describe(&self, sees_errors: bool) -> Result<Job, JobError> {
-        let mut job = state::describe(
-            self.id.clone(),
-            &self.origin,
-            self.status.as_ref(),
-            self.jobs.node.now(),
-        );
+        let mut job = self.summary();
         let is_orphan = self.status.is_none() && !self.awaits_queue;
-        let result = match (&self.result, job.state) {
-            (Some(result), _) => Some(result.clone()),
-            (None, state)
-                if is_orphan || matches!(state, MessageState::Done | MessageState::Unknown) =>
-            {
-                self.last_record(&result_key(&self.id)).await?
+        let may_be_done = matches!(job.state, MessageState::Done | MessageState::Unknown);
+        if job.result.is_none() && (is_orphan || may_be_done) {
+            match self.stored_result().await? {
+                Some(result) => {
+                    (job.state, job.due, job.last_error) = (MessageState::Done, None, None);
+                    job.attempt = Delivery::that_wrote(&result).map(|it| it.attempt);
+                    job.result = value_of(&result);
+                }
+                None if is_orphan => return Err(self.not_found()),
+                None => {}
             }
-            (None, _) => None,
-        };
-        match result {
-            Some(result) => {
-                (job.state, job.due, job.last_error) = (MessageState::Done, None, None);
-                job.attempt = Delivery::that_wrote(&result).map(|it| it.attempt);
-                job.result = value_of(&result);
-            }
-            None if is_orphan => return Err(self.not_found()),
-            None => {}
         }
         self.add_progress(&mut job).await?;
         job.last_error = job.last_error.filter(|_| sees_errors);
@@ -297,7 +289,8 @@ impl FollowedJob {
     }
 
     async fn add_progress(&self, job: &mut JobFields) -> Result<(), JobError> {
-        if matches!(job.state, MessageState::NotReached | MessageState::Delayed) {
+        let has_begun = !matches!(job.state, MessageState::NotReached | MessageState::Delayed);
+        if !has_begun || !self.may_have_progress {
             return Ok(());
         }
         let is_of_latest_attempt = |record: &Record| {
@@ -307,7 +300,8 @@ impl FollowedJob {
             let running = self.status.as_ref().filter(|_| job.state.is_unfinished());
             writer.attempt == attempt && running.is_none_or(|it| writer == Delivery::of(it.token))
         };
-        let last = self.last_record(&progress_key(&self.id)).await?;
+        let key = progress_key(&self.id);
+        let last = self.jobs.last_record(&self.results, &key).await?;
         job.progress = last
             .filter(is_of_latest_attempt)
             .and_then(|it| value_of(&it));

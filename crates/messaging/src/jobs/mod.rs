@@ -1,82 +1,68 @@
-//! Jobs: the messages of a queue, with progress, a result and a cancellation (PROTOCOL Q31 to Q33). From cluster level 8.
+//! Jobs: the messages of a queue, with progress, a result and a cancellation (PROTOCOL Q31 to Q35). From cluster level 8.
 //!
 //! The queue's coordinator knows a job's state, and the topic `QUEUE.results` holds its progress and its result.
+//! `completions` takes results from workers, `copier` moves them to that topic, and `watchers` tells their callers.
 
+mod completions;
+pub(crate) mod copier;
+mod endings;
 mod error;
 mod events;
 mod followed;
+mod locate;
 mod operations;
-mod output;
-mod polls;
 pub(crate) mod requests;
 mod state;
+mod waits;
+mod watchers;
 mod workers;
 
+pub use crate::queues::results::records::results_topic;
+pub use completions::{Completed, Completion};
+pub use endings::{Ending, JobEndings, SeesErrors};
 pub use error::JobError;
 pub use events::{JobEvent, JobEvents};
 pub use followed::FollowedJob;
-pub use output::results_topic;
-pub(crate) use polls::Polls;
+pub(crate) use waits::Waits;
+pub(crate) use watchers::Watchers;
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use bytes::Bytes;
-
-use crate::budget::Budget;
+use self::locate::{Located, Origin};
+use crate::GroupError;
 use crate::coordinators::Coordinators;
+use crate::coordinators::error::Denial;
 use crate::dead_letters::DeadLetters;
+use crate::enforcement::Enforcement;
 use crate::queues::{Deliveries, Queues};
 use crate::read::Reader;
+use crate::read::keys::{Search, partitions_of};
+use crate::topics::Topics;
 use crate::transactions::Transactions;
 use crate::write::Writer;
-use pilgrimage_api::v1::JobId;
-use pilgrimage_core::record::{StoredRecord, due};
-use pilgrimage_core::types::{Capability, Code, Offset, Partition, Timestamp};
-use pilgrimage_engine::queue::Position;
+use pilgrimage_core::record::Record;
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{Capability, GroupName, TopicName};
 use pilgrimage_node::node::Node;
+
+/// How long a submission waits to learn its queue's topics.
+const SETTINGS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Follows, cancels and finishes jobs.
 pub struct Jobs {
     pub(crate) node: Arc<Node>,
     pub(crate) coordinators: Arc<Coordinators>,
+    pub(crate) topics: Arc<Topics>,
+    pub(crate) enforcement: Arc<Enforcement>,
     pub(crate) reader: Arc<Reader>,
     pub(crate) writer: Arc<Writer>,
     pub(crate) queues: Arc<Queues>,
     pub(crate) deliveries: Arc<Deliveries>,
     pub(crate) dead_letters: Arc<DeadLetters>,
     pub(crate) transactions: Arc<Transactions>,
-    /// For the callers that wait for a job.
-    pub(crate) waits: Budget,
-    pub(crate) polls: Arc<Polls>,
-}
-
-/// What a job's record tells.
-#[derive(Debug, Clone, Default)]
-struct Origin {
-    key: Option<Bytes>,
-    due: Option<Timestamp>,
-}
-
-impl Origin {
-    fn of(stored: &StoredRecord) -> Self {
-        let headers = stored.record.headers.iter();
-        Self {
-            // A slice would keep the whole batch.
-            key: stored.record.key.as_deref().map(Bytes::copy_from_slice),
-            due: headers
-                .filter_map(|(name, value)| due(name, value, stored.timestamp))
-                .max(),
-        }
-    }
-}
-
-/// What a log has at the position of an id.
-enum Located {
-    Job(Position, Origin),
-    /// Retention or compaction has removed the record.
-    Removed(Position),
-    /// There is no such position, or it has another record.
-    Nothing,
+    pub(crate) waits: Waits,
+    pub(crate) watchers: Arc<Watchers>,
 }
 
 impl Jobs {
@@ -85,58 +71,39 @@ impl Jobs {
         allowed.map_err(|it| JobError::Queue(it.into()))
     }
 
-    /// Reads the record of a job.
-    async fn locate(&self, id: &JobId) -> Result<Located, JobError> {
-        let topic = self
-            .node
-            .known_topic(&id.topic)
-            .await
-            .map_err(crate::GroupError::from)?;
-        let Some(topic) = topic.filter(|_| !id.topic.is_internal()) else {
-            return Ok(Located::Nothing);
-        };
-        let (partition, offset) = (Partition(id.partition), Offset(id.offset));
-        let at = Position {
-            topic: topic.entry.id,
-            partition,
-            offset,
-        };
-        match self
-            .deliveries
-            .record_at(&id.topic, partition, offset)
-            .await
-        {
-            Ok(Some(stored)) if stored.timestamp.0 == id.timestamp => {
-                return Ok(Located::Job(at, Origin::of(&stored)));
+    /// Refuses a topic whose records the queue would never run. A queue that does not exist yet may get any topic, and
+    /// jobs are taken while its coordinator is unavailable.
+    #[boxed]
+    pub async fn check_topic(&self, queue: &GroupName, topic: &TopicName) -> Result<(), JobError> {
+        let reading = self.queues.uncommitted_settings(queue);
+        match tokio::time::timeout(SETTINGS_TIMEOUT, reading).await {
+            Ok(Ok(settings)) if !settings.topics.contains(topic) => {
+                Err(JobError::ForeignTopic(queue.clone(), topic.clone()))
             }
-            Ok(Some(_)) => return Ok(Located::Nothing),
-            Err(error) if error.code() == Code::PartitionNotFound => return Ok(Located::Nothing),
-            Ok(None) | Err(crate::FetchError::OutOfRange { .. }) => {}
-            Err(error) => return Err(error.into()),
+            Ok(Err(error @ GroupError::Denied(Denial::IsGroup(_)))) => Err(error.into()),
+            Ok(_) | Err(_) => Ok(()),
         }
-        let (_, visible) = self.reader.bounds(&id.topic, partition).await?;
-        if offset < visible {
-            // It may have become visible since the first read.
-            return Ok(
-                match self
-                    .deliveries
-                    .record_at(&id.topic, partition, offset)
-                    .await?
-                {
-                    Some(stored) if stored.timestamp.0 == id.timestamp => {
-                        Located::Job(at, Origin::of(&stored))
-                    }
-                    Some(_) => Located::Nothing,
-                    None => Located::Removed(at),
-                },
-            );
-        }
-        // An open transaction hides the records behind it.
-        Ok(
-            match offset < self.reader.acknowledged_end(&id.topic, partition).await? {
-                true => Located::Job(at, Origin::default()),
-                false => Located::Nothing,
-            },
-        )
+    }
+
+    /// The last record with this key in a topic of results.
+    async fn last_record(
+        &self,
+        results: &TopicName,
+        key: &[u8],
+    ) -> Result<Option<Record>, JobError> {
+        let topic = self.node.known_topic(results).await;
+        let Some(topic) = topic.map_err(GroupError::from)? else {
+            return Ok(None);
+        };
+        let how = Search {
+            in_any_tier: true,
+            ..Search::default()
+        };
+        let partitions = partitions_of(&topic, key);
+        let last = self
+            .reader
+            .last_among(&topic, &partitions, key, how)
+            .await?;
+        Ok(last.map(|it| it.1.record).filter(|it| it.value.is_some()))
     }
 }

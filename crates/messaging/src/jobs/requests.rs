@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::output::{results_topic, transaction_key};
 use crate::coordinators::coordinator_request;
+use crate::queues::results::outbox;
+use crate::queues::results::records::{results_topic, transaction_key};
 use crate::queues::{find, keep};
 use crate::transactions::Name;
 use pilgrimage_core::types::{GroupName, TopicName};
@@ -21,6 +22,9 @@ pub(crate) struct JobStatuses {
     /// None for a job whose topic the queue does not consume.
     pub(super) statuses: Vec<Option<JobStatus>>,
     pub(super) dead_letter: Option<TopicName>,
+    /// Whether the outbox has results, which may be of this queue. From cluster level 9.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_uncopied_results: bool,
 }
 
 coordinator_request!(
@@ -29,7 +33,9 @@ coordinator_request!(
     JobStatuses,
     |asked, context| {
         let (ReadJobs(name, positions), now, wall) = (asked, context.now, context.wall);
-        let incomplete = BTreeSet::from_iter(context.unfinished().map(|(key, _)| key));
+        let incomplete = context.unfinished_in(outbox::KEYS.end..u128::MAX);
+        let incomplete = BTreeSet::from_iter(incomplete.map(|(key, _)| key));
+        let has_uncopied_results = context.unfinished_in(outbox::KEYS).next().is_some();
         let queue = find(context, &name)?;
         let awaits_result = |job: &JobStatus| {
             let transaction = || Name::within(None, Some(&name), &transaction_key(job.token));
@@ -41,7 +47,7 @@ coordinator_request!(
         };
         let statuses = positions.into_iter().map(|at| {
             let mut job = queue.job_status(at, now, wall)?;
-            // A transaction accepts a job before its result can be read.
+            // Below cluster level 9, a transaction accepts a job before its result can be read.
             if awaits_result(&job) {
                 job.status = Status::InFlight(job.token.attempt());
             }
@@ -50,6 +56,7 @@ coordinator_request!(
         Ok(JobStatuses {
             statuses: statuses.collect(),
             dead_letter: queue.settings().dead_letter.clone(),
+            has_uncopied_results,
         })
     }
 );

@@ -1,20 +1,20 @@
-//! What workers do with their jobs: report progress, store a result, snooze, and say why they have failed.
+//! What workers do with their jobs: report progress, snooze, and say why they have failed.
 
 use serde_json::value::RawValue;
 
-use super::output::{Delivery, progress_key, result_key, results_topic, transaction_key};
 use super::requests::{CheckToken, NoteFailures, SnoozeJobs};
 use super::{JobError, Jobs, Located};
-use crate::{FinishedMessages, GroupError, Once, Produce, TransactionRequest};
+use crate::queues::results::records::{Delivery, progress_key, results_topic};
+use crate::{GroupError, Once, Produce};
 use pilgrimage_api::v1::JobId;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Code, GroupName, TopicName, limits};
-use pilgrimage_engine::queue::{Action, LockLost, Snooze, Token, TokenCheck};
+use pilgrimage_core::types::{Capability, GroupName, TopicName, limits};
+use pilgrimage_engine::queue::{LockLost, Position, Snooze, Token, TokenCheck};
 
 impl Jobs {
     /// The topic of results, and whether the token is still valid. It refuses an id that is not the token's, because
     /// nobody would find what is stored under that.
-    async fn check(
+    pub(super) async fn check(
         &self,
         queue: &GroupName,
         id: &JobId,
@@ -22,13 +22,24 @@ impl Jobs {
     ) -> Result<(TopicName, bool), JobError> {
         self.require_level("the progress or result of a job")
             .await?;
-        let results = results_topic(queue).map_err(GroupError::from)?;
         let mut memory = self.reader.budget.reserve(0).await;
         let at = match memory.run(self.locate(id)).await? {
             Located::Job(at, _) | Located::Removed(at) => at,
             Located::Nothing => return Err(JobError::NotFound(queue.clone(), id.clone())),
         };
         drop(memory);
+        self.check_token(queue, id, at, token).await
+    }
+
+    /// The same for a job that is located.
+    pub(super) async fn check_token(
+        &self,
+        queue: &GroupName,
+        id: &JobId,
+        at: Position,
+        token: Token,
+    ) -> Result<(TopicName, bool), JobError> {
+        let results = results_topic(queue).map_err(GroupError::from)?;
         match self
             .coordinators
             .request(queue, CheckToken(queue.clone(), at, token))
@@ -53,11 +64,12 @@ impl Jobs {
             return Err(JobError::LockLost(id.clone()));
         };
         let (delivery, key) = (Delivery::of(token), progress_key(id));
-        let records = Vec::from_iter(
-            values
-                .into_iter()
-                .map(|it| (None, delivery.record(key.clone(), it))),
-        );
+        let records = Vec::from_iter(values.into_iter().map(|it| {
+            (
+                None,
+                delivery.record(key.clone(), String::from(Box::<str>::from(it)).into()),
+            )
+        }));
         if !records.is_empty() {
             let how = Produce {
                 once,
@@ -67,41 +79,6 @@ impl Jobs {
             produced.map_err(GroupError::Produce)?;
         }
         Ok(())
-    }
-
-    /// Stores the result of a job and accepts it, both or neither. A retry with the same value succeeds again.
-    #[boxed]
-    pub async fn store_result(
-        &self,
-        (queue, id): (&GroupName, &JobId),
-        token: Token,
-        value: Box<RawValue>,
-    ) -> Result<(), JobError> {
-        // The transaction tells a retry from a lost token.
-        let (results, _) = self.check(queue, id, token).await?;
-        let request = TransactionRequest {
-            key: Some(transaction_key(token)),
-            records: vec![(
-                results,
-                None,
-                Delivery::of(token).record(result_key(id), value),
-            )],
-            offsets: None,
-            messages: Some(FinishedMessages {
-                queue: queue.clone(),
-                actions: vec![(token, Action::Accept)],
-            }),
-        };
-        match self
-            .transactions
-            .transact_with(&request, false, None, false)
-            .await
-        {
-            Err(error) if matches!(error.code(), Code::LockLost | Code::IdempotencyKeyReuse) => {
-                Err(JobError::LockLost(id.clone()))
-            }
-            stored => Ok(stored.map(drop)?),
-        }
     }
 
     /// Puts messages off without spending a delivery. Returns the result of each, and whether the queue can rest a key.

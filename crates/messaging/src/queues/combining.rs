@@ -80,6 +80,7 @@ impl Deliveries {
         if !(1..=SMALL_ACQUIRE).contains(&acquire.max)
             || SMALL_ACQUIRE < acks.len()
             || acks.may_kill()
+            || acks.has_results()
         {
             return Start::Alone(None);
         }

@@ -6,6 +6,7 @@ use tokio_util::sync::CancellationToken;
 use super::acknowledge::may_kill;
 use super::acquire::overdue_after;
 use super::disconnects::Reserving;
+use super::results::{ResultOutcome, StoreResults};
 use super::{Acknowledge, Acquire, Deliveries, Message, Nothing, Receiver, Reserve, find};
 use crate::GroupError;
 use crate::budget::Share;
@@ -17,7 +18,13 @@ use pilgrimage_engine::queue::{Action, LockLost, Reservation, Token};
 /// The response is none if the acknowledgements have changed nothing, and need a request of their own. From cluster
 /// level 7.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct AcknowledgeAndReserve(Vec<(Token, Action)>, Reserve);
+pub(crate) struct AcknowledgeAndReserve(
+    Vec<(Token, Action)>,
+    Reserve,
+    /// From cluster level 9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    Option<StoreResults>,
+);
 
 /// A response that does not wait for a commit.
 #[derive(Debug, Serialize, Deserialize)]
@@ -25,6 +32,8 @@ pub(crate) struct Applied {
     state_id: u64,
     results: Vec<Result<(), LockLost>>,
     reserved: Result<Reservation, Nothing>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    stored: Vec<ResultOutcome>,
 }
 
 coordinator_request!(
@@ -32,11 +41,12 @@ coordinator_request!(
     "/queue/acknowledge-and-reserve",
     Option<Applied>,
     |asked, context| {
-        let AcknowledgeAndReserve(actions, reserve) = asked;
+        let AcknowledgeAndReserve(actions, reserve, store) = asked;
         let (now, queue) = (context.now, reserve.queue.clone());
         if may_kill(&actions) && find(context, &queue)?.defers_deaths(now) {
             return Ok(None);
         }
+        let stored = store.map_or(Ok(Vec::new()), |it| it.apply(context))?;
         let results = Acknowledge { queue, actions }.apply(context)?;
         // Without a change, no commit would show that this node still leads.
         if !context.changes() {
@@ -46,6 +56,7 @@ coordinator_request!(
             state_id: context.state_id,
             results,
             reserved: reserve.apply(context)?,
+            stored,
         }))
     }
 );
@@ -74,24 +85,37 @@ enum Stage {
 pub(super) struct Acknowledgements {
     actions: Vec<(Token, Action)>,
     results: Vec<Result<(), LockLost>>,
+    /// The results of jobs, and what has become of each.
+    store: Option<StoreResults>,
+    stored: Vec<ResultOutcome>,
     stage: Stage,
 }
 
 impl Acknowledgements {
     pub(super) fn new(actions: Vec<(Token, Action)>) -> Self {
-        let stage = match actions.is_empty() {
+        Self::with_results(actions, None)
+    }
+
+    fn with_results(actions: Vec<(Token, Action)>, store: Option<StoreResults>) -> Self {
+        let stage = match actions.is_empty() && store.is_none() {
             true => Stage::Committed,
             false => Stage::Unconfirmed,
         };
         Self {
             actions,
             results: Vec::new(),
+            store,
+            stored: Vec::new(),
             stage,
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.actions.is_empty()
+        self.actions.is_empty() && !self.has_results()
+    }
+
+    pub(super) fn has_results(&self) -> bool {
+        self.store.is_some()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -114,9 +138,9 @@ impl Acknowledgements {
     pub(super) fn outcome_of(&self, first: usize, count: usize) -> Self {
         let results = self.results.get(first..first + count).unwrap_or_default();
         Self {
-            actions: Vec::new(),
             results: results.to_vec(),
             stage: self.stage,
+            ..Self::new(Vec::new())
         }
     }
 
@@ -128,6 +152,7 @@ impl Acknowledgements {
 
     pub(super) fn has_lost(&self) -> bool {
         self.results.iter().any(Result::is_err)
+            || self.stored.iter().any(|it| *it != ResultOutcome::Stored)
     }
 
     /// The id of the state in which they wait for a commit.
@@ -159,7 +184,6 @@ impl Deliveries {
     ///
     /// # Errors
     /// The acknowledgements may or may not have taken effect, and can be repeated.
-    #[boxed]
     pub async fn exchange(
         &self,
         queue: &GroupName,
@@ -167,7 +191,23 @@ impl Deliveries {
         acquire: &Acquire,
         stop: &CancellationToken,
     ) -> Result<Exchanged, GroupError> {
-        let mut acks = Acknowledgements::new(actions);
+        Ok(self
+            .exchange_with(queue, None, actions, acquire, stop)
+            .await?
+            .1)
+    }
+
+    /// As [`exchange`](Self::exchange), with the results of jobs. It does not wait unless all of those are stored.
+    #[boxed]
+    pub(crate) async fn exchange_with(
+        &self,
+        queue: &GroupName,
+        store: Option<StoreResults>,
+        actions: Vec<(Token, Action)>,
+        acquire: &Acquire,
+        stop: &CancellationToken,
+    ) -> Result<(Vec<ResultOutcome>, Exchanged), GroupError> {
+        let mut acks = Acknowledgements::with_results(actions, store);
         let acquired = tokio::select! {
             acquired = self.acquire_after(queue, acquire, Receiver::Consumer, &mut acks, stop) => acquired,
             () = overdue_after(stop) => Ok(Default::default()),
@@ -177,7 +217,7 @@ impl Deliveries {
             acquired => {
                 self.commit(queue, &mut acks).await?;
                 let results = acks.results;
-                Ok(Exchanged { results, acquired })
+                Ok((acks.stored, Exchanged { results, acquired }))
             }
         }
     }
@@ -192,14 +232,18 @@ impl Deliveries {
         let reader = &self.queues.message_reader;
         if acks.stage == Stage::Unconfirmed {
             if self.node.allows(Capability::QueueExchanges) {
-                let request = AcknowledgeAndReserve(acks.actions.clone(), reserve.clone());
+                let request = AcknowledgeAndReserve(
+                    acks.actions.clone(),
+                    reserve.clone(),
+                    acks.store.clone(),
+                );
                 let reserving = reader.reserve(queue, request, |it| {
                     it.as_ref().and_then(|it| it.reserved.as_ref().ok())
                 });
                 let reserving = reserving.await?;
                 if let Some(applied) = reserving.response {
                     acks.stage = Stage::Applied(applied.state_id);
-                    acks.results = applied.results;
+                    (acks.results, acks.stored) = (applied.results, applied.stored);
                     return Ok(Reserving {
                         response: applied.reserved,
                         give_back: reserving.give_back,
@@ -222,7 +266,10 @@ impl Deliveries {
             Stage::Applied(id) => self.coordinators.request(queue, CommitDeferred(id)).await?,
             Stage::Committed => true,
         };
-        if !is_committed {
+        if let Some(store) = acks.store.clone().filter(|_| !is_committed) {
+            acks.stored = self.coordinators.request(queue, store).await?;
+        }
+        if !is_committed && !acks.actions.is_empty() {
             acks.results = self.acknowledge(queue, acks.actions.clone()).await?;
         }
         acks.on_commit();

@@ -32,6 +32,7 @@ pub(super) mod read_settings;
 pub mod record_cursor;
 mod reminder_topics;
 pub(super) mod replay;
+pub(super) mod results;
 pub(super) mod retention_floor;
 pub mod routing;
 mod sqs_expiry;

@@ -11,6 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use super::Transactions;
 use super::decision::Name;
 use super::requests::{Decided, Done, Finish, finish};
+use crate::queues::results::outbox;
 use crate::write::owned;
 use crate::{GroupError, ProduceError};
 use pilgrimage_core::record::{Batch, Mark, PartOf};
@@ -184,7 +185,10 @@ pub(crate) async fn run(transactions: Weak<Transactions>, coordinator: Coordinat
         let unfinished = coordinator.ask(move |context| {
             let later = context.unfinished().filter(|(key, _)| last < *key);
             let others = context.unfinished().filter(|(key, _)| *key <= last);
-            let unfinished = later.chain(others);
+            // The results of jobs have a copier that keeps their order.
+            let unfinished = later
+                .chain(others)
+                .filter(|(key, _)| !outbox::KEYS.contains(key));
             let (mut keys, mut decided) = (BTreeSet::new(), Vec::new());
             for (key, transaction) in unfinished.filter(|(key, _)| !skipped.contains(key)) {
                 if left.contains(&key) && decided.len() < room {

@@ -125,7 +125,7 @@ impl Transactions {
 
     /// What is decided must be appended, and holds readers up until it is: where nobody takes records
     /// nothing is decided.
-    async fn check_takes(
+    pub(crate) async fn check_takes(
         &self,
         topic: &Arc<Topic>,
         partition: Partition,

@@ -24,7 +24,7 @@ impl Spread {
 
     /// Notes it in the fingerprint of a request: a partition may have other records of the same request
     /// under another number.
-    pub(super) fn mark(self, mut fingerprint: [u8; 16]) -> [u8; 16] {
+    pub(crate) fn mark(self, mut fingerprint: [u8; 16]) -> [u8; 16] {
         let number = if self.grown { self.partitions } else { 0 };
         fingerprint[12..].copy_from_slice(&number.to_le_bytes());
         fingerprint

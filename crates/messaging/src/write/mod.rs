@@ -138,6 +138,19 @@ impl Writer {
         how: &Produce,
         limit: Option<RecordLimit>,
     ) -> Result<Produced, ProduceError> {
+        self.produce_placing(topic, checked, how, limit, &mut Vec::new())
+            .await
+    }
+
+    /// The same. If only some partitions store their records, `placed` has the place of each record that is stored.
+    pub async fn produce_placing(
+        &self,
+        topic: &TopicName,
+        checked: Checked,
+        how: &Produce,
+        limit: Option<RecordLimit>,
+        placed: &mut Vec<Option<Placed>>,
+    ) -> Result<Produced, ProduceError> {
         let (acks, expected) = (how.acks, how.expected);
         let Checked {
             records,
@@ -203,7 +216,7 @@ impl Writer {
                 replayed: batch.replayed.is_some(),
             });
         }
-        let mut placed = vec![None; records.len()];
+        placed.resize(records.len(), None);
         let mut replayed = true;
         let (requests, indexes): (Vec<_>, Vec<_>) = built
             .into_iter()
@@ -212,19 +225,21 @@ impl Writer {
                 ((partition, AppendRequest { batches, expected }), indexes)
             })
             .unzip();
-        let appended = retry.conclude(self.append_all(&topic, requests, acks).await);
-        self.note_key(&topic, key, appended.as_ref().err());
-        for (appended, indexes) in appended?.into_iter().zip(indexes) {
-            let (partition, Some(batch)) = (appended.0, appended.1.first()) else {
+        let done = self.append_each(&topic, requests, acks).await;
+        for ((partition, appended), indexes) in done.iter().zip(indexes) {
+            let Some(batch) = appended.as_ref().ok().and_then(|it| it.first()) else {
                 continue;
             };
             replayed &= batch.replayed.is_some();
             for (delta, index) in indexes.into_iter().enumerate() {
                 let time = (records[index].1.timestamp, now);
-                placed[index] = Some(Placed::of(&topic, partition, batch, delta, time));
+                placed[index] = Some(Placed::of(&topic, *partition, batch, delta, time));
             }
         }
-        let places: Vec<Placed> = placed.into_iter().flatten().collect();
+        let appended = retry.conclude(outcome(done));
+        self.note_key(&topic, key, appended.as_ref().err());
+        appended?;
+        let places: Vec<Placed> = placed.drain(..).flatten().collect();
         Ok(Produced {
             replayed: replayed && !places.is_empty(),
             places,
@@ -270,32 +285,31 @@ pub(super) fn owned(batch: Batch) -> BytesMut {
 type PartitionAppended = (Partition, Vec<Appended>);
 
 impl Writer {
-    #[boxed]
     async fn append_all(
         &self,
         topic: &Arc<Topic>,
-        mut requests: Vec<(Partition, AppendRequest)>,
+        requests: Vec<(Partition, AppendRequest)>,
         acks: Acks,
     ) -> Result<Vec<PartitionAppended>, ProduceError> {
-        if requests.len() <= 1 {
-            let Some((partition, request)) = requests.pop() else {
-                return Ok(Vec::new());
-            };
-            let appended = self.append(topic, partition, request, acks).await?;
-            return Ok(match acks {
-                Acks::None => Vec::new(),
-                Acks::All | Acks::Leader => vec![(partition, appended)],
-            });
-        }
+        outcome(self.append_each(topic, requests, acks).await)
+    }
+
+    /// Appends to several partitions at once. With [`Acks::None`], none returns a batch.
+    #[boxed]
+    async fn append_each(
+        &self,
+        topic: &Arc<Topic>,
+        requests: Vec<(Partition, AppendRequest)>,
+        acks: Acks,
+    ) -> Vec<(Partition, Result<Vec<Appended>, AppendFailed>)> {
         let appends = requests.into_iter().map(|(partition, request)| async move {
-            let appended = self.append(topic, partition, request, acks).await;
+            let mut appended = self.append(topic, partition, request, acks).await;
+            if let (Ok(batches), Acks::None) = (&mut appended, acks) {
+                batches.clear();
+            }
             (partition, appended)
         });
-        let appended = outcome(join_all(appends).await)?;
-        Ok(match acks {
-            Acks::None => Vec::new(),
-            Acks::All | Acks::Leader => appended,
-        })
+        join_all(appends).await
     }
 
     /// Appends to one partition, wherever it is led.

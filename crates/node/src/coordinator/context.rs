@@ -1,8 +1,10 @@
 //! The coordinator's state, as one request sees it.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::Subject;
+use super::announcements::Announcement;
 use super::classic::Waiters;
 use super::logged::{Logged, QueueChanges};
 use super::state::{Entry, State, SubjectState};
@@ -20,6 +22,8 @@ pub struct Context<'a> {
     pub(super) entries: Vec<(Subject, Logged)>,
     pub(super) notifies: bool,
     pub(super) defers: bool,
+    pub(super) announcements: Vec<Announcement>,
+    pub(super) hastens_copies: bool,
     pub(super) visits: Visits,
     /// The last unclean election of this coordinator.
     pub(super) unclean_epoch: Option<LeaderEpoch>,
@@ -104,6 +108,15 @@ impl Context<'_> {
     /// Transactions of which something is still to be done, by the hash of their keys.
     pub fn unfinished(&self) -> impl Iterator<Item = (u128, &Transaction)> {
         self.state.open()
+    }
+
+    /// The same for a range of keys.
+    #[doc(hidden)]
+    pub fn unfinished_in(
+        &self,
+        keys: Range<u128>,
+    ) -> impl DoubleEndedIterator<Item = (u128, &Transaction)> {
+        self.state.open_in(keys)
     }
 
     /// How many transactions will never be decided though somebody may still want to.

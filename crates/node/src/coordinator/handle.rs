@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::Subject;
+use super::announcements::AnnouncementLog;
 use super::context::Context;
 use super::wakeups::WakeupLog;
 use crate::partition::released::AppendError;
@@ -71,6 +72,8 @@ pub struct Coordinator {
     pub(super) notifications: watch::Receiver<u64>,
     pub(super) chores: watch::Receiver<bool>,
     pub(super) wakeups: watch::Receiver<WakeupLog>,
+    pub(super) announcements: watch::Receiver<AnnouncementLog>,
+    pub(super) hastened_copies: watch::Receiver<()>,
 }
 
 impl Coordinator {
@@ -137,6 +140,18 @@ impl Coordinator {
     #[doc(hidden)]
     pub fn wakeups(&self) -> watch::Receiver<WakeupLog> {
         self.wakeups.clone()
+    }
+
+    /// The results of jobs that were committed last.
+    #[doc(hidden)]
+    pub fn announcements(&self) -> watch::Receiver<AnnouncementLog> {
+        self.announcements.clone()
+    }
+
+    /// Changes when a request waits for results to be copied to their topic.
+    #[doc(hidden)]
+    pub fn hastened_copies(&self) -> watch::Receiver<()> {
+        self.hastened_copies.clone()
     }
 
     /// Returns when there is work for its background tasks: unfinished transactions, messages that are held for

@@ -134,7 +134,12 @@ impl<'a> Leader<'a> {
             return pipeline.next_effects().responses.extend(response);
         }
         replica.wakeups.on_request(&mut context);
-        pipeline.next_effects().notifies |= context.notifies;
+        let effects = pipeline.next_effects();
+        effects.notifies |= context.notifies;
+        effects.announcements.append(&mut context.announcements);
+        if context.hastens_copies {
+            replica.hasten_copies.send_replace(());
+        }
         match response.take_if(|_| context.defers && pipeline.can_defer()) {
             Some(respond) => {
                 pipeline.defer(context.entries);
@@ -162,7 +167,10 @@ impl<'a> Leader<'a> {
 
     fn commit(&mut self, outcome: Outcome) -> Result<(), Failed> {
         self.replica.stopwatch.append_ends(Instant::now());
-        let effects = self.pipeline.commit(outcome, &mut self.state)?;
+        let mut effects = self.pipeline.commit(outcome, &mut self.state)?;
+        for announcement in effects.announcements.drain(..) {
+            (self.replica.announcements).send_modify(|log| log.push(announcement));
+        }
         let notifies = effects.notifies;
         effects.respond(&Ok(()));
         if notifies {
@@ -267,6 +275,8 @@ fn context<'a>(
         entries: Vec::new(),
         notifies: false,
         defers: false,
+        announcements: Vec::new(),
+        hastens_copies: false,
         visits: Visits::default(),
         state_id,
         topics: replica.topics.clone(),

@@ -10,6 +10,7 @@
 //! compacts the log, `checkpoints` shortens the next replay, and `audit` compares the state with the log.
 
 mod alarm;
+mod announcements;
 mod audit;
 mod checkpoints;
 mod classic;
@@ -34,6 +35,7 @@ mod transaction;
 mod transactional_ids;
 mod wakeups;
 
+pub use announcements::{Announced, AnnouncedResult, AnnouncementLog};
 pub use context::Context;
 pub use handle::{Coordinator, Lost, PendingCommit};
 pub(crate) use lost::filler;

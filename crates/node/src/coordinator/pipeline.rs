@@ -10,6 +10,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Subject;
+use super::announcements::Announcement;
 use super::handle::{Lost, Respond};
 use super::logged::Logged;
 use super::state::{Entry, State};
@@ -40,6 +41,7 @@ pub(super) struct Effects {
     pub(super) responses: Vec<Respond>,
     /// See [`Context::notify`](super::Context::notify).
     pub(super) notifies: bool,
+    pub(super) announcements: Vec<Announcement>,
 }
 
 impl Effects {

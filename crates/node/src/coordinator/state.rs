@@ -1,6 +1,7 @@
 //! The state of a coordinator, and how the entries of its log apply to it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -182,7 +183,14 @@ impl State {
 
     /// The transactions of which something is still to be done, by the hash of their keys.
     pub(super) fn open(&self) -> impl Iterator<Item = (u128, &Transaction)> {
-        self.open.iter().filter_map(|key| {
+        self.open_in(..)
+    }
+
+    pub(super) fn open_in(
+        &self,
+        keys: impl RangeBounds<u128>,
+    ) -> impl DoubleEndedIterator<Item = (u128, &Transaction)> {
+        self.open.range(keys).filter_map(|key| {
             let stored = self.subjects.live.get(&Subject::Transaction(*key))?;
             match &stored.value {
                 SubjectState::Transaction(transaction) => Some((*key, transaction)),

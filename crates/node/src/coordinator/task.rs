@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+use super::announcements::AnnouncementLog;
 use super::checkpoints::Checkpoints;
 use super::handle::{Coordinator, Work};
 use super::leader::{Leader, Stop};
@@ -49,6 +50,8 @@ pub fn spawn(
     let (notifier, notifications) = watch::channel(0);
     let (has_chores, chores) = watch::channel(false);
     let (waking, wakeups) = Wakeups::new();
+    let (announcer, announcements) = watch::channel(AnnouncementLog::new());
+    let (hasten_copies, hastened_copies) = watch::channel(());
     let restored_at = views.borrow().catalog.restored_at();
     let replica = Replica {
         unclean_epoch: None,
@@ -64,6 +67,8 @@ pub fn spawn(
         notifier,
         has_chores,
         wakeups: waking,
+        announcements: announcer,
+        hasten_copies,
         checkpoints: Checkpoints::new(table),
         compactor: Compactor::default(),
     };
@@ -79,6 +84,8 @@ pub fn spawn(
         notifications,
         chores,
         wakeups,
+        announcements,
+        hastened_copies,
     }
 }
 
@@ -96,6 +103,8 @@ pub(super) struct Replica {
     notifier: watch::Sender<u64>,
     pub(super) has_chores: watch::Sender<bool>,
     pub(super) wakeups: Wakeups,
+    pub(super) announcements: watch::Sender<AnnouncementLog>,
+    pub(super) hasten_copies: watch::Sender<()>,
     pub(super) checkpoints: Checkpoints,
     pub(super) compactor: Compactor,
     pub(super) restored_at: u64,
@@ -124,6 +133,7 @@ impl Replica {
                         return;
                     }
                     self.wakeups.reset();
+                    self.announcements.send_replace(AnnouncementLog::new());
                     self.has_chores.send_replace(false);
                     self.checkpoints.step_down(&self.log).await;
                 }

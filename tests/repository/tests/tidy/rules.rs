@@ -184,6 +184,9 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/push/src/open_requests.rs", 1),
     // The parsed sources, and the counts of each: every request looks its source up, and counts itself.
     ("crates/sources/src/loaded.rs", 2),
+    // A client's lanes, and the batch that each is gathering: its calls come from any thread, and it has no task of its own.
+    ("crates/client/src/lane/mod.rs", 1),
+    ("crates/client/src/lane/gathering.rs", 1),
     // The list of running tasks.
     ("crates/core/src/tasks.rs", 1),
     // The entries of the Raft log: the leader reads them for each follower while it adds more.
@@ -228,7 +231,7 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     // Who waits for messages of a queue: each request looks up the line that it stands in.
     ("crates/messaging/src/queues/waiters.rs", 1),
     // The jobs that callers wait for: each adds its own, and a queue's task notes their states.
-    ("crates/messaging/src/jobs/polls.rs", 2),
+    ("crates/messaging/src/jobs/watchers.rs", 2),
     // The acquires that share the next round.
     ("crates/messaging/src/queues/combining.rs", 2),
     // The queues that are full: acquires note them, and the node's report lists them.
@@ -267,6 +270,9 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
 ];
 /// As above, for tasks that `tasks.rs` does not know.
 pub(super) const LOOSE_TASKS: &[(&str, usize)] = &[
+    // A client's shared requests, which outlast any one of their calls. They end with the last call or the client.
+    ("crates/client/src/lane/gathering.rs", 1),
+    ("crates/client/src/lane/listener.rs", 2),
     // Ends after everything that Tasks joins: those still write through it. `close` waits for it.
     // And the one that watches Raft and ends with it.
     ("crates/metadata/src/store.rs", 2),

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
-use crate::dead_letters::headers::header;
 use pilgrimage_api::v1::{JobId, RESULTS_SUFFIX};
 use pilgrimage_core::record::{Format, Record};
 use pilgrimage_core::types::{GroupName, InvalidName, TopicName};
@@ -17,29 +16,29 @@ pub fn results_topic(queue: &GroupName) -> Result<TopicName, InvalidName> {
     TopicName::try_from(format!("{queue}{RESULTS_SUFFIX}"))
 }
 
-pub(super) fn progress_key(id: &JobId) -> Bytes {
+pub(crate) fn progress_key(id: &JobId) -> Bytes {
     id.to_string().into()
 }
 
-pub(super) fn result_key(id: &JobId) -> Bytes {
+pub(crate) fn result_key(id: &JobId) -> Bytes {
     format!("{id}/result").into()
 }
 
-/// The idempotency key of the transaction that stores a result. All attempts share it, so that a coordinator can tell
+/// Below cluster level 9, the idempotency key of the transaction that stores a result. All attempts share it, so that a coordinator can tell
 /// from a job's position whether its result is still on the way.
-pub(super) fn transaction_key(token: Token) -> String {
+pub(crate) fn transaction_key(token: Token) -> String {
     format!("job-result/{}", token.without_attempt())
 }
 
 /// One delivery of a job. A later one is greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Delivery {
-    pub(super) generation: u64,
-    pub(super) attempt: u32,
+pub(crate) struct Delivery {
+    pub(crate) generation: u64,
+    pub(crate) attempt: u32,
 }
 
 impl Delivery {
-    pub(super) fn of(token: Token) -> Self {
+    pub(crate) fn of(token: Token) -> Self {
         Self {
             generation: token.generation(),
             attempt: token.attempt(),
@@ -47,17 +46,19 @@ impl Delivery {
     }
 
     /// The one that has written this record. None if it was written as an ordinary record.
-    pub(super) fn that_wrote(record: &Record) -> Option<Self> {
+    pub(crate) fn that_wrote(record: &Record) -> Option<Self> {
+        let header =
+            |name: &str| str::from_utf8(&record.headers.iter().find(|it| it.0 == name)?.1).ok();
         Some(Self {
-            generation: header(record, GENERATION)?.parse().ok()?,
-            attempt: header(record, ATTEMPT)?.parse().ok()?,
+            generation: header(GENERATION)?.parse().ok()?,
+            attempt: header(ATTEMPT)?.parse().ok()?,
         })
     }
 
-    pub(super) fn record(self, key: Bytes, value: Box<RawValue>) -> Record {
+    pub(crate) fn record(self, key: Bytes, json: Bytes) -> Record {
         Record {
             key: Some(key),
-            value: Some(String::from(Box::<str>::from(value)).into()),
+            value: Some(json),
             format: Format::Json,
             headers: vec![
                 (GENERATION.into(), self.generation.to_string().into()),
@@ -69,12 +70,16 @@ impl Delivery {
 }
 
 /// The value of a record as JSON on one line, which an event needs. One that is no JSON becomes a string.
-pub(super) fn value_of(record: &Record) -> Option<Box<RawValue>> {
-    let text = String::from_utf8_lossy(record.value.as_ref()?);
-    match serde_json::from_str::<&RawValue>(&text) {
+pub(crate) fn value_of(record: &Record) -> Option<Box<RawValue>> {
+    on_one_line(&String::from_utf8_lossy(record.value.as_ref()?))
+}
+
+pub(crate) fn on_one_line(text: &str) -> Option<Box<RawValue>> {
+    match serde_json::from_str::<&RawValue>(text) {
+        Ok(json) if !text.contains(['\r', '\n']) => Some(json.to_owned()),
         // Valid JSON has line breaks only between its tokens.
         Ok(json) => RawValue::from_string(json.get().replace(['\r', '\n'], " ")).ok(),
-        Err(_) => serde_json::value::to_raw_value(&text).ok(),
+        Err(_) => serde_json::value::to_raw_value(text).ok(),
     }
 }
 

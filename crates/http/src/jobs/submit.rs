@@ -1,0 +1,298 @@
+//! Submits jobs, and streams their endings in the same response.
+
+use std::convert::Infallible;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::header::{self, HeaderValue};
+use axum::http::request::Parts;
+use axum::response::Response;
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
+use tokio::time::Instant;
+use utoipa::IntoParams;
+
+use super::endings::{Endings, put_problem};
+use crate::AdmittedApp;
+use crate::auth::caller::Caller;
+use crate::codec::body::flowing;
+use crate::codec::growth::Growth;
+use crate::codec::json_splitter::Form;
+use crate::codec::text::as_utf8;
+use crate::conn::holding::{closes, leave_room_for_workers};
+use crate::conn::response_budget::Desk;
+use crate::error::ApiError;
+use crate::extract::{Params, expect_json, group_name, parse, path_param, wait, within};
+use crate::produce::copies::place_list_by_key;
+use crate::produce::headers::{CommonHeaders, TraceHeaders};
+use crate::produce::idempotency::{once, put_replayed};
+use crate::produce::publish::append;
+use pilgrimage_api::v1::{Addressed, JobId, JobLine, JobSubmission, NDJSON, Problem};
+use pilgrimage_broker::budget::Share;
+use pilgrimage_broker::jobs::{JobEndings, results_topic};
+use pilgrimage_broker::{Once, Produce};
+use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::types::{GroupName, TopicName, limits};
+use pilgrimage_render::json_out::put;
+
+/// The new jobs of one request, and also its earlier ones.
+const MAX_JOBS: usize = 10_000;
+
+/// Where the jobs go, and how long the response lasts.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct SubmitParams {
+    /// How long to wait for the jobs to end, such as `30s`; at most 60 s. Without it, new jobs get only their ids.
+    wait: Option<String>,
+    /// One of the queue's topics; absent = that of the queue's name.
+    topic: Option<String>,
+    /// Stores JSON keys and values in the wire format of the subjects that the topic is bound to.
+    #[serde(default)]
+    #[param(required = false)]
+    encode: bool,
+}
+
+/// A `JobSubmission`. Its records are parsed as those of any write.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Submission<'a> {
+    #[serde(borrow)]
+    jobs: Option<&'a RawValue>,
+    #[serde(borrow)]
+    ids: Option<&'a RawValue>,
+}
+
+fn parse_ids(list: &RawValue) -> Result<Vec<JobId>, ApiError> {
+    // Counting first takes no memory.
+    let count = serde_json::from_str::<Vec<IgnoredAny>>(list.get()).map_or(1, |it| it.len());
+    within("the number of ids", count.max(1), MAX_JOBS)?;
+    serde_json::from_str(list.get()).map_err(|error| ApiError::invalid(format!("ids: {error}")))
+}
+
+/// Submits jobs, and streams each one's ending.
+///
+/// The first line has the `ids` of the new jobs, once they are stored. With `wait`, a line follows for each job as soon as
+/// it has ended: its `job`, or its `id` with the `problem` that keeps it from being followed. The jobs in the request's
+/// `ids` get such lines too, also without `wait` if they have ended. The response ends after the last job, after `wait`,
+/// or when the node stops, so send the ids that are left again.
+///
+/// Submitting needs `write` on the topic, and works as `POST /v1/topics/{topic}/records`. Following a job needs the
+/// rights of reading it. If those are missing or too many callers wait, new jobs are still stored, and get a `problem`.
+#[utoipa::path(post, path = "/v1/queues/{group}/jobs", tag = "Jobs",
+    params(
+        ("group" = String, Path, description = "Name of the queue"),
+        SubmitParams,
+        ("Idempotency-Key" = Option<String>, Header, description = "A retry with the same key and jobs stores nothing, and gets the same ids; 1 to 255 characters"),
+        TraceHeaders,
+    ),
+    request_body = JobSubmission,
+    responses(
+        (status = 200, description = "One object on each line", body = JobLine, content_type = "application/x-ndjson"),
+        (status = 400, description = "The queue does not consume the topic, or a job is invalid", body = Problem, content_type = "application/problem+json"),
+        (status = 422, description = "This key was used for a different request", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn submit_jobs(
+    app: AdmittedApp,
+    Params(params): Params<SubmitParams>,
+    caller: Caller,
+    desk: Desk,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (mut parts, body) = request.into_parts();
+    // The gate has not named the queue, because submitting needs no right on it.
+    let queue = group_name(path_param(&mut parts, "group").await?.unwrap_or_default())?;
+    let wait = params.wait.as_deref().map(wait).transpose()?;
+    let wait = wait.unwrap_or_default();
+    let topic = TopicName::try_from(params.topic.as_deref().unwrap_or(queue.as_str()))?;
+    expect_json(&parts.headers)?;
+    let (bytes, _share) = (app.read_body(&parts.headers, body, limits::JSON_BODY_BYTES)).await?;
+    let bytes = as_utf8(bytes)?;
+    let Submission { jobs, ids } = parse(&bytes)?;
+    let earlier = ids.map_or(Ok(Vec::new()), parse_ids)?;
+    let jobs = jobs.map(|it| bytes.slice_ref(it.get().as_bytes()));
+    let new = match jobs {
+        Some(list) => NewJobs::check(&app, &caller, (&queue, topic), &parts, list).await?,
+        None => None,
+    };
+    let follows_new = new.as_ref().filter(|_| !wait.is_zero());
+    let count = earlier.len() + follows_new.map_or(0, |it| it.records.len());
+    let topics = earlier
+        .iter()
+        .map(|it| &it.topic)
+        .chain(follows_new.map(|it| &it.topic));
+    let endings = match count {
+        0 => Ok(None),
+        _ => listen(
+            &app,
+            &caller,
+            &queue,
+            &parts,
+            Vec::from_iter(topics.cloned()),
+            count,
+        )
+        .await
+        .map(Some),
+    };
+    let (stored, mut endings) = match (new, endings) {
+        (Some(new), endings) => (new.append(&app, &parts, params.encode).await?, endings),
+        (None, Err(refusal)) => return Ok(closes(refusal, parts.version)),
+        (None, endings) => (Stored::default(), endings),
+    };
+
+    let mut first = b"{\"ids\":".to_vec();
+    put(
+        &mut first,
+        &Vec::from_iter(stored.jobs.iter().map(|it| &it.0)),
+    );
+    first.extend_from_slice(b"}\n");
+    let new = if wait.is_zero() {
+        Vec::new()
+    } else {
+        stored.jobs
+    };
+    match &mut endings {
+        Ok(Some(endings)) if stored.are_known => {
+            endings.add_new(new);
+            earlier.into_iter().for_each(|id| endings.add_earlier(id));
+        }
+        Ok(Some(endings)) => {
+            (new.into_iter().map(|it| it.0).chain(earlier)).for_each(|id| endings.add_earlier(id))
+        }
+        Ok(None) => {}
+        Err(refusal) => (new.iter().map(|it| &it.0).chain(&earlier))
+            .for_each(|id| put_problem(&mut first, id, refusal)),
+    }
+    let first = Bytes::from(first);
+    let mut response = Response::new(match endings {
+        Ok(Some(endings)) => {
+            let rest = Endings {
+                endings,
+                caller,
+                desk,
+                until: Instant::now() + wait,
+                stop: app.shared.stop.clone(),
+            };
+            flowing(
+                stream::iter([first])
+                    .chain(rest.chunks())
+                    .map(Ok::<_, Infallible>),
+            )
+        }
+        Ok(None) | Err(_) => Body::from(first),
+    });
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(NDJSON));
+    // Keeps proxies from holding the first line back.
+    headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
+    put_replayed(&mut response, stored.is_replayed);
+    Ok(response)
+}
+
+/// Checks the rights and the memory to follow so many jobs of these topics.
+async fn listen(
+    app: &AdmittedApp,
+    caller: &Caller,
+    queue: &GroupName,
+    parts: &Parts,
+    mut topics: Vec<TopicName>,
+    count: usize,
+) -> Result<JobEndings, ApiError> {
+    (caller.require(Operation::Describe, Resource::Group(queue.clone()))).await?;
+    topics.push(results_topic(queue)?);
+    topics.sort_unstable();
+    caller.require_reads(topics).await?;
+    leave_room_for_workers(&app.budgets, parts.version)?;
+    Ok(app.jobs.endings(queue, count).await?)
+}
+
+/// The jobs of a request that its caller may submit.
+struct NewJobs {
+    topic: TopicName,
+    records: Vec<Addressed>,
+    once: Once,
+    _share: Share,
+}
+
+#[derive(Default)]
+struct Stored {
+    /// With their keys.
+    jobs: Vec<(JobId, Option<Bytes>)>,
+    /// Whether they are new, and are stored with those keys.
+    are_known: bool,
+    is_replayed: bool,
+}
+
+impl NewJobs {
+    /// None for an empty list, which needs no right.
+    async fn check(
+        app: &AdmittedApp,
+        caller: &Caller,
+        (queue, topic): (&GroupName, TopicName),
+        parts: &Parts,
+        list: Bytes,
+    ) -> Result<Option<Self>, ApiError> {
+        if !list.starts_with(b"[") {
+            return Err(ApiError::invalid(
+                r#"jobs must be a list, as in {"jobs": [{"value": 1}]}"#,
+            ));
+        }
+        let common = CommonHeaders::without_event(&parts.headers)?;
+        let decoding =
+            Growth::new(app, common.size()).decode(|keep| Form::Records.whole(&list, keep));
+        let ((mut records, _), _share) = decoding.await?;
+        if records.is_empty() {
+            return Ok(None);
+        }
+        within("the number of jobs", records.len(), MAX_JOBS)?;
+        common.check_size(records.len())?;
+        let once = once(&parts.headers, None)?;
+        if matches!(once, Once::Sequence(_)) {
+            return Err(ApiError::invalid(
+                "jobs have an idempotency key, not a sequence",
+            ));
+        }
+        caller.require_write(&app.features, &topic).await?;
+        app.jobs.check_topic(queue, &topic).await?;
+        place_list_by_key(app, &topic, &mut records, &list).await?;
+        records.iter_mut().for_each(|it| common.add_to(&mut it.1));
+        Ok(Some(Self {
+            topic,
+            records,
+            once,
+            _share,
+        }))
+    }
+
+    async fn append(
+        self,
+        app: &AdmittedApp,
+        parts: &Parts,
+        encode: bool,
+    ) -> Result<Stored, ApiError> {
+        // A slice would keep the whole body.
+        let keys = self
+            .records
+            .iter()
+            .map(|it| it.1.key.as_deref().map(Bytes::copy_from_slice));
+        let (keys, topic) = (Vec::from_iter(keys), self.topic);
+        let how = Produce {
+            once: self.once,
+            ..Produce::default()
+        };
+        let produced = append(app, &topic, self.records, &how, encode, &parts.headers).await;
+        let produced = produced.map_err(|error| error.in_topic(topic.as_str()))?;
+        let ids = produced
+            .places
+            .iter()
+            .map(|it| JobId::new(topic.clone(), it.partition.0, it.offset.0, it.timestamp.0));
+        Ok(Stored {
+            jobs: ids.zip(keys).collect(),
+            are_known: !produced.replayed && !encode,
+            is_replayed: produced.replayed,
+        })
+    }
+}

@@ -1,0 +1,430 @@
+//! Finishes jobs with their results, each of which is stored or refused by itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use serde_json::value::RawValue;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::locate::Located;
+use super::{JobError, Jobs};
+use crate::queues::results::records::{Delivery, result_key, results_topic, transaction_key};
+use crate::queues::results::{Destination, NewResult, ResultOutcome, StoreResults};
+use crate::queues::{Acquire, Exchanged};
+use crate::write::batching::{Spread, codec_of};
+use crate::write::validate;
+use crate::{FinishedMessages, GroupError, TransactionRequest};
+use pilgrimage_api::v1::JobId;
+use pilgrimage_core::record::{Codec, partition_for_key};
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning::threshold;
+use pilgrimage_core::types::{Capability, Code, GroupName, Partition, TopicName};
+use pilgrimage_engine::queue::{Action, Token};
+use pilgrimage_node::node::Topic;
+
+/// How long a request waits for results to be copied to their topic.
+pub(super) const COPY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a result waits for a leader of its partition, while the rest of its request waits too.
+const LEADER_TIMEOUT: Duration = Duration::from_millis(250);
+/// The size of a coordinator's outbox without a memory limit.
+const OUTBOX_BYTES: usize = 8 * 1024 * 1024;
+/// Below cluster level 9, the transactions that one request runs at once.
+const CONCURRENT_TRANSACTIONS: usize = 32;
+
+/// A job that its worker has finished with a result.
+#[derive(Debug)]
+#[expect(missing_docs, reason = "their names describe them")]
+pub struct Completion {
+    pub id: JobId,
+    pub token: Token,
+    pub value: Box<RawValue>,
+    /// False if the worker knows that this delivery has reported no progress, which saves its callers a lookup.
+    pub has_progress: bool,
+}
+
+/// Whether a result is stored. Several may share one cause.
+pub type Completed = Result<(), Arc<JobError>>;
+
+/// The completions of one request, after the checks that need no coordinator.
+struct Checked {
+    /// Those that have not failed yet are `Ok`.
+    outcomes: Vec<Completed>,
+    /// Those, in their order. None if there are none.
+    request: Option<StoreResults>,
+}
+
+fn shared(error: impl Into<GroupError>) -> Arc<JobError> {
+    Arc::new(JobError::Queue(error.into()))
+}
+
+impl Jobs {
+    /// Stores results and accepts their jobs, each both or neither. A retry with the same value succeeds again.
+    #[boxed]
+    pub async fn complete(
+        &self,
+        queue: &GroupName,
+        completions: Vec<Completion>,
+    ) -> Result<Vec<Completed>, GroupError> {
+        self.complete_within(queue, completions, LEADER_TIMEOUT)
+            .await
+    }
+
+    async fn complete_within(
+        &self,
+        queue: &GroupName,
+        completions: Vec<Completion>,
+        leader_timeout: Duration,
+    ) -> Result<Vec<Completed>, GroupError> {
+        let checked = self
+            .check_completions(queue, completions, leader_timeout)
+            .await;
+        let outcomes = match checked.request.clone() {
+            Some(request) => self.coordinators.request(queue, request).await?,
+            None => Vec::new(),
+        };
+        Ok(self.conclude(checked, outcomes).await)
+    }
+
+    /// As [`complete`](Self::complete) for one job, and returns once its result can be read in its topic.
+    #[boxed]
+    pub async fn store_result(&self, queue: &GroupName, completion: Completion) -> Completed {
+        let keys = [result_key(&completion.id)];
+        let completed = self
+            .complete_within(queue, vec![completion], Duration::MAX)
+            .await;
+        completed
+            .map_err(shared)?
+            .into_iter()
+            .collect::<Completed>()?;
+        if self.node.allows(Capability::QueuedResults) {
+            let results = results_topic(queue).map_err(shared)?;
+            self.await_copies((queue, &results), Some(&keys), COPY_TIMEOUT)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// As [`Deliveries::exchange`](crate::queues::Deliveries::exchange), with results that share its commit. It does not
+    /// wait for messages if one of them is refused.
+    #[boxed]
+    pub async fn exchange(
+        &self,
+        queue: &GroupName,
+        (completions, actions): (Vec<Completion>, Vec<(Token, Action)>),
+        mut acquire: Acquire,
+        stop: &CancellationToken,
+    ) -> Result<(Vec<Completed>, Exchanged), GroupError> {
+        let checked = self
+            .check_completions(queue, completions, LEADER_TIMEOUT)
+            .await;
+        if checked.outcomes.iter().any(Result::is_err) {
+            acquire.wait = Duration::ZERO;
+        }
+        let results = checked.request.clone();
+        let exchanging = (self.deliveries).exchange_with(queue, results, actions, &acquire, stop);
+        let (outcomes, exchanged) = exchanging.await?;
+        Ok((self.conclude(checked, outcomes).await, exchanged))
+    }
+
+    /// Below cluster level 9 it stores the results too, which leaves nothing for the coordinator.
+    async fn check_completions(
+        &self,
+        queue: &GroupName,
+        completions: Vec<Completion>,
+        leader_timeout: Duration,
+    ) -> Checked {
+        let (tokens, request) = (Vec::from_iter(completions.iter().map(|it| it.token)), None);
+        let checked = if tokens.is_empty() || !self.node.allows(Capability::QueuedResults) {
+            let stores = completions.into_iter().map(|it| self.transact(queue, it));
+            let stores = stream::iter(Vec::from_iter(stores)).buffered(CONCURRENT_TRANSACTIONS);
+            let outcomes = stores.map(|it| it.map_err(Arc::new)).collect().await;
+            Checked { outcomes, request }
+        } else {
+            (self.check_results(queue, completions, leader_timeout).await).unwrap_or_else(|error| {
+                Checked {
+                    outcomes: vec![Err(error); tokens.len()],
+                    request,
+                }
+            })
+        };
+        let is_lost = |it: &Completed| it.as_ref().is_err_and(|it| it.code() == Code::LockLost);
+        let lost = tokens
+            .into_iter()
+            .zip(&checked.outcomes)
+            .filter(|it| is_lost(it.1));
+        let releases = Vec::from_iter(lost.map(|it| (it.0, Action::Release { delay_ms: None })));
+        if !releases.is_empty() {
+            // That frees the slots of cancelled jobs, which otherwise wait for their locks to expire.
+            let _ = self.deliveries.acknowledge(queue, releases).await;
+        }
+        checked
+    }
+
+    /// The error is one that all results would meet.
+    async fn check_results(
+        &self,
+        queue: &GroupName,
+        completions: Vec<Completion>,
+        leader_timeout: Duration,
+    ) -> Result<Checked, Arc<JobError>> {
+        let name = results_topic(queue).map_err(shared)?;
+        self.writer.check_space().map_err(shared)?;
+        let ids = Vec::from_iter(completions.iter().map(|it| &it.id));
+        // The read of the job shows that the result gets the key under which callers will look for it.
+        let mut memory = self.reader.budget.reserve(0).await;
+        let located = memory.run(self.locate_all(&ids)).await;
+        drop(memory);
+        let mut topic = self.node.known_topic(&name).await.map_err(shared)?;
+        let mut results = Vec::with_capacity(completions.len());
+        for (completion, located) in completions.into_iter().zip(located) {
+            let mut result = located.and_then(|it| new_result(queue, completion, it));
+            if let (Ok(first), None) = (&result, &topic) {
+                match self.check_first(queue, &name, first).await {
+                    Ok(()) => {
+                        topic = Some(self.topics.topic_for_produce(&name).await.map_err(shared)?)
+                    }
+                    Err(error) => result = Err(Arc::new(error)),
+                }
+            }
+            results.push(match (result, &topic) {
+                (Ok(result), Some(topic)) => self.place(topic, result).await.map_err(shared),
+                (refused, _) => refused,
+            });
+        }
+        let mut request = None;
+        if let Some(topic) = topic {
+            self.refuse_unavailable(&topic, &mut results, leader_timeout)
+                .await;
+            let to = self.destination(queue, &topic).await.map_err(shared)?;
+            let results: Arc<[_]> = results.iter().flatten().cloned().collect();
+            let queue = queue.clone();
+            request = (!results.is_empty()).then_some(StoreResults { queue, to, results });
+        }
+        let outcomes = results.into_iter().map(|it| it.map(drop)).collect();
+        Ok(Checked { outcomes, request })
+    }
+
+    /// Checks a result whose topic does not exist yet, so that a refusal leaves no topic behind.
+    async fn check_first(
+        &self,
+        queue: &GroupName,
+        name: &TopicName,
+        result: &NewResult,
+    ) -> Result<(), JobError> {
+        let (defaults, records) = (&self.node.options().defaults, [(None, result.record())]);
+        validate::for_new_topic(name, defaults, &records, self.node.now())
+            .map_err(GroupError::Produce)?;
+        match self
+            .check_token(queue, &result.id, result.at, result.token)
+            .await?
+        {
+            (_, true) => Ok(()),
+            (_, false) => Err(JobError::LockLost(result.id.clone())),
+        }
+    }
+
+    /// Validates a result as a record of the topic, and gives it its partition.
+    async fn place(&self, topic: &Topic, mut result: NewResult) -> Result<NewResult, GroupError> {
+        let (name, record) = (&topic.entry.name, (None, result.record()));
+        validate::record(topic, 0, &record, self.node.now(), None)?;
+        let key = record.1.key.as_deref().unwrap_or_default();
+        result.partition = Partition(partition_for_key(key, topic.entry.settings.partitions));
+        let checked = self.enforcement.check_records(name, vec![record], false);
+        (checked.await?.refusal).map_or(Ok(result), |refusal| Err(refusal.into()))
+    }
+
+    /// What the coordinator stores must be appended, so it gets nothing for a partition that takes no writes.
+    async fn refuse_unavailable(
+        &self,
+        topic: &Arc<Topic>,
+        results: &mut [Result<NewResult, Arc<JobError>>],
+        leader_timeout: Duration,
+    ) {
+        let partitions = BTreeSet::from_iter(results.iter().flatten().map(|it| it.partition));
+        let checks = partitions.into_iter().map(|partition| async move {
+            let error = match timeout(
+                leader_timeout,
+                self.transactions.check_takes(topic, partition),
+            )
+            .await
+            {
+                Ok(checked) => shared(checked.err()?),
+                Err(_) => Arc::new(JobError::NoLeader(topic.name_of(partition))),
+            };
+            Some((partition, error))
+        });
+        let errors = BTreeMap::from_iter(join_all(checks).await.into_iter().flatten());
+        for result in results {
+            if let Some(error) = result
+                .as_ref()
+                .ok()
+                .and_then(|it| errors.get(&it.partition))
+            {
+                *result = Err(error.clone());
+            }
+        }
+    }
+
+    async fn destination(
+        &self,
+        queue: &GroupName,
+        topic: &Topic,
+    ) -> Result<Destination, GroupError> {
+        // The 16 coordinators together take at most a sixteenth of a memory limit.
+        let limited = self.node.memory().limit().map(|it| it as usize / 256);
+        let outbox_bytes = limited.unwrap_or(OUTBOX_BYTES).min(OUTBOX_BYTES);
+        Ok(Destination {
+            topic: topic.entry.id,
+            compresses: codec_of(topic) == Codec::Zstd,
+            fingerprint: Spread::of(topic).mark([0; 16]),
+            coordinator: self.coordinators.coordinator_of(queue).await?.1,
+            outbox_bytes: threshold("outbox_bytes", 1, outbox_bytes),
+        })
+    }
+
+    /// Adds what the coordinator has said of the results that it got.
+    async fn conclude(&self, checked: Checked, outcomes: Vec<ResultOutcome>) -> Vec<Completed> {
+        let Checked {
+            outcomes: mut completed,
+            request: Some(request),
+        } = checked
+        else {
+            return checked.outcomes;
+        };
+        let sent = completed.iter_mut().filter(|it| it.is_ok());
+        match self.retry_while_full(&request, outcomes).await {
+            Ok(outcomes) => {
+                for (slot, (result, outcome)) in sent.zip(request.results.iter().zip(outcomes)) {
+                    *slot = self
+                        .explain(&request.queue, result, outcome)
+                        .await
+                        .map_err(Arc::new);
+                }
+            }
+            Err(error) => {
+                let error = Arc::new(error);
+                sent.for_each(|slot| *slot = Err(error.clone()));
+            }
+        }
+        completed
+    }
+
+    /// Sends the results again once the outbox has room, which it lacks for all of them or for none.
+    async fn retry_while_full(
+        &self,
+        request: &StoreResults,
+        mut outcomes: Vec<ResultOutcome>,
+    ) -> Result<Vec<ResultOutcome>, JobError> {
+        let (queue, deadline) = (&request.queue, Instant::now() + COPY_TIMEOUT);
+        while outcomes.first() == Some(&ResultOutcome::OutboxFull) && Instant::now() < deadline {
+            let results = results_topic(queue).map_err(GroupError::from)?;
+            let left = deadline.saturating_duration_since(Instant::now());
+            let keys = Vec::from_iter(request.results.iter().map(|it| result_key(&it.id)));
+            if self
+                .await_copies((queue, &results), Some(&keys), left)
+                .await
+                .is_err()
+            {
+                break;
+            }
+            outcomes = self.coordinators.request(queue, request.clone()).await?;
+        }
+        Ok(outcomes)
+    }
+
+    async fn explain(
+        &self,
+        queue: &GroupName,
+        result: &NewResult,
+        outcome: ResultOutcome,
+    ) -> Result<(), JobError> {
+        let topic = || results_topic(queue).map_err(GroupError::from);
+        match outcome {
+            ResultOutcome::Stored => Ok(()),
+            ResultOutcome::AlreadyAccepted if self.is_stored(queue, &topic()?, result).await? => {
+                Ok(())
+            }
+            ResultOutcome::AlreadyAccepted | ResultOutcome::LockLost => {
+                Err(JobError::LockLost(result.id.clone()))
+            }
+            ResultOutcome::ForeignToken => Err(JobError::ForeignToken(result.id.clone())),
+            ResultOutcome::Consumed => Err(JobError::ConsumesResults(topic()?)),
+            ResultOutcome::OutboxFull => Err(JobError::OutboxFull(topic()?)),
+        }
+    }
+
+    /// Whether the job has this very result, so that the request is a retry.
+    #[boxed]
+    async fn is_stored(
+        &self,
+        queue: &GroupName,
+        topic: &TopicName,
+        result: &NewResult,
+    ) -> Result<bool, JobError> {
+        let keys = [result_key(&result.id)];
+        self.await_copies((queue, topic), Some(&keys), COPY_TIMEOUT)
+            .await?;
+        let mut memory = self.reader.budget.reserve(0).await;
+        let stored = memory.run(self.last_record(topic, &keys[0])).await?;
+        Ok(stored.is_some_and(|it| {
+            Delivery::that_wrote(&it) == Some(Delivery::of(result.token))
+                && it.value.as_deref() == Some(result.value.as_bytes())
+        }))
+    }
+
+    /// Stores a result in a transaction of its own, as cluster level 8 does (PROTOCOL Q31).
+    #[boxed]
+    async fn transact(&self, queue: &GroupName, completion: Completion) -> Result<(), JobError> {
+        let Completion {
+            id, token, value, ..
+        } = completion;
+        // The transaction tells a retry from a lost token.
+        let (results, _) = self.check(queue, &id, token).await?;
+        let value = String::from(Box::<str>::from(value)).into();
+        let request = TransactionRequest {
+            key: Some(transaction_key(token)),
+            records: vec![(
+                results,
+                None,
+                Delivery::of(token).record(result_key(&id), value),
+            )],
+            offsets: None,
+            messages: Some(FinishedMessages {
+                queue: queue.clone(),
+                actions: vec![(token, Action::Accept)],
+            }),
+        };
+        match (self
+            .transactions
+            .transact_with(&request, false, None, false))
+        .await
+        {
+            Err(error) if matches!(error.code(), Code::LockLost | Code::IdempotencyKeyReuse) => {
+                Err(JobError::LockLost(id))
+            }
+            stored => Ok(stored.map(drop)?),
+        }
+    }
+}
+
+fn new_result(
+    queue: &GroupName,
+    completion: Completion,
+    located: Located,
+) -> Result<NewResult, Arc<JobError>> {
+    let (Located::Job(at, _) | Located::Removed(at)) = located else {
+        return Err(Arc::new(JobError::NotFound(queue.clone(), completion.id)));
+    };
+    Ok(NewResult {
+        id: completion.id,
+        at,
+        token: completion.token,
+        value: completion.value.get().into(),
+        has_progress: completion.has_progress,
+        partition: Partition::default(),
+    })
+}

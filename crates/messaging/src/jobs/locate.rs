@@ -1,0 +1,168 @@
+//! Finds the records that the ids of jobs name.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+
+use super::{JobError, Jobs};
+use crate::read::RecordCursor;
+use crate::{FetchError, GroupError};
+use pilgrimage_api::v1::JobId;
+use pilgrimage_core::record::{StoredRecord, due};
+use pilgrimage_core::types::{Code, Offset, Partition, Timestamp};
+use pilgrimage_engine::queue::Position;
+
+/// The partitions that are read at once.
+const CONCURRENT_READS: usize = 8;
+/// A read takes this much for each offset between its jobs, up to `READ_BYTES`.
+const RECORD_BYTES: u64 = 512;
+const READ_BYTES: u64 = 64 * 1024;
+
+/// What a job's record tells.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Origin {
+    pub(super) key: Option<Bytes>,
+    pub(super) due: Option<Timestamp>,
+}
+
+impl Origin {
+    pub(super) fn of(stored: &StoredRecord) -> Self {
+        let headers = stored.record.headers.iter();
+        Self {
+            // A slice would keep the whole batch.
+            key: stored.record.key.as_deref().map(Bytes::copy_from_slice),
+            due: headers
+                .filter_map(|(name, value)| due(name, value, stored.timestamp))
+                .max(),
+        }
+    }
+}
+
+/// What a log has at the position of an id.
+#[derive(Clone)]
+pub(super) enum Located {
+    Job(Position, Origin),
+    /// Retention or compaction has removed the record.
+    Removed(Position),
+    /// There is no such position, or it has another record.
+    Nothing,
+}
+
+impl Located {
+    fn of(id: &JobId, at: Position, stored: &StoredRecord) -> Self {
+        match stored.timestamp.0 == id.timestamp {
+            true => Self::Job(at, Origin::of(stored)),
+            false => Self::Nothing,
+        }
+    }
+}
+
+/// The jobs of a partition share the error of its read.
+pub(super) type Lookup = Result<Located, Arc<JobError>>;
+
+impl Jobs {
+    /// Reads the record of a job.
+    pub(super) async fn locate(&self, id: &JobId) -> Result<Located, JobError> {
+        let topic = self.node.known_topic(&id.topic).await;
+        let Some(topic) = (topic.map_err(GroupError::from)?).filter(|_| !id.topic.is_internal())
+        else {
+            return Ok(Located::Nothing);
+        };
+        let (partition, offset) = (Partition(id.partition), Offset(id.offset));
+        let at = Position {
+            topic: topic.entry.id,
+            partition,
+            offset,
+        };
+        let read = || self.deliveries.record_at(&id.topic, partition, offset);
+        match read().await {
+            Ok(Some(stored)) => return Ok(Located::of(id, at, &stored)),
+            Err(error) if error.code() == Code::PartitionNotFound => return Ok(Located::Nothing),
+            Ok(None) | Err(FetchError::OutOfRange { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+        let (_, visible) = self.reader.bounds(&id.topic, partition).await?;
+        if offset < visible {
+            // It may have become visible since the first read.
+            let stored = read().await?;
+            return Ok(stored.map_or(Located::Removed(at), |it| Located::of(id, at, &it)));
+        }
+        // An open transaction hides the records behind it.
+        let end = self.reader.acknowledged_end(&id.topic, partition).await?;
+        Ok(match offset < end {
+            true => Located::Job(at, Origin::default()),
+            false => Located::Nothing,
+        })
+    }
+
+    /// The same for many jobs, in their order. Those that are close in a log share a read.
+    pub(super) async fn locate_all(&self, ids: &[&JobId]) -> Vec<Lookup> {
+        let mut sorted = Vec::from_iter(ids.iter().copied().zip(0..));
+        sorted.sort_unstable();
+        let runs =
+            sorted.chunk_by(|(a, _), (b, _)| (&a.topic, a.partition) == (&b.topic, b.partition));
+        let reads = Vec::from_iter(runs.map(|run| self.locate_in_partition(run)));
+        let reads: Vec<_> = stream::iter(reads)
+            .buffered(CONCURRENT_READS)
+            .collect()
+            .await;
+        let mut found = vec![Ok(Located::Nothing); ids.len()];
+        for (lookup, (_, index)) in reads.into_iter().flatten().zip(&sorted) {
+            found[*index] = lookup;
+        }
+        found
+    }
+
+    async fn locate_in_partition(&self, jobs: &[(&JobId, usize)]) -> Vec<Lookup> {
+        let mut found = Vec::with_capacity(jobs.len());
+        while let rest @ [(first, _), ..] = &jobs[found.len()..] {
+            let before = found.len();
+            if 1 < rest.len() {
+                self.read_together(rest, &mut found).await;
+            }
+            // Only the lookup of one job tells why its record is missing.
+            if found.len() == before {
+                match self.locate(first).await.map_err(Arc::new) {
+                    Err(error) if error.code().retryable() => found.resize(jobs.len(), Err(error)),
+                    lookup => found.push(lookup),
+                }
+            }
+        }
+        found
+    }
+
+    /// Adds the first of these jobs to `found`, as far as one read has their records.
+    async fn read_together(&self, jobs: &[(&JobId, usize)], found: &mut Vec<Lookup>) -> Option<()> {
+        let ((first, _), (last, _)) = (jobs.first()?, jobs.last()?);
+        let topic = self.node.find_topic(&first.topic);
+        let topic = topic.filter(|_| !first.topic.is_internal())?.entry.id;
+        let (partition, from) = (Partition(first.partition), Offset(first.offset));
+        let bytes = (last.offset - first.offset).saturating_mul(RECORD_BYTES);
+        let bytes = bytes.clamp(1, READ_BYTES) as usize;
+        let fetched = self
+            .reader
+            .fetch(&first.topic, partition, from, bytes)
+            .await;
+        let batches = fetched.ok()?.batches;
+        let mut cursor = RecordCursor::open(self.reader.decompression(), batches).await;
+        let mut ids = jobs.iter().map(|it| it.0).peekable();
+        while let Some(batch) = cursor.seek(Offset(ids.peek()?.offset)).ok()? {
+            let records = batch.decompress().ok()?;
+            for record in records.records().skip_to(Offset(ids.peek()?.offset)) {
+                let record = record.ok()?;
+                let offset = record.offset;
+                while let Some(id) = ids.next_if(|it| it.offset == offset.0) {
+                    let at = Position {
+                        topic,
+                        partition,
+                        offset,
+                    };
+                    found.push(Ok(Located::of(id, at, &record.to_stored())));
+                }
+                ids.peek().filter(|it| offset.0 < it.offset)?;
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,206 @@
+//! Acceptances that carry a job's result (PROTOCOL Q34). From cluster level 9.
+//!
+//! The coordinator accepts the jobs and puts their results into its [`outbox`] in one proposal. A result is durable from
+//! then on, and is copied to the topic `QUEUE.results` a moment later.
+
+pub(crate) mod outbox;
+pub(crate) mod records;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use self::records::{Delivery, result_key, results_topic};
+use super::{find, keep};
+use crate::coordinators::coordinator_request;
+use crate::coordinators::error::Denial;
+use pilgrimage_api::v1::JobId;
+use pilgrimage_core::record::{BatchBuilder, Codec, Extension, Key, Producer, Record};
+use pilgrimage_core::types::{GroupName, Partition, Timestamp, TopicId};
+use pilgrimage_engine::queue::{Action, Position, Queue, Token, TokenCheck};
+use pilgrimage_node::coordinator::{AnnouncedResult, Context, Lost, TransactionAppend};
+
+/// About what a record takes in a batch, besides its value.
+const RECORD_BYTES: usize = 128;
+
+/// A result that its topic would take.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct NewResult {
+    pub(crate) id: JobId,
+    /// The job's record.
+    pub(crate) at: Position,
+    pub(crate) token: Token,
+    /// JSON.
+    pub(crate) value: Arc<str>,
+    pub(crate) has_progress: bool,
+    /// The partition of the topic of results.
+    pub(crate) partition: Partition,
+}
+
+impl NewResult {
+    pub(crate) fn record(&self) -> Record {
+        let value = Bytes::from_owner(Arc::<[u8]>::from(self.value.clone()));
+        Delivery::of(self.token).record(result_key(&self.id), value)
+    }
+}
+
+/// The topic of results, and how its batches are built.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Destination {
+    pub(crate) topic: TopicId,
+    pub(crate) compresses: bool,
+    /// See [`Key::fingerprint`].
+    pub(crate) fingerprint: [u8; 16],
+    /// The partition of the queue's coordinator.
+    pub(crate) coordinator: Partition,
+    /// The size of that coordinator's outbox.
+    pub(crate) outbox_bytes: usize,
+}
+
+/// What has become of one result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ResultOutcome {
+    Stored,
+    /// The job was accepted before, by this request's earlier attempt or by another one.
+    AlreadyAccepted,
+    LockLost,
+    ForeignToken,
+    /// The queue consumes the topic of its results.
+    Consumed,
+    /// The outbox has no room until the queue's earlier results are copied.
+    OutboxFull,
+}
+
+impl ResultOutcome {
+    fn is_acknowledged(self) -> bool {
+        matches!(self, Self::Stored | Self::AlreadyAccepted)
+    }
+}
+
+fn follows(queue: &Queue, at: Position) -> bool {
+    (queue.followed()).any(|(topic, partitions)| topic == at.topic && at.partition.0 < partitions)
+}
+
+/// Stores the results whose tokens are valid, and accepts their jobs.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct StoreResults {
+    pub(crate) queue: GroupName,
+    pub(crate) to: Destination,
+    pub(crate) results: Arc<[NewResult]>,
+}
+
+coordinator_request!(
+    StoreResults,
+    "/queue/store-results",
+    Vec<ResultOutcome>,
+    |request, context| request.store(context),
+    confirmed
+);
+
+impl StoreResults {
+    fn store(self, context: &mut Context<'_>) -> Result<Vec<ResultOutcome>, Denial> {
+        let (now, wall) = (context.now, context.wall);
+        let bytes = self.results.iter().map(|it| RECORD_BYTES + it.value.len());
+        let partitions = (self.to.topic, self.results.iter().map(|it| it.partition));
+        let has_room = outbox::has_room(context, partitions, bytes.sum(), self.to.outbox_bytes);
+        let queue = find(context, &self.queue)?;
+        if results_topic(&self.queue).is_ok_and(|it| queue.settings().topics.contains(&it)) {
+            return Ok(vec![ResultOutcome::Consumed; self.results.len()]);
+        }
+        if !has_room {
+            return Ok(vec![ResultOutcome::OutboxFull; self.results.len()]);
+        }
+        queue.note_consumer(now);
+        queue.advance(now, wall);
+        let mut seen = BTreeSet::new();
+        let check = |it: &NewResult| match queue.check_token(it.at, it.token, wall) {
+            TokenCheck::Current if seen.insert(it.token) => ResultOutcome::Stored,
+            TokenCheck::Current => ResultOutcome::AlreadyAccepted,
+            TokenCheck::Foreign => ResultOutcome::ForeignToken,
+            // The token may be valid for another job, which must not be accepted without its result.
+            TokenCheck::Lost if !follows(queue, it.at) => {
+                match queue.refused(&[(it.token, Action::Accept)], wall) {
+                    0 => ResultOutcome::ForeignToken,
+                    _ => ResultOutcome::LockLost,
+                }
+            }
+            TokenCheck::Lost => ResultOutcome::AlreadyAccepted,
+        };
+        let mut outcomes = Vec::from_iter(self.results.iter().map(check));
+        let all = || self.results.iter().zip(&outcomes);
+        let stored = all().filter(|it| *it.1 == ResultOutcome::Stored);
+        let stored = Vec::from_iter(stored.map(|it| it.0));
+        // Before any job is accepted, because this can fail.
+        let batches = (self.to.batches(&stored, wall))
+            .ok_or_else(|| Lost::Unknown("the results exceed the size of a batch".into()))?;
+
+        // Lost tokens too, because that frees the slot of a cancelled job.
+        let accepts = all().filter(|it| it.1.is_acknowledged());
+        let accepts = Vec::from_iter(accepts.map(|it| (it.0.token, Action::Accept)));
+        let (answers, changes) = queue.acknowledge(&accepts, now, wall);
+        keep(context, self.queue.clone(), changes, false);
+        for (id, append) in batches {
+            outbox::push(context, id, append);
+        }
+        if !stored.is_empty() {
+            let announced = stored.iter().map(|it| AnnouncedResult {
+                at: it.at,
+                token: it.token,
+                value: Some(it.value.clone()),
+                has_progress: it.has_progress,
+            });
+            context.announce(self.queue.clone(), announced.collect());
+        }
+        let accepted = (outcomes.iter_mut()).filter(|it| it.is_acknowledged());
+        for (outcome, _) in accepted.zip(answers).filter(|it| it.1.is_err()) {
+            *outcome = ResultOutcome::LockLost;
+        }
+        Ok(outcomes)
+    }
+}
+
+impl Destination {
+    /// One batch for each partition, with the id of the transaction that it is the only part of.
+    fn batches(
+        &self,
+        results: &[&NewResult],
+        now: Timestamp,
+    ) -> Option<Vec<(u128, TransactionAppend)>> {
+        let mut builders = BTreeMap::new();
+        for result in results {
+            let (_, builder) = builders.entry(result.partition).or_insert_with(|| {
+                let id = Uuid::new_v4().as_u128();
+                let extension = Extension {
+                    sent: None,
+                    key: Some(Key {
+                        hash: id.to_le_bytes(),
+                        fingerprint: self.fingerprint,
+                        arrived: now,
+                    }),
+                    part: Some(self.coordinator),
+                };
+                (
+                    id,
+                    BatchBuilder::marked(RECORD_BYTES + result.value.len(), extension),
+                )
+            });
+            builder.push(&result.record(), now);
+        }
+        let codec = match self.compresses {
+            true => Codec::Zstd,
+            false => Codec::None,
+        };
+        let batches = builders.into_iter().map(|(partition, (id, builder))| {
+            let append = TransactionAppend {
+                topic: self.topic,
+                partition,
+                batch: builder.build(codec, Producer::default())?.into(),
+            };
+            Some((id, append))
+        });
+        batches.collect()
+    }
+}
