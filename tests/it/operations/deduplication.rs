@@ -15,8 +15,12 @@ use crate::support::kafka_transactional::Transactional;
 use crate::support::{Node, command, wait_until};
 
 async fn start(dir: &Path, tuning: &str, clock: &FakeClock) -> (Node, Caller) {
+    start_with(dir, tuning, clock, &[]).await
+}
+
+async fn start_with(dir: &Path, tuning: &str, clock: &FakeClock, args: &[&str]) -> (Node, Caller) {
     let mut start = command(dir);
-    start.args(["start", "--memory-limit", "256MiB"]);
+    start.args(["start", "--memory-limit", "256MiB"]).args(args);
     start.args(["--kafka-listen", "127.0.0.1:0"]);
     start
         .env("TEST_TUNING", tuning)
@@ -117,6 +121,57 @@ async fn a_partition_knows_more_than_its_snapshots_hold_and_takes_new_writes_aft
     let reply = http.post(path, numbered(101)).await.success();
     assert!(!reply.headers.contains_key("idempotent-replayed"));
     assert!(!is_replayed(&http, path, &records, 101).await);
+}
+
+#[tokio::test]
+async fn a_partition_that_is_restored_behind_young_keys_takes_new_ones_and_none_of_those() {
+    let dir = tempfile::tempdir().unwrap();
+    let clock = FakeClock::of(dir.path(), "clock");
+    clock.set("+0");
+    let (tuning, bucket) = (
+        "snapshot_keys=20,snapshot_overflow=500",
+        dir.path().join("bucket"),
+    );
+    let store = format!("file://{}", bucket.display());
+    let mut args = vec!["--object-store", &store, "--upload-interval", "1s"];
+    let (mut node, http) = start_with(dir.path(), tuning, &clock, &args).await;
+    http.create("t", json!({"partitions": 1, "segment_bytes": 65_536}))
+        .await;
+    let (path, records) = (
+        "/v1/topics/t/records",
+        json!([{"value": "x".repeat(4_000)}]),
+    );
+    for key in 0..100 {
+        assert!(!is_replayed(&http, path, &records, key).await);
+    }
+    wait_until("an extended seed in the bucket", || async {
+        http.post(path, records.clone()).await.success();
+        let topics = std::fs::read_dir(bucket.join("topics"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        let mut files = topics
+            .flat_map(|it| std::fs::read_dir(it.path().join("0")))
+            .flatten()
+            .flatten();
+        files.any(|it| std::fs::read(it.path()).is_ok_and(|it| it.starts_with(b"PLP\x02")))
+    })
+    .await;
+    assert!(node.terminate().success());
+    std::fs::remove_dir_all(dir.path().join("data")).unwrap();
+
+    args.push("--restore");
+    let (_node, http) = start_with(dir.path(), tuning, &clock, &args).await;
+    for key in 100..150 {
+        assert!(!is_replayed(&http, path, &records, key).await);
+    }
+    assert!(is_replayed(&http, path, &records, 0).await);
+    for key in 1..100 {
+        let reply = send(&http, path, &records, key).await;
+        if !reply.headers.contains_key("idempotent-replayed") {
+            reply.failed(429, "cannot tell");
+        }
+    }
 }
 
 #[tokio::test]

@@ -198,10 +198,8 @@ impl Opened {
             .deduplication(0)
             .map(|it| tuning::chosen("deduplication_bytes", it));
         let capacity = Capacity {
-            producers: tuning::chosen("snapshot_producers", Capacity::default().producers),
-            keys: tuning::chosen("snapshot_keys", Capacity::default().keys),
-            overflow_bytes: tuning::chosen("snapshot_overflow", Capacity::default().overflow_bytes),
             idle_id_bytes: memory.coordinator_idle_id_bytes(),
+            ..partition::snapshot_capacity()
         };
         let time = clock.clone();
         let deduplication = DeduplicationMemory::new(

@@ -46,6 +46,7 @@ pub use handle::{
 };
 pub use key_condition::lacks_key;
 pub use lead::Proposal;
+pub(crate) use once::snapshot_capacity;
 pub(crate) use sought::Forbidden;
 pub use sought::{ALLOWS, ASKS, FORBIDS};
 pub(crate) use task::spawn_with;

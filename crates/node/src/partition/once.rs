@@ -13,6 +13,7 @@ use super::job::{Answer, Waiting, Written};
 use super::{AppendError, SequenceError};
 use pilgrimage_core::producer::{Draft, Verdict, memory};
 use pilgrimage_core::record::{Header, Mark, TransactionKey, TransactionTag};
+use pilgrimage_core::tuning::chosen;
 use pilgrimage_core::types::{Acks, Offset, TopicPartition};
 use pilgrimage_storage::LogReader;
 
@@ -96,6 +97,17 @@ enum Judged {
     Early(SequenceError),
     Refuse(SequenceError),
     MayBeDuplicate,
+}
+
+/// What producer snapshots hold.
+pub(crate) fn snapshot_capacity() -> memory::Capacity {
+    let default = memory::Capacity::default();
+    memory::Capacity {
+        producers: chosen("snapshot_producers", default.producers),
+        keys: chosen("snapshot_keys", default.keys),
+        overflow_bytes: chosen("snapshot_overflow", default.overflow_bytes),
+        ..default
+    }
 }
 
 /// Whether any batch of the group has a mark.

@@ -17,17 +17,18 @@ use crate::coordinator;
 use crate::node::{
     Hold, Keyring, OpenError, lock_directory, mark_restored, topics_dir, wall_clock,
 };
-use crate::partition::chain;
+use crate::partition::{chain, snapshot_capacity};
 use crate::replica::log_options;
 use pilgrimage_core::auth::directory::{self, REVISION, SIGNING_KEY};
 use pilgrimage_core::record::seal::random;
 use pilgrimage_core::tasks::{Tasks, boxed};
 use pilgrimage_core::tier::Pointer;
-use pilgrimage_core::types::{Code, Offset, PartitionRecord, Timestamp, TopicName};
+use pilgrimage_core::types::{Capability, Code, Offset, PartitionRecord, Timestamp, TopicName};
 use pilgrimage_metadata::data_keys::SESSION_KEY;
 use pilgrimage_metadata::restore::{Backup, Restore};
 use pilgrimage_metadata::tier::{CLAIM, STATUS, entry, pointer_entry};
 use pilgrimage_metadata::{Catalog, CatalogEntry, Export, MasterKeys, Store, View};
+use pilgrimage_storage::deduplication::DeduplicationMemory;
 use pilgrimage_storage::{FileCache, KeySource, LogOptions, PartitionLog, StdDisk};
 use pilgrimage_tier::seed::{Seeding, Step};
 use pilgrimage_tier::{Bucket, Dir, ObjectStoreError, Reader, RemoteLog, Retry, StoreError, claim};
@@ -125,6 +126,16 @@ impl Logs<'_> {
         );
         let reader = Reader::new(self.bucket.clone(), CACHE_BYTES, Tasks::new());
         let (done, failure) = (AtomicU64::new(0), &OnceLock::<StoreError>::new());
+        // Without it, the logs would drop the overflow of their seeds (P9).
+        let memory = &DeduplicationMemory::new(
+            usize::MAX,
+            snapshot_capacity(),
+            Arc::new(StdDisk),
+            self.storage,
+            restore_time,
+        );
+        let extends_snapshots = view.catalog.allows(Capability::ExtendedSnapshots);
+        memory.extend_snapshots_if(move || extends_snapshots);
         let mut all = Vec::new();
         for topic in view.topics() {
             let is_tiered = self.keeps_store && view.catalog.stored_tier_of(topic.id).tiered;
@@ -160,7 +171,9 @@ impl Logs<'_> {
                     };
                     let mut seeding = Seeding::new(log, pointer.start, is_whole)
                         .filling_with(coordinator::filler().filter(|_| is_groups(&topic.name)));
-                    let log_start = self.write_log(dir, options, &mut seeding, done).await?;
+                    let log_start = self
+                        .write_log(dir, options, memory, &mut seeding, done)
+                        .await?;
                     let incomplete = seeding.has_skipped().then(|| topic.name.clone());
                     // O3: from the first request on, settings must respect the records that stay in the store.
                     let restored = Pointer {
@@ -214,6 +227,7 @@ impl Logs<'_> {
         &self,
         dir: Dir,
         options: LogOptions,
+        memory: &Arc<DeduplicationMemory>,
         seeding: &mut Seeding<'_>,
         done: &AtomicU64,
     ) -> Result<Offset, StoreError> {
@@ -221,8 +235,9 @@ impl Logs<'_> {
         let path = topics_dir(self.storage)
             .join(dir.topic.to_string())
             .join(dir.partition.to_string());
+        let files = FileCache::new(4).deduplicating_in(Some(memory.clone()));
         let (mut log, _) = off_thread(move || {
-            let (disk, files) = (Arc::new(StdDisk), Arc::new(FileCache::new(4)));
+            let (disk, files) = (Arc::new(StdDisk), Arc::new(files));
             PartitionLog::open(disk, files, &path, dir.topic, dir.partition, options)
                 .map_err(|error| failed(&error))
         })
