@@ -194,6 +194,40 @@ impl ClientError {
         }
     }
 
+    /// Whether the node refused, but an earlier try may have had its effect.
+    pub(super) fn follows_doubt(&self) -> bool {
+        self.code().is_some() && self.outcome() == Outcome::Unknown
+    }
+
+    /// The error of a shared request, for one of its calls.
+    pub(super) fn duplicate(&self) -> Self {
+        match self {
+            Self::Connect { url, why } => Self::Connect {
+                url: url.clone(),
+                why: why.clone(),
+            },
+            Self::Timeout { what, after } => Self::Timeout {
+                what: what.clone(),
+                after: *after,
+            },
+            Self::Transport { what, why } => Self::Transport {
+                what: what.clone(),
+                why: why.clone(),
+            },
+            Self::Problem { what, problem } => Self::Problem {
+                what: what.clone(),
+                problem: problem.clone(),
+            },
+            Self::Unexpected { what, status, body } => Self::Unexpected {
+                what: what.clone(),
+                status: *status,
+                body: body.clone(),
+            },
+            // No request fails in another way.
+            other => Self::Source(std::io::Error::other(other.to_string())),
+        }
+    }
+
     /// Prefers an earlier `rejection` by the same node to a failed connection, which may be that rejection again.
     pub(super) fn explained_by(self, rejection: Option<Self>) -> Self {
         let is_same_node = |other: &Self| match (&self, other) {

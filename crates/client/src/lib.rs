@@ -21,6 +21,10 @@
 //! and decides. A client that knows several nodes of a cluster turns to the next one when the one it asks does
 //! not answer.
 //!
+//! **Sharing.** Concurrent calls of [`Client::publish`], [`Jobs::submit`] and [`Jobs::wait`] share requests, if they are
+//! made in one runtime through one client or its clones. A lone call is sent at once, and a dropped future cancels only
+//! its own call.
+//!
 //! **Security.** [`Client::secured`] takes credentials, a CA and a client certificate. Credentials go with every
 //! request, to the given URLs only: the client follows no redirects. A 401 or 403 is not retried.
 //!
@@ -37,6 +41,7 @@
 )]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod acknowledgements;
 mod auth;
 mod autoscaler;
 mod batch_body;
@@ -53,6 +58,7 @@ mod impact;
 mod jobs;
 mod kafka_transactions;
 mod keys;
+mod lane;
 mod messages;
 mod node;
 mod nodes;
@@ -112,8 +118,8 @@ use pilgrimage_core::types::Outcome;
 
 /// Greatest answer that is held in memory: the largest page a node gives, with every byte escaped.
 const ANSWER_BYTES_MAX: usize = 6 * pilgrimage_core::types::limits::READ_BYTES_MAX;
-/// Greatest error answer that is looked at.
-const PROBLEM_BYTES_MAX: usize = 64 * 1024;
+/// Greatest error answer that is looked at. One may list 1,000 stored records.
+const PROBLEM_BYTES_MAX: usize = 128 * 1024;
 /// Longest pause between two tries, whatever `Retry-After` says.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How long a request is repeated at most, however many tries are left: where each takes long, all of them
@@ -172,6 +178,7 @@ pub struct Client {
     compresses: bool,
     warn: Option<fn(&str)>,
     coding: topic_schemas::Coding,
+    lanes: Arc<lane::Lanes>,
 }
 
 impl Client {
@@ -265,6 +272,7 @@ impl Client {
             compresses: !is_local,
             warn: None,
             coding: topic_schemas::Coding::default(),
+            lanes: Arc::default(),
         })
     }
 
@@ -328,6 +336,22 @@ impl Client {
             attempts: self.options.attempts.max(1),
             request: self.http.request(method, format!("{first}{path}")),
         }
+    }
+
+    /// Awaits an answer, and tells [`ClientOptions::late`] if it takes longer than `expected`.
+    async fn noting_late<T>(
+        &self,
+        expected: Duration,
+        what: impl FnOnce() -> String,
+        mut answer: impl Future<Output = T> + Unpin,
+    ) -> T {
+        if let Some(late) = self.options.late {
+            match tokio::time::timeout(expected, &mut answer).await {
+                Ok(answer) => return answer,
+                Err(_) => late(&what()),
+            }
+        }
+        answer.await
     }
 
     /// Sends a request once, to the node that is asked now.
@@ -453,20 +477,19 @@ impl Call<'_> {
 
     /// An answer that is not an error, its body still to come.
     async fn send(self) -> Result<Response, ClientError> {
-        let options = self.client.options.clone();
-        let (Some(late), Some(timeout)) = (options.late, self.timeout) else {
+        let client = self.client;
+        let (Some(_), Some(timeout)) = (client.options.late, self.timeout) else {
             return self.insist().await;
         };
         let what = self.what.clone();
-        let expected = LATE + timeout.saturating_sub(options.timeout);
-        let mut answer = std::pin::pin!(self.insist());
-        match tokio::time::timeout(expected, &mut answer).await {
-            Ok(answer) => answer,
-            Err(_) => {
-                late(&what);
-                answer.await
-            }
-        }
+        let expected = LATE + timeout.saturating_sub(client.options.timeout);
+        let answer = std::pin::pin!(self.insist());
+        client.noting_late(expected, || what, answer).await
+    }
+
+    /// Sends it once, to one node.
+    async fn attempt(self) -> Result<Response, Failed> {
+        attempt(self.client, self.request, &self.what, self.timeout).await
     }
 
     /// Sends it as often as it may be sent.
@@ -484,23 +507,17 @@ impl Call<'_> {
                 self.request.try_clone()
             };
             let Some(request) = request else {
-                let Self {
-                    client,
-                    what,
-                    timeout,
-                    request,
-                    ..
-                } = self;
-                return attempt(client, request, &what, timeout)
-                    .await
-                    .map_err(|(error, _)| error.explained_by(rejection).after(uncertain));
+                let last = self.attempt().await;
+                return last.map_err(|it| it.error.explained_by(rejection).after(uncertain));
             };
             match attempt(self.client, request, &self.what, self.timeout).await {
                 Ok(response) => return Ok(response),
-                Err((error, _)) if !error.worth_repeating(self.safe) => {
+                Err(Failed { error, .. }) if !error.worth_repeating(self.safe) => {
                     return Err(error.after(uncertain));
                 }
-                Err((error, retry_after)) => {
+                Err(Failed {
+                    error, retry_after, ..
+                }) => {
                     uncertain |= error.outcome() == Outcome::Unknown;
                     // Another node may answer at once.
                     passed_over += 1;
@@ -520,22 +537,39 @@ impl Call<'_> {
     }
 }
 
-/// Sends once. An error comes with the pause that the node asked for.
+/// An attempt that has failed.
+struct Failed {
+    error: ClientError,
+    /// The pause that the node asked for.
+    retry_after: Option<Duration>,
+    /// Of the error's response, if there was one.
+    body: Bytes,
+}
+
+impl From<ClientError> for Failed {
+    fn from(error: ClientError) -> Self {
+        Self {
+            error,
+            retry_after: None,
+            body: Bytes::new(),
+        }
+    }
+}
+
+/// Sends once.
 async fn attempt(
     client: &Client,
     request: RequestBuilder,
     what: &str,
     timeout: Option<Duration>,
-) -> Result<Response, (ClientError, Option<Duration>)> {
+) -> Result<Response, Failed> {
     let request = match timeout {
         Some(timeout) => request.timeout(timeout),
         None => request,
     };
     let url = client.url();
-    let response = client.send(request, url).await.map_err(|error| {
-        let error = ClientError::from_reqwest(&error, what, url, timeout);
-        (error, None)
-    })?;
+    let sent = client.send(request, url).await;
+    let response = sent.map_err(|error| ClientError::from_reqwest(&error, what, url, timeout))?;
     if response.status().is_success() {
         if let Some((warn, value)) = client.warn.zip(response.headers().get(v1::HEADER_WARNING)) {
             warn(&String::from_utf8_lossy(value.as_bytes()));
@@ -548,7 +582,9 @@ async fn attempt(
         .and_then(|value| value.to_str().ok()?.parse().ok())
         .map(Duration::from_secs);
     let status = response.status().as_u16();
-    let error = match collect(response, PROBLEM_BYTES_MAX, what, url, timeout).await {
+    let received = collect(response, PROBLEM_BYTES_MAX, what, url, timeout).await;
+    let body = received.as_ref().cloned().unwrap_or_default();
+    let error = match received {
         Ok(body) => match serde_json::from_slice::<v1::Problem>(&body) {
             Ok(problem) => ClientError::Problem {
                 what: what.to_owned(),
@@ -561,7 +597,11 @@ async fn attempt(
     if error.is_of_node() {
         client.nodes.pass_over(url);
     }
-    Err((error, retry_after))
+    Err(Failed {
+        error,
+        retry_after,
+        body,
+    })
 }
 
 /// The whole body, decompressed, if it has at most `max` bytes.

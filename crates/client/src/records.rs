@@ -7,6 +7,7 @@ use reqwest::{Body, Method, RequestBuilder};
 use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;
 
+use super::lane::Destination;
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
     BATCHES, HEADER_PREFIX, NDJSON, Problem, ProduceRequest, Produced, ProducedBatches, Published,
@@ -53,7 +54,7 @@ impl Idempotency {
 }
 
 impl ProduceOptions {
-    fn apply(&self, client: &Client, request: RequestBuilder) -> RequestBuilder {
+    pub(super) fn apply(&self, client: &Client, request: RequestBuilder) -> RequestBuilder {
         let request = client.coding.on_write(request);
         let mut query = Vec::new();
         if self.acks != Acks::default() {
@@ -98,16 +99,37 @@ impl Publish {
     }
 }
 
-fn path(topic: &TopicName) -> String {
+pub(super) fn path(topic: &TopicName) -> String {
     format!("/v1/topics/{topic}/records")
 }
 
 impl Client {
-    /// Appends one record whose value is the body as it is.
+    /// Appends one record whose value is the body as it is. Concurrent calls share requests, unless their options set
+    /// more than a partition.
     ///
     /// # Errors
     /// Any [`ClientError`]; with an unknown outcome the record may have been appended.
     pub async fn publish(
+        &self,
+        topic: &TopicName,
+        publish: &Publish,
+        options: &ProduceOptions,
+    ) -> Result<Published, ClientError> {
+        let is_plain = options.acks == Acks::All
+            && options.expected_offset.is_none()
+            && options.idempotency == Idempotency::Own;
+        if !is_plain {
+            return Box::pin(self.publish_alone(topic, publish, options)).await;
+        }
+        let lane = self.lane(Destination {
+            topic: topic.clone(),
+            partition: options.partition,
+            queue: None,
+        });
+        lane.write(publish).await
+    }
+
+    pub(super) async fn publish_alone(
         &self,
         topic: &TopicName,
         publish: &Publish,
@@ -272,7 +294,7 @@ impl Client {
     }
 }
 
-fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), ClientError> {
+pub(super) fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), ClientError> {
     let invalid = |what: &str| {
         std::io::Error::new(
             std::io::ErrorKind::InvalidInput,

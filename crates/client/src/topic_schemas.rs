@@ -9,7 +9,7 @@ use pilgrimage_core::types::TopicName;
 /// What the node is to do with keys and values.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Coding {
-    encode: bool,
+    pub(super) encode: bool,
     decode: bool,
 }
 

@@ -5,26 +5,19 @@ use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use reqwest::Method;
-use serde::{Deserialize, Serialize};
 
-use super::queues::path;
+use super::acknowledgements::Acknowledgements;
 use super::{Client, ClientError};
-use pilgrimage_api::v1::{
-    AcknowledgeRequest, Acknowledged, AcquireRequest, Message, Reject, ReleaseWithReason, Renew,
-    Snooze,
-};
-use pilgrimage_core::tasks::{Panics, Verdict, retry_while_locked, under_lock};
-use pilgrimage_core::types::{GroupName, limits};
+use pilgrimage_api::v1::{AcquireRequest, Message};
+use pilgrimage_core::tasks::{Panics, Verdict, under_lock};
+use pilgrimage_core::types::GroupName;
 
-/// Longest pause before the next delivery.
-const DELAY_MAX: Duration = Duration::from_millis(limits::QUEUE_DELAY_MS_MAX);
 /// The longest wait of an acquire with verdicts, and the shortest lock whose verdicts it takes. They leave time to send
 /// the verdicts to another node if this one hangs.
 const EXCHANGE_WAIT_MAX: Duration = Duration::from_secs(2);
-const EXCHANGE_LOCK_MIN: Duration = Duration::from_secs(10);
+pub(super) const EXCHANGE_LOCK_MIN: Duration = Duration::from_secs(10);
 /// How long verdicts are sent separately after such an acquire has failed. Older nodes refuse all of them.
-const EXCHANGE_BACKOFF: Duration = Duration::from_secs(60);
+pub(super) const EXCHANGE_BACKOFF: Duration = Duration::from_secs(60);
 
 /// The verdict of a handler, or the text of its error.
 pub(super) type Handled = Result<Verdict, String>;
@@ -221,25 +214,16 @@ impl Worker {
     /// Sends the unsent verdicts with an acquire, or without one if that fails.
     async fn exchange(&mut self, wait: Duration) -> Result<Vec<Message>, ClientError> {
         self.request.wait = Some(format!("{}ms", wait.as_millis()));
-        let request = Exchange {
-            acquire: self.request.clone(),
-            acknowledge: Acknowledgements::new(self.unsent.clone(), self.lock),
-        };
-        let client = self.client.within(self.lock / 3);
-        let exchanged = client
-            .request(Method::POST, &path(&self.queue, "/acquire"))
-            .with(|call| client.with_value_options(call).json(&request))
-            .waiting(wait)
-            .once()
-            .json::<Exchanged>()
-            .await;
-        let Ok(Exchanged { lost, messages }) = exchanged else {
+        let verdicts = Acknowledgements::new(self.unsent.clone(), self.lock);
+        let exchanging =
+            verdicts.send_with(&self.client, &self.queue, &self.request, wait, self.lock);
+        let Ok(exchanged) = exchanging.await else {
             self.exchanges_from = Instant::now() + EXCHANGE_BACKOFF;
             return self.flush().await.map(|()| Vec::new());
         };
         self.unsent.clear();
-        self.lost += lost.len();
-        Ok(messages)
+        self.lost += exchanged.lost.len();
+        Ok(exchanged.messages)
     }
 
     async fn acknowledge(
@@ -266,88 +250,6 @@ fn for_each_token(pages: Vec<(Vec<String>, Option<Handled>)>) -> Vec<(String, Op
         tokens.map(move |token| (token, verdict.clone()))
     });
     each.collect()
-}
-
-/// An `AcquireRequest` with acknowledgements.
-#[derive(Serialize)]
-struct Exchange {
-    #[serde(flatten)]
-    acquire: AcquireRequest,
-    acknowledge: Acknowledgements,
-}
-
-#[derive(Deserialize)]
-struct Exchanged {
-    lost: Vec<String>,
-    messages: Vec<Message>,
-}
-
-/// An `AcknowledgeRequest` with snoozes, whose releases can have reasons.
-#[derive(Default, Serialize)]
-pub(super) struct Acknowledgements {
-    /// It has no releases.
-    #[serde(flatten)]
-    others: AcknowledgeRequest,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    release: Vec<ReleaseWithReason>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    snooze: Vec<Snooze>,
-}
-
-impl Acknowledgements {
-    pub(super) fn new(told: Vec<(String, Option<Handled>)>, lock: Duration) -> Self {
-        // What is out of bounds would be refused, and all the others with it.
-        let shortened = |mut reason: String| {
-            reason.truncate(reason.floor_char_boundary(limits::QUEUE_REASON_BYTES));
-            reason
-        };
-        let mut request = Self::default();
-        for (token, handled) in told {
-            match handled {
-                None => request.others.renew.push(Renew {
-                    token,
-                    lock: span(lock),
-                }),
-                Some(Ok(Verdict::Accept)) => request.others.accept.push(token),
-                Some(Ok(Verdict::Release(pause))) => {
-                    let mut release = ReleaseWithReason::from(token);
-                    release.delay = pause.map(|pause| span(pause.min(DELAY_MAX)));
-                    request.release.push(release);
-                }
-                Some(Ok(Verdict::Reject(reason))) => {
-                    let reason = shortened(reason);
-                    request.others.reject.push(Reject { token, reason });
-                }
-                Some(Err(error)) => {
-                    let mut release = ReleaseWithReason::from(token);
-                    release.reason = Some(shortened(error));
-                    request.release.push(release);
-                }
-            }
-        }
-        request
-    }
-
-    pub(super) fn snoozing(token: String, delay: Duration, whole_key: bool) -> Self {
-        let mut snooze = Snooze::from(token);
-        (snooze.delay, snooze.whole_key) = (Some(span(delay.min(DELAY_MAX))), whole_key);
-        Self {
-            snooze: vec![snooze],
-            ..Self::default()
-        }
-    }
-
-    /// Sends them, and retries for as long as the lock lasts.
-    pub(super) async fn send(
-        &self,
-        client: &Client,
-        queue: &GroupName,
-        lock: Duration,
-    ) -> Result<Acknowledged, ClientError> {
-        let client = client.within(lock / 3);
-        let acknowledge = || client.send_acknowledgements(queue, self);
-        retry_while_locked(lock, ClientError::retryable, acknowledge).await
-    }
 }
 
 /// A duration as the API takes it.

@@ -84,6 +84,7 @@ mod tests {
                 problem(Code::GroupNotFound),
                 problem(Code::RecordNotFound),
                 json("200 OK", acquired),
+                problem(Code::InvalidBody),
                 problem(refusal),
                 json("200 OK", r#"{"acknowledged":1,"lost":[]}"#),
             ])

@@ -3,12 +3,15 @@
 mod attempt;
 mod check;
 mod events;
+mod places;
 mod progress;
 mod worker;
 
 use std::io;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
 use reqwest::Method;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
@@ -16,39 +19,53 @@ use serde_json::value::{RawValue, to_raw_value};
 pub use self::events::{JobEvent, JobEvents};
 pub use self::worker::{JobOutcome, JobWorker, RunningJob};
 use super::keys::query_value;
+use super::lane::{Destination, Heard, Lane, REQUEST_WAIT_MAX};
 use super::queues::path;
 use super::stream::Comeback;
 use super::worker::span;
-use super::{Client, ClientError, Idempotency, PAUSE_MIN, ProduceOptions, Publish, unexpected};
+use super::{Client, ClientError, Idempotency, PAUSE_MIN, Publish, unexpected};
 use pilgrimage_api::v1::{
     Acknowledged, IssuedToken, Job, JobId, JobList, JobProgress, JobProgressFields, JobResult,
     JobResultFields, NewToken, RESULTS_SUFFIX, Snooze,
 };
 use pilgrimage_core::types::{Code, GroupName, TopicName};
 
-/// The longest wait of one request. Proxies end requests that are silent for much longer.
-const REQUEST_WAIT_MAX: Duration = Duration::from_secs(20);
+/// The longest pause after a response that has ended early.
+const INTERRUPTED_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The jobs of one queue. Below cluster level 8, everything but submitting fails with `conflict`.
 #[derive(Debug, Clone)]
 pub struct Jobs {
     client: Client,
     queue: GroupName,
+    is_awaiting: bool,
 }
 
 impl Client {
     /// The operations on the jobs of a queue.
     pub fn jobs(&self, queue: &GroupName) -> Jobs {
         let (client, queue) = (self.clone(), queue.clone());
-        Jobs { client, queue }
+        Jobs {
+            client,
+            queue,
+            is_awaiting: false,
+        }
     }
 }
 
 impl Jobs {
-    /// Submits a job to the topic with the queue's name.
+    /// Says that the program will [`wait`](Self::wait) for the jobs that it submits, so that even the first submit asks
+    /// for its job's ending in the same request. Otherwise, submits do so once the program has waited for a job.
+    #[must_use]
+    pub fn awaiting(mut self) -> Self {
+        self.is_awaiting = true;
+        self
+    }
+
+    /// Submits a job to the topic with the queue's name. Concurrent calls share requests.
     ///
     /// # Errors
-    /// As [`Client::publish`].
+    /// `invalid_request` if the queue exists and does not consume the topic; otherwise as [`Client::publish`].
     pub async fn submit(&self, job: &Publish) -> Result<JobId, ClientError> {
         self.submit_to(&self.topic("")?, job, Idempotency::Own)
             .await
@@ -58,18 +75,21 @@ impl Jobs {
     /// returns the id of the first.
     ///
     /// # Errors
-    /// As [`Client::publish`].
+    /// As [`submit`](Self::submit).
     pub async fn submit_to(
         &self,
         topic: &TopicName,
         job: &Publish,
         idempotency: Idempotency,
     ) -> Result<JobId, ClientError> {
-        let options = ProduceOptions {
-            idempotency,
-            ..ProduceOptions::default()
+        let lane = self.lane(topic);
+        if self.is_awaiting {
+            lane.expect_waits();
+        }
+        let published = match idempotency {
+            Idempotency::Own => lane.write(job).await?,
+            other => lane.write_alone(job, other).boxed().await?,
         };
-        let published = self.client.publish(topic, job, &options).await?;
         let at = published
             .position
             .ok_or_else(|| unexpected("submit a job", 200, b"no position in the response"))?;
@@ -90,7 +110,8 @@ impl Jobs {
         call.json().await
     }
 
-    /// Waits until a job has ended, or for `timeout`, and returns it. [`Duration::MAX`] sets no limit.
+    /// Waits until a job has ended, or for `timeout`, and returns it. [`Duration::MAX`] sets no limit. Concurrent
+    /// calls share requests.
     ///
     /// # Errors
     /// As [`get`](Self::get). An overloaded node is retried throughout, and an unreachable cluster for the client's
@@ -102,24 +123,40 @@ impl Jobs {
         {
             return ended;
         }
-        self.get(id).await
+        self.get(id).boxed().await
     }
 
     async fn wait_for_end(&self, id: &JobId, wait: Duration) -> Result<Job, ClientError> {
-        let mut comeback = Comeback::new();
+        let lane = self.lane(&id.topic);
+        let (mut comeback, mut pause) = (Comeback::new(), PAUSE_MIN);
         loop {
-            let call = self.client.request(Method::GET, &self.path(id, ""));
-            let call = call.with(|call| call.query(&[("wait", span(wait))]));
-            match call.waiting(wait).json::<Job>().await {
-                Ok(job) if !job.state.is_unfinished() => return Ok(job),
-                Ok(_) => {
+            let heard = match lane.listen(id).await {
+                Some(heard) => heard,
+                None => self.wait_alone(id, wait).boxed().await,
+            };
+            match heard {
+                Ok(Heard::Ended(job)) => return Ok(*job),
+                Ok(Heard::Unfinished) => (comeback, pause) = (Comeback::new(), PAUSE_MIN),
+                Ok(Heard::Interrupted) => {
                     comeback = Comeback::new();
-                    // A node that is shutting down responds at once.
-                    tokio::time::sleep(PAUSE_MIN).await;
+                    tokio::time::sleep(pause).await;
+                    pause = (2 * pause).min(INTERRUPTED_PAUSE_MAX);
                 }
                 Err(error) => comeback.outlast(error, &self.client).await?,
             }
         }
+    }
+
+    async fn wait_alone(&self, id: &JobId, wait: Duration) -> Result<Heard, ClientError> {
+        let began = Instant::now();
+        let call = self.client.request(Method::GET, &self.path(id, ""));
+        let call = call.with(|call| call.query(&[("wait", span(wait))]));
+        let job: Job = call.waiting(wait).json().await?;
+        Ok(match job.state.is_unfinished() {
+            false => Heard::Ended(Box::new(job)),
+            true if began.elapsed() < wait / 2 => Heard::Interrupted,
+            true => Heard::Unfinished,
+        })
     }
 
     /// Cancels a job, even a running one, and returns it. One that has ended keeps its state.
@@ -238,6 +275,14 @@ impl Jobs {
             .await
     }
 
+    fn lane(&self, topic: &TopicName) -> Arc<Lane> {
+        self.client.lane(Destination {
+            topic: topic.clone(),
+            partition: None,
+            queue: Some(self.queue.clone()),
+        })
+    }
+
     fn path(&self, id: &JobId, rest: &str) -> String {
         path(&self.queue, &format!("/jobs/{id}{rest}"))
     }
@@ -262,8 +307,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_wait_outlasts_overload_a_broken_connection_and_an_early_response() {
-        let mut responses = vec![problem(Code::Overloaded); 4];
+    async fn a_wait_on_an_older_node_outlasts_overload_a_broken_connection_and_an_early_response() {
+        let mut responses = vec![problem(Code::MethodNotAllowed)];
+        responses.extend(vec![problem(Code::Overloaded); 4]);
         responses.push(Vec::new());
         responses.extend(["in_flight", "done"].map(|it| json("200 OK", &job(it))));
         let (client, seen) = peer(responses).await;
@@ -271,7 +317,49 @@ mod tests {
         let ended = jobs.wait(&id, Duration::MAX).await.unwrap();
         assert_eq!(ended.state, MessageState::Done);
         let line = format!("GET /v1/queues/q/jobs/{ID}?wait=20000ms HTTP/1.1");
-        assert_eq!(*seen.lock().unwrap(), vec![line; 7]);
+        assert_eq!(seen.lock().unwrap()[1..], vec![line; 7]);
+    }
+
+    #[tokio::test]
+    async fn a_wait_outlasts_overload_a_broken_line_and_an_early_end() {
+        let overloaded = pilgrimage_api::v1::Problem::new(Code::Overloaded, "says the test");
+        let refusal = serde_json::json!({"id": ID, "problem": overloaded});
+        let mut responses = vec![problem(Code::Overloaded); 4];
+        let rests = [
+            format!("{refusal}\n"),
+            "{\"job\":".to_owned(),
+            String::new(),
+            format!("{{\"job\":{}}}\n", job("done")),
+        ];
+        responses.extend(rests.map(|it| json("200 OK", &format!("{{\"ids\":[]}}\n{it}"))));
+        let (client, seen) = peer(responses).await;
+        let (jobs, id) = (client.jobs(&"q".parse().unwrap()), ID.parse().unwrap());
+        let ended = jobs.wait(&id, Duration::MAX).await.unwrap();
+        assert_eq!(ended.state, MessageState::Done);
+        let line = "POST /v1/queues/q/jobs?wait=20000ms HTTP/1.1";
+        assert_eq!(*seen.lock().unwrap(), vec![line; 8]);
+    }
+
+    #[tokio::test]
+    async fn a_submit_whose_ids_break_off_is_retried_by_the_route_that_the_next_node_has() {
+        let published = r#"{"partition":0,"offset":1,"timestamp":2,"durability":"fsync"}"#;
+        let (client, seen) = peer(vec![
+            json("200 OK", "{\"ids\":["),
+            problem(Code::MethodNotAllowed),
+            problem(Code::GroupNotFound),
+            json("200 OK", published),
+        ])
+        .await;
+        let jobs = client.jobs(&"q".parse().unwrap());
+        let id = jobs.submit(&Publish::new("x")).await.unwrap();
+        assert_eq!(id.to_string(), ID);
+        let expected = [
+            "POST /v1/queues/q/jobs?topic=q HTTP/1.1",
+            "POST /v1/queues/q/jobs?topic=q HTTP/1.1",
+            "GET /v1/queues/q HTTP/1.1",
+            "POST /v1/topics/q/publish HTTP/1.1",
+        ];
+        assert_eq!(*seen.lock().unwrap(), expected);
     }
 
     #[tokio::test]

@@ -49,24 +49,26 @@ impl Reporter {
 }
 
 impl Reports {
-    /// Sends the values in order, until the reporter has finished.
+    /// Sends the values in order, until the reporter has finished. Returns whether there were any.
     pub(super) async fn send(
         mut self,
         jobs: &Jobs,
         id: &JobId,
         token: &str,
-    ) -> Result<(), ClientError> {
+    ) -> Result<bool, ClientError> {
+        let mut has_progress = false;
         loop {
             let mut batch = Vec::new();
             let count = self.0.recv_many(&mut batch, BUFFER_BYTES).await;
             let (values, _shares): (Vec<_>, Vec<_>) = batch.into_iter().map_while(|it| it).unzip();
             if !values.is_empty() {
+                has_progress = true;
                 let (key, patience) = (Idempotency::Own.key(), jobs.client.options.patience);
                 let send = || jobs.send_progress(id, token, values.clone(), key.clone());
                 retry_while_locked(patience, ClientError::retryable, send).await?;
             }
             if count == 0 || values.len() < count {
-                return Ok(());
+                return Ok(has_progress);
             }
         }
     }

@@ -2,10 +2,11 @@
 
 use std::any::Any;
 use std::fmt::Display;
+use std::future::ready;
 use std::pin::pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use futures_util::future::OptionFuture;
+use futures_util::future::Either;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, Error};
@@ -13,12 +14,14 @@ use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use super::attempt::Unsettled;
+use super::places::{Acquire, Places};
 use super::progress::Reporter;
 use super::{Jobs, attempt, span};
 use crate::ClientError;
+use crate::acknowledgements::{Acknowledgements, Exchanged};
 use crate::stream::Comeback;
 use pilgrimage_api::v1::{AcquireRequest, JobId, Message};
-use pilgrimage_core::types::limits;
 
 /// The wait of an acquire. A shutdown awaits its response, because the jobs in it would otherwise lose a delivery.
 const ACQUIRE_WAIT: Duration = Duration::from_secs(2);
@@ -180,17 +183,12 @@ impl JobWorker {
     {
         let phase = Shutdown::default();
         let mut overdue = pin!(self.shut_down(shutdown, &phase));
-        let (mut running, mut acquiring, mut fault) = (FuturesUnordered::new(), None, None);
-        let mut is_first = true;
-        loop {
-            let free = self.at_once.saturating_sub(running.len());
-            if acquiring.is_none() && 0 < free && !phase.begun.is_cancelled() {
-                acquiring = Some(Box::pin(self.acquire(free, is_first, &phase)));
-                is_first = false;
-            }
-            if acquiring.is_none() && running.is_empty() {
-                break;
-            }
+        let (mut running, mut acquiring) = (FuturesUnordered::new(), FuturesUnordered::new());
+        let mut places = Places::new(self.at_once, Instant::now());
+        let start = |message| Either::Left(attempt::run(self, &phase, &handler, message));
+        let settle = |job| Either::Right(attempt::settle(self, &phase, job));
+        let (mut is_first, mut has_news, mut fault) = (true, true, None);
+        while has_news || !acquiring.is_empty() || !running.is_empty() {
             let step = tokio::select! {
                 biased;
                 () = &mut overdue => {
@@ -199,13 +197,29 @@ impl JobWorker {
                     fault.get_or_insert(Fault::Error(ClientError::Timeout { what, after }));
                     break;
                 }
-                Some(acquired) = OptionFuture::from(acquiring.as_mut()) => {
-                    acquiring = None;
-                    let start = |message| attempt::run(self, &phase, &handler, message);
-                    let started = acquired.map(|all| running.extend(all.into_iter().map(start)));
-                    started.map_err(Fault::Error)
+                Some((acquire, response)) = acquiring.next() => {
+                    has_news = true;
+                    let (messages, unsettled, outcome) = on_response(&mut places, acquire, response);
+                    running.extend(unsettled.into_iter().map(settle));
+                    running.extend(messages.into_iter().map(start));
+                    outcome
                 }
-                Some(ended) = running.next() => ended,
+                Some(ran) = running.next() => {
+                    has_news = true;
+                    Result::map(ran, |ending| places.gather(ending))
+                }
+                // It comes last, so that jobs that end together share an acquire.
+                () = ready(()), if has_news => {
+                    has_news = false;
+                    let stops = phase.begun.is_cancelled();
+                    let uncarried = places.uncarried(running.len(), stops, Instant::now());
+                    running.extend(uncarried.into_iter().map(settle));
+                    while !stops && let Some(acquire) = places.plan(running.len()) {
+                        acquiring.push(self.send(acquire, is_first, &phase));
+                        is_first = false;
+                    }
+                    Ok(())
+                }
             };
             if let Err(new) = step {
                 phase.begun.cancel();
@@ -233,25 +247,57 @@ impl JobWorker {
         sleep(SHUTDOWN_TIMEOUT).await;
     }
 
-    /// The first call only checks that results can be stored, and returns no job.
+    /// Sends an acquire, and gives it back with its response.
+    async fn send(
+        &self,
+        acquire: Acquire,
+        is_first: bool,
+        phase: &Shutdown,
+    ) -> (Acquire, Result<Exchanged, ClientError>) {
+        let wait = if acquire.waits {
+            ACQUIRE_WAIT
+        } else {
+            Duration::ZERO
+        };
+        let request = AcquireRequest {
+            max: Some(acquire.places),
+            lock: self.lock.map(span),
+            wait: Some(span(wait)),
+            topics: None,
+        };
+        let mut endings = Acknowledgements::default();
+        let mut shortest_lock = Duration::MAX;
+        for ending in &acquire.endings {
+            ending.add_to(&mut endings);
+            shortest_lock = shortest_lock.min(ending.lock);
+        }
+        let Jobs { client, queue, .. } = &self.jobs;
+        let response = if acquire.endings.is_empty() {
+            let acquired = self.acquire(&request, is_first, phase).await;
+            acquired.map(|messages| Exchanged {
+                lost: Vec::new(),
+                refused: Vec::new(),
+                messages,
+            })
+        } else {
+            (endings.send_with(client, queue, &request, wait, shortest_lock)).await
+        };
+        (acquire, response)
+    }
+
+    /// An acquire without endings. The first one only checks that results can be stored, and returns no job.
     async fn acquire(
         &self,
-        free: usize,
+        request: &AcquireRequest,
         is_first: bool,
         phase: &Shutdown,
     ) -> Result<Vec<Message>, ClientError> {
-        let request = AcquireRequest {
-            max: Some(free.min(limits::QUEUE_ACQUIRE_MAX)),
-            lock: self.lock.map(span),
-            wait: Some(span(ACQUIRE_WAIT)),
-            topics: None,
-        };
-        let (Jobs { client, queue }, mut comeback) = (&self.jobs, Comeback::new());
+        let (Jobs { client, queue, .. }, mut comeback) = (&self.jobs, Comeback::new());
         while !phase.begun.is_cancelled() {
             let tried = if is_first {
                 self.jobs.check().await.map(|()| Vec::new())
             } else {
-                let acquired = client.acquire(queue, &request, ACQUIRE_WAIT).await;
+                let acquired = client.acquire(queue, request, ACQUIRE_WAIT).await;
                 acquired.map(|it| it.messages)
             };
             let error = match tried {
@@ -262,5 +308,30 @@ impl JobWorker {
             phase.begun.run_until_cancelled(backoff).await.transpose()?;
         }
         Ok(Vec::new())
+    }
+}
+
+/// The new jobs, the endings that the acquire has not settled, and whether the worker can go on.
+fn on_response(
+    places: &mut Places,
+    mut acquire: Acquire,
+    response: Result<Exchanged, ClientError>,
+) -> (Vec<Message>, Vec<Unsettled>, Result<(), Fault>) {
+    places.on_response(&acquire);
+    match response {
+        Ok(Exchanged {
+            refused, messages, ..
+        }) => {
+            let is_refused = |job: &Unsettled| refused.iter().any(|it| it.token == job.token);
+            acquire.endings.retain(is_refused);
+            (messages, acquire.endings, Ok(()))
+        }
+        Err(error) if acquire.endings.is_empty() => {
+            (Vec::new(), Vec::new(), Err(Fault::Error(error)))
+        }
+        Err(error) => {
+            places.on_failure(&acquire, &error, Instant::now());
+            (Vec::new(), acquire.endings, Ok(()))
+        }
     }
 }

@@ -1,0 +1,163 @@
+//! Sends the records of several calls in one request, and tells each call what has become of its own.
+
+use bytes::Bytes;
+use reqwest::Method;
+use reqwest::header::CONTENT_TYPE;
+use serde::Deserialize;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+
+use super::Lane;
+use crate::{
+    ANSWER_BYTES_MAX, ClientError, Failed, Idempotency, PAUSE_MAX, PAUSE_MIN, ProduceOptions,
+    REPEATED, collect, parse, records, unexpected,
+};
+use pilgrimage_api::v1::{Ack, Position, Produced, Published};
+use pilgrimage_core::types::{Code, Outcome};
+
+/// What a response proves that does not name the topic's durability.
+pub(super) const LEAST_DURABILITY: Ack = Ack::Replicated;
+
+/// A call that waits for its batch.
+pub(super) struct Gathered {
+    pub(super) record: Vec<u8>,
+    pub(super) reply: oneshot::Sender<Reply>,
+}
+
+pub(super) enum Reply {
+    Stored(Published),
+    Failed(ClientError),
+    /// Nothing is stored, perhaps because of another record. A request of its own tells the call.
+    Refused,
+}
+
+/// The members of a problem that list what is stored nonetheless.
+#[derive(Default, Deserialize)]
+struct PartlyStored {
+    stored: Vec<StoredRecord>,
+}
+
+#[derive(Deserialize)]
+struct StoredRecord {
+    record: usize,
+    #[serde(flatten)]
+    position: Position,
+}
+
+/// The calls that have no reply yet, by the index of their records.
+struct Callers(Vec<Option<oneshot::Sender<Reply>>>);
+
+impl Callers {
+    fn on_stored(&mut self, index: usize, position: Position, durability: Ack) {
+        if let Some(caller) = self.0.get_mut(index).and_then(Option::take) {
+            let _ = caller.send(Reply::Stored(Published {
+                position: Some(position),
+                durability,
+            }));
+        }
+    }
+
+    fn tell_all(self, reply: impl Fn() -> Reply) {
+        for caller in self.0.into_iter().flatten() {
+            let _ = caller.send(reply());
+        }
+    }
+
+    /// None as soon as no call is left that wants the outcome.
+    async fn await_for_them<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+        let gone = async {
+            for caller in &mut self.0 {
+                let Some(caller) = caller else { continue };
+                caller.closed().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = gone => None,
+            done = work => Some(done),
+        }
+    }
+}
+
+impl Lane {
+    /// Once an attempt may have stored a record, the batch is only retried unchanged, under the same key.
+    pub(super) async fn send_batch(&self, calls: Vec<Gathered>) {
+        let calls = calls.into_iter().filter(|it| !it.reply.is_closed());
+        let (records, callers): (Vec<_>, Vec<_>) =
+            calls.map(|it| (it.record, Some(it.reply))).unzip();
+        let (count, mut callers) = (records.len(), Callers(callers));
+        let (records, key) = (records.join(&b','), Idempotency::Own.key());
+        let nodes = self.client.nodes.urls().len() as u32;
+        let mut left = self.client.options.attempts.max(1).saturating_mul(nodes);
+        let (until, mut pause, mut uncertain) = (Instant::now() + REPEATED, PAUSE_MIN, false);
+        loop {
+            let attempt = self.attempt_batch(&records, count, key.clone());
+            let failed = match callers.await_for_them(attempt).await {
+                Some(Ok(produced)) => {
+                    for (index, position) in produced.records.into_iter().enumerate() {
+                        callers.on_stored(index, position, produced.durability);
+                    }
+                    return;
+                }
+                Some(Err(failed)) => failed,
+                None => return,
+            };
+            let error = failed.error;
+            self.note_failure(&error);
+            // What stands before a node refuses in words of its own.
+            let is_turned_away =
+                error.code().is_none() && matches!(error.status(), Some(300..=499 | 501));
+            uncertain |= error.outcome() != Outcome::Refused && !is_turned_away;
+            if !uncertain && error.code() != Some(Code::Overloaded) {
+                return callers.tell_all(|| Reply::Refused);
+            }
+            let partly: PartlyStored = serde_json::from_slice(&failed.body).unwrap_or_default();
+            for stored in partly.stored {
+                callers.on_stored(stored.record, stored.position, LEAST_DURABILITY);
+            }
+            left -= 1;
+            if left == 0 || until <= Instant::now() || !error.worth_repeating(true) {
+                let error = error.after(uncertain);
+                return callers.tell_all(|| Reply::Failed(error.duplicate()));
+            }
+            // Another node may answer at once.
+            if !error.is_of_node() || left.is_multiple_of(nodes) {
+                sleep(failed.retry_after.unwrap_or(pause).min(PAUSE_MAX)).await;
+                pause = pause.saturating_mul(2);
+            }
+        }
+    }
+
+    /// Both routes recognise a retry of the other's request.
+    async fn attempt_batch(
+        &self,
+        records: &[u8],
+        count: usize,
+        key: Option<String>,
+    ) -> Result<Produced, Failed> {
+        match self.submit_batch(records, count, key.clone()).await {
+            Some(Err(failed)) if self.lacks_route(&failed.error) => {}
+            Some(submitted) => return submitted,
+            None => {}
+        }
+        self.require_consumed().await?;
+        let (client, path) = (&self.client, records::path(&self.to.topic));
+        let options = ProduceOptions {
+            partition: self.to.partition,
+            ..ProduceOptions::default()
+        };
+        let body = Bytes::from([&b"{\"records\":["[..], records, &b"]}"[..]].concat());
+        let call = client.request(Method::POST, &path).under(key).with(|it| {
+            let it = client.with_records(options.apply(client, it), body);
+            it.header(CONTENT_TYPE, "application/json")
+        });
+        let (what, timeout) = (call.what.clone(), call.timeout);
+        let response = call.attempt().await?;
+        let body = collect(response, ANSWER_BYTES_MAX, &what, client.url(), timeout).await?;
+        let produced: Produced = parse(&what, 200, &body)?;
+        if produced.records.len() != count {
+            return Err(unexpected(&what, 200, b"not one position for each record").into());
+        }
+        Ok(produced)
+    }
+}
