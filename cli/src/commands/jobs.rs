@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use pilgrimage::api::v1::{Job, JobId, MessageState};
-use pilgrimage::client::{Client, Idempotency, JobEvent, Jobs, Publish};
+use pilgrimage::client::{Client, ClientError, Idempotency, JobEvent, Jobs, Publish};
 use pilgrimage::types::{Code, GroupName, TopicName};
 use serde::Serialize;
 use serde_json::json;
@@ -19,6 +19,8 @@ use crate::output::{self, Output};
 const EXIT_CODES: &str = "\
 The exit code of `get` and of `submit --wait` is the job's state: 0 done, 7 dead or otherwise ended without
 success, 8 cancelled, 9 not ended yet.";
+/// How long `submit --wait` waits before it looks whether the job's queue exists.
+const FIRST_WAIT: Duration = Duration::from_secs(1);
 
 /// Submit, await, list and cancel the jobs of a queue.
 #[derive(Debug, Args)]
@@ -151,14 +153,47 @@ async fn submit(client: &Client, args: Submit, output: Output) -> Result<(), Fai
         (Format::Text, _) => {}
     }
     let topic = args.topic.map_or_else(|| queue.as_str().parse(), Ok)?;
-    require_consumed(client, queue, &topic).await?;
-    let id = jobs.submit_to(&topic, &record, Idempotency::Own).await?;
+    // The node takes any topic for a missing queue, but a worker would create that with only the topic of its name.
+    let is_checked = args.wait.is_none() || topic.as_str() != queue.as_str();
+    if is_checked {
+        require_consumed(client, queue, &topic).await?;
+    }
+    let jobs = if args.wait.is_some() {
+        jobs.awaiting()
+    } else {
+        jobs
+    };
+    let id = match jobs.submit_to(&topic, &record, Idempotency::Own).await {
+        Ok(id) => id,
+        Err(error) => {
+            if !is_checked && error.code() == Some(Code::InvalidRequest) {
+                require_consumed(client, queue, &topic).await?;
+            }
+            return Err(error.into());
+        }
+    };
     let Some(wait) = args.wait else {
         return output.one(&json!({"id": id}), || id.to_string());
     };
     // The job outlives an interrupted wait, and only its id finds it again.
     output::remark(&format!("waiting for job {id}"));
-    let job = jobs.wait(&id, wait.unwrap_or(Duration::MAX)).await;
+    let wait = wait.unwrap_or(Duration::MAX);
+    let mut job = jobs.wait(&id, wait.min(FIRST_WAIT)).await;
+    if !is_checked
+        && job
+            .as_ref()
+            .is_ok_and(|it| it.state == MessageState::NotReached)
+    {
+        // Only its warning matters now.
+        let _ = require_consumed(client, queue, &topic).await;
+    }
+    // Unlike a wait, the request at the end of one does not outlast an outage.
+    let goes_on = job
+        .as_ref()
+        .map_or_else(ClientError::retryable, |it| it.state.is_unfinished());
+    if goes_on && FIRST_WAIT < wait {
+        job = jobs.wait(&id, wait - FIRST_WAIT).await;
+    }
     // The usual exit codes would promise that nothing has changed.
     let job = job.map_err(|error| {
         let why = Failure::from(error).message;
