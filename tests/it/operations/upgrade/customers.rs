@@ -21,7 +21,16 @@ const SIGNATURE: &str = "sha256=1667abe8ce2a98eaa594e53d30e5d8e3f2a6149ff920339e
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_sources_fair_queues_and_key_index_of_173f570_continue() {
-    let (dir, expected) = extract("customers-173f570", "customers");
+    continues("customers-173f570").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sources_fair_queues_and_key_index_of_05eac2e_continue() {
+    continues("customers-05eac2e").await;
+}
+
+async fn continues(archive: &str) {
+    let (dir, expected) = extract(archive, "customers");
     let dir = &dir.path().join("customers");
 
     // Without `--push-allow` the node cannot reach the subscription's stored URL, even if it has lost the pause.

@@ -1,8 +1,9 @@
-//! Data that releases e63c93d, 6db1ad5, a253101, 0a894cf, 780262f, a651178 and 173f570 stored opens whole and takes new writes.
+//! Data that releases e63c93d, 6db1ad5, a253101, 0a894cf, 780262f, a651178, 173f570 and 05eac2e stored opens whole and takes new writes.
 //!
 //! `tests/fixtures/README.md` describes what the archives hold.
 
 mod customers;
+mod jobs;
 mod kafka;
 mod level;
 mod protocols;
@@ -89,8 +90,20 @@ async fn a_cluster_opens_what_a651178_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
+async fn a_single_node_opens_what_173f570_stored() {
+    single_node_opens("store-173f570").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_cluster_opens_what_173f570_stored() {
     cluster_opens("store-173f570").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_opens_what_05eac2e_stored() {
+    cluster_opens("store-05eac2e").await;
 }
 
 async fn cluster_opens(archive: &str) {

@@ -34,8 +34,14 @@ async fn kafka_transactions_and_sqs_queues_of_a651178_continue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn kafka_transactions_and_sqs_queues_of_173f570_continue() {
     continues("protocols-173f570").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafka_transactions_and_sqs_queues_of_05eac2e_continue() {
+    continues("protocols-05eac2e").await;
 }
 
 async fn continues(archive: &str) {

@@ -45,8 +45,14 @@ async fn a_secured_node_opens_what_a651178_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_secured_node_opens_what_173f570_stored() {
     secured_node_opens("secured-173f570").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_secured_node_opens_what_05eac2e_stored() {
+    secured_node_opens("secured-05eac2e").await;
 }
 
 async fn secured_node_opens(archive: &str) {

@@ -81,18 +81,36 @@ async fn a_node_is_restored_from_the_backup_of_a651178() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_node_opens_the_disk_and_the_bucket_of_173f570() {
     opens_disk_and_bucket("tiered-173f570").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_node_is_restored_from_the_bucket_of_173f570() {
     restores_bucket("tiered-173f570").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_node_is_restored_from_the_backup_of_173f570() {
     restores_backup("tiered-173f570").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_opens_the_disk_and_the_bucket_of_05eac2e() {
+    opens_disk_and_bucket("tiered-05eac2e").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_restored_from_the_bucket_of_05eac2e() {
+    restores_bucket("tiered-05eac2e").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_restored_from_the_backup_of_05eac2e() {
+    restores_backup("tiered-05eac2e").await;
 }
 
 async fn opens_disk_and_bucket(archive: &str) {

@@ -20,8 +20,14 @@ async fn the_attempts_retries_and_earlier_filters_of_a651178_continue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn the_attempts_retries_and_earlier_filters_of_173f570_continue() {
     continues("webhooks-173f570").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_attempts_retries_and_earlier_filters_of_05eac2e_continue() {
+    continues("webhooks-05eac2e").await;
 }
 
 async fn continues(archive: &str) {
