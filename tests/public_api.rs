@@ -1,6 +1,6 @@
-//! Programs written against releases e63c93d, 6db1ad5, a253101, 0a894cf, 780262f, a651178 and 173f570 still compile and run.
+//! Programs written against releases e63c93d, 6db1ad5, a253101, 0a894cf, 780262f, a651178, 173f570 and 05eac2e still compile and run.
 //!
-//! The modules name every public path, method, field, variant and trait implementation of 173f570,
+//! The modules name every public path, method, field, variant and trait implementation of 05eac2e,
 //! which include those of the earlier releases, so removing or moving one is a compile error here.
 //! `cargo semver-checks` cannot check this, because it does not follow re-exports between crates.
 //! Fix the library, not the lists; new items are not listed.

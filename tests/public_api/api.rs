@@ -11,48 +11,51 @@ mod api_v1 {
         ApiKeyList, ApiKeyRotation, AssignedTopic, AttemptQuery, AuthMethod, Autoscaler,
         AutoscalerDecision, AutoscalerFailure, AutoscalerHistory, AutoscalerLoad, AutoscalerPoint,
         AutoscalerPolicy, AutoscalerStep, AutoscalerTarget, BATCHES, BatchPosition, BrokerRef,
-        CLOUDEVENT, CLOUDEVENT_BATCH, ChosenLetters, CleanupPatch, CleanupPolicy, CleanupSettings,
-        Cluster, ClusterDetails, ClusterHistory, ClusterLevel, ClusterMemory, ClusterNode,
-        ClusterNodeDetails, ClusterTime, CommitRequest, Compacted, CompactedPartition,
-        CompactionStatus, CompatibilityLevel, CompatibilityPolicy, CompatibilityReport,
-        ConsumeMessage, ConsumerHealth, ConsumerHealthList, ConsumerKind, ConsumerProblem,
-        ConsumerTrace, CopyInfo, Copying, DEFAULT_EVENT_TYPE_FROM, DEFAULT_GROUP, DEFAULT_TOPIC,
-        DamagedRange, DeadLetterId, DeadLetters, DecodedPage, DecodedRecord, DelayedMessage,
-        DelayedMessages, DeliveryAttempt, DeliveryAttempts, Discarded, DryRun, DryRunAction,
-        DryRunRefusal, DryRunResult, DryRunStep, Effect, Elect, Encryption, ExpiringTopic, Finding,
-        Group, GroupHistory, GroupLag, GroupList, GroupMember, GroupOffset, GroupOffsets,
-        GroupPoint, GroupPosition, GroupRecord, GroupState, GroupSummary, HEADER_ATTEMPT,
-        HEADER_DURABILITY, HEADER_ESTIMATED_BYTES, HEADER_HIGH_WATERMARK, HEADER_IDEMPOTENCY_KEY,
-        HEADER_KEY, HEADER_LEADER_EPOCH, HEADER_MEMBERSHIP, HEADER_NEXT, HEADER_OFFSET,
-        HEADER_PARTITION, HEADER_PREFIX, HEADER_PRODUCER_EPOCH, HEADER_PRODUCER_ID,
-        HEADER_PRODUCER_SEQUENCE, HEADER_REDIRECT, HEADER_REPLAYED, HEADER_SCHEMA_ID,
-        HEADER_SUBSCRIPTION, HEADER_TEST, HEADER_TIMESTAMP, HEADER_TOMBSTONE, HEADER_TOPIC,
-        HEADER_VALUES, HEADER_WARNING, HeaderValues, Headers, Health, HealthState, HeldPartition,
-        HeldPartitionList, Identity, IssuedToken, KafkaTransaction, KafkaTransactionList,
-        KafkaTransactionState, KeyBacklog, KeyBacklogs, KeyLimit, LeaveRequest, LoadPoint, Login,
-        LoginMethods, Membership, Message, MessageState, MetadataReport, MissedTimes, NDJSON,
-        NewApiKey, NewProducer, NewRecord, NewToken, Node, NodeHistory, NodeLevels, NodeList,
-        NodeLoad, NodeMasterKeys, NodeMemory, NodeReport, ObjectStore, ObjectStoreState, Offloaded,
-        OffloadedPartition, OffsetMoved, OidcCallback, OidcLogin, OidcRedirect, PROBLEM, PartUser,
-        PartitionCounts, PartitionDetails, PartitionDetailsList, PartitionEncryption,
-        PartitionInfo, PartitionList, PartitionTiers, PasswordChange, Permissions, PollRequest,
-        Polled, Position, Problem, ProduceRequest, Produced, ProducedBatches, ProducerStamp,
-        Published, Queue, QueueBacklog, QueueConfigPatch, QueueCounts, QueueDetails, QueueExits,
-        QueueHistory, QueueItem, QueueItems, QueueList, QueuePartition, QueuePatch, QueuePoint,
-        QueueSettings, QueueSummary, Quota, Reassign, Record, RecordPage, Recover, Recovered,
-        RecoveredPartition, RedriveOutcome, RedriveRequest, Redriven, RegistryConfig,
-        RegistryError, RegistryMode, Reject, Release, ReleaseWithReason, Renew, Replace,
-        ReplayRequest, ReplicaMove, ResetRequest, ResetResult, RetentionHold, RewrappedKeys,
-        RotateSecretRequest, RotatedKeys, SCHEDULE_MANUAL, SCHEDULE_NAME, SCHEDULE_TIME,
-        SCHEMA_REGISTRY, SSE, Schedule, ScheduleList, ScheduleProblem, ScheduleSettings,
-        ScheduleState, SchemaDefinition, SchemaReference, SchemaType, SchemaVersion, SendMessage,
-        Session, SignatureEncoding, SkippedRecords, Source, SourceList, SourceRefusal,
-        SourceScheme, SourceSettings, StartBroker, StreamAck, SubjectBinding, Subscription,
-        SubscriptionFilter, SubscriptionList, SubscriptionPatch, SubscriptionState, TAR, TierPatch,
-        TierSettings, Topic, TopicAutoscaling, TopicDetails, TopicEncryption, TopicHealth,
-        TopicHealthList, TopicList, TopicPatch, TopicSchema, TopicSummary, Trace, TraceSearch,
-        TracedRecord, Transacted, TransactionGroup, TransactionQueue, TransactionRequest, Trimmed,
-        UnsearchedRecords, User, UserList, UserPatch, VersionId, record_of_line,
+        CLOUDEVENT, CLOUDEVENT_BATCH, ChangeImpact, ChosenLetters, CleanupPatch, CleanupPolicy,
+        CleanupSettings, Cluster, ClusterDetails, ClusterHistory, ClusterLevel, ClusterMemory,
+        ClusterNode, ClusterNodeDetails, ClusterReport, ClusterTime, CommitRequest, Compacted,
+        CompactedPartition, CompactionStatus, CompatibilityLevel, CompatibilityPolicy,
+        CompatibilityReport, ConsumeMessage, ConsumerHealth, ConsumerHealthList, ConsumerKind,
+        ConsumerProblem, ConsumerTrace, CopyInfo, Copying, DEFAULT_EVENT_TYPE_FROM, DEFAULT_GROUP,
+        DEFAULT_TOPIC, DamagedRange, DeadLetterId, DeadLetters, DecodedPage, DecodedRecord,
+        DelayedMessage, DelayedMessages, DeliveryAttempt, DeliveryAttempts, Discarded, DryRun,
+        DryRunAction, DryRunRefusal, DryRunResult, DryRunStep, Effect, Elect, Encryption,
+        ExpiringTopic, Finding, FindingDetails, FindingKind, Group, GroupHistory, GroupLag,
+        GroupList, GroupMember, GroupOffset, GroupOffsets, GroupPoint, GroupPosition, GroupRecord,
+        GroupState, GroupSummary, HEADER_ATTEMPT, HEADER_DURABILITY, HEADER_ESTIMATED_BYTES,
+        HEADER_HIGH_WATERMARK, HEADER_IDEMPOTENCY_KEY, HEADER_KEY, HEADER_LEADER_EPOCH,
+        HEADER_MEMBERSHIP, HEADER_NEXT, HEADER_OFFSET, HEADER_PARTITION, HEADER_PREFIX,
+        HEADER_PRODUCER_EPOCH, HEADER_PRODUCER_ID, HEADER_PRODUCER_SEQUENCE, HEADER_REDIRECT,
+        HEADER_REPLAYED, HEADER_SCHEMA_ID, HEADER_SUBSCRIPTION, HEADER_TEST, HEADER_TIMESTAMP,
+        HEADER_TOMBSTONE, HEADER_TOPIC, HEADER_VALUES, HEADER_WARNING, HeaderValues, Headers,
+        Health, HealthState, HeldPartition, HeldPartitionList, Identity, Impact, InvalidJobId,
+        IssuedToken, Job, JobId, JobList, JobProgress, JobResult, KafkaTransaction,
+        KafkaTransactionList, KafkaTransactionState, KeyBacklog, KeyBacklogs, KeyLimit,
+        LeaveRequest, LoadPoint, Login, LoginMethods, Membership, Message, MessageState,
+        MetadataReport, MissedTimes, NDJSON, NewApiKey, NewProducer, NewRecord, NewToken, Node,
+        NodeHistory, NodeLevels, NodeList, NodeLoad, NodeMasterKeys, NodeMemory, NodeReport,
+        ObjectKind, ObjectName, ObjectStore, ObjectStoreState, Offloaded, OffloadedPartition,
+        OffsetMoved, OidcCallback, OidcLogin, OidcRedirect, PROBLEM, PartUser, PartitionCounts,
+        PartitionDetails, PartitionDetailsList, PartitionEncryption, PartitionInfo, PartitionList,
+        PartitionTiers, PasswordChange, Permissions, PlannedAction, PlannedChange, PlannedChanges,
+        PollRequest, Polled, Position, Problem, ProduceRequest, Produced, ProducedBatches,
+        ProducerStamp, Published, Queue, QueueBacklog, QueueConfigPatch, QueueCounts, QueueDetails,
+        QueueExits, QueueHistory, QueueItem, QueueItems, QueueList, QueuePartition, QueuePatch,
+        QueuePoint, QueueSettings, QueueSummary, Quota, RESULTS_SUFFIX, Reassign, Record,
+        RecordPage, Recover, Recovered, RecoveredPartition, RedriveOutcome, RedriveRequest,
+        Redriven, RefusalCause, RegistryConfig, RegistryError, RegistryMode, Reject, Release,
+        ReleaseWithReason, Renew, Replace, ReplayRequest, ReplicaMove, ResetRequest, ResetResult,
+        RetentionHold, RewrappedKeys, RotateSecretRequest, RotatedKeys, SCHEDULE_MANUAL,
+        SCHEDULE_NAME, SCHEDULE_TIME, SCHEMA_REGISTRY, SSE, Schedule, ScheduleList,
+        ScheduleProblem, ScheduleSettings, ScheduleState, SchemaDefinition, SchemaReference,
+        SchemaType, SchemaVersion, SendMessage, Session, SignatureEncoding, SkippedRecords, Snooze,
+        Source, SourceList, SourceRefusal, SourceScheme, SourceSettings, StartBroker, StreamAck,
+        SubjectBinding, Subscription, SubscriptionFilter, SubscriptionList, SubscriptionPatch,
+        SubscriptionState, TAR, TierPatch, TierSettings, Topic, TopicAutoscaling, TopicDetails,
+        TopicEncryption, TopicHealth, TopicHealthList, TopicList, TopicPatch, TopicSchema,
+        TopicSummary, Trace, TraceSearch, TracedRecord, Transacted, TransactionGroup,
+        TransactionQueue, TransactionRequest, Trimmed, UnsearchedRecords, User, UserList,
+        UserPatch, VersionId, record_of_line,
     };
 
     same! {
@@ -77,7 +80,7 @@ mod api_v1 {
             HEADER_MEMBERSHIP HEADER_NEXT HEADER_OFFSET HEADER_PARTITION HEADER_PREFIX
             HEADER_PRODUCER_EPOCH HEADER_PRODUCER_ID HEADER_PRODUCER_SEQUENCE HEADER_REDIRECT
             HEADER_REPLAYED HEADER_SCHEMA_ID HEADER_SUBSCRIPTION HEADER_TEST HEADER_TIMESTAMP
-            HEADER_TOMBSTONE HEADER_TOPIC HEADER_VALUES HEADER_WARNING NDJSON PROBLEM
+            HEADER_TOMBSTONE HEADER_TOPIC HEADER_VALUES HEADER_WARNING NDJSON PROBLEM RESULTS_SUFFIX
             SCHEDULE_MANUAL SCHEDULE_NAME SCHEDULE_TIME SCHEMA_REGISTRY SSE TAR;
     }
 
@@ -199,12 +202,14 @@ mod api_v1 {
         AutoscalerPolicy: enabled min_nodes max_nodes target scale_up_after scale_down_after;
         AutoscalerStep: phase node to since;
         AutoscalerTarget: cpu bytes_in_per_second disk;
+        ChangeImpact: affects affects_hidden api_keys;
         ChosenLetters: letters;
         ClusterDetails: cluster_id node controller term applied nodes partitions moves findings;
         ClusterHistory: now interval_ms nodes missing;
         ClusterLevel: level available nodes;
         ClusterMemory: nodes;
         ClusterNodeDetails: node kafka_address kafka_listeners;
+        ClusterReport: cluster_id node controller term applied nodes partitions moves findings;
         ClusterTime: now agreed clock_offset_ms hold;
         Compacted: saved_bytes removed_records duration_ms partitions;
         CompactedPartition: partition saved_bytes removed_records bytes compacted_to;
@@ -224,16 +229,23 @@ mod api_v1 {
         DeliveryAttempts: attempts kept_from next_page_token;
         Discarded: discarded;
         DryRun: step after;
-        DryRunRefusal: code detail field;
+        DryRunRefusal: code detail field cause;
         DryRunResult: refusal creates_topics differs omitted stopped;
         DryRunStep: action kind name settings;
         Encryption: enabled master_key previous_master_keys nodes;
         ExpiringTopic: topic at;
+        FindingDetails: finding kind consumer_kind consumer;
         GroupHistory: now points;
         GroupLag: lag;
         GroupPoint: at lag end partitions;
         Identity: name roles method expires_at display_name missing_claim;
+        Impact: changes leaves_no_admin;
         IssuedToken: token expires_at;
+        Job: id key key_base64 state attempt due progress result last_error;
+        JobId: topic partition offset timestamp;
+        JobList: jobs next_page_token;
+        JobProgress: token values;
+        JobResult: token value;
         KafkaTransaction: id state age_ms timeout_ms partitions groups;
         KafkaTransactionList: transactions incomplete;
         KeyBacklog: key key_base64 waiting in_flight limit;
@@ -247,6 +259,7 @@ mod api_v1 {
         NodeLevels: node min max;
         NodeMasterKeys: node master_keys;
         NodeMemory: node limit resident under_pressure parts;
+        ObjectName: kind name;
         ObjectStore: enabled state;
         ObjectStoreState: url in_use taken_over restorable_at restore_point_age_ms
             upload_interval_ms remote_bytes error corrupt_objects;
@@ -262,10 +275,13 @@ mod api_v1 {
         PartitionTiers: local_bytes remote_bytes uploaded_to local_start;
         PasswordChange: current_password password;
         Permissions: rules transaction_rules;
+        PlannedChange: action object uses takes_over roles sets_password rule;
+        PlannedChanges: changes;
         QueueBacklog: backlog;
-        QueueConfigPatch: settings latest_per_key fair key_concurrency key_rate;
+        QueueConfigPatch: settings latest_per_key fair key_concurrency key_rate concurrency rate
+            urgent;
         QueueDetails: queue latest_per_key warning dying dead_letter_error exits oldest_lock_ms fair
-            key_concurrency key_rate paused;
+            key_concurrency key_rate paused concurrency rate urgent;
         QueueExits: dead_lettered dropped cancelled replaced skipped expired purged detached;
         QueueHistory: now points;
         QueueItem: summary paused;
@@ -289,12 +305,14 @@ mod api_v1 {
         SchemaReference: name subject version;
         SchemaVersion: subject version id guid definition deleted;
         Session: token expires_at;
+        Snooze: token delay whole_key;
         Source: name topic verify key_from header prefix encoding path secret_count owner created_at
             may_change may_delete accepted duplicates refused last_accepted_at warning
-            recent_refusals missing;
+            recent_refusals missing id_from event_type_from notice refused_events;
         SourceList: sources next_page_token;
-        SourceRefusal: timestamp code detail;
-        SourceSettings: topic verify secrets key_from header prefix encoding;
+        SourceRefusal: timestamp code detail event_id;
+        SourceSettings: topic verify secrets key_from header prefix encoding id_from
+            event_type_from;
         SubjectBinding: subject;
         Subscription: name secret state paused_reason topics url filter concurrency rate_limit
             key_ordered timeout_ms max_deliveries backoff_ms max_backoff_ms header_count batch
@@ -334,13 +352,19 @@ mod api_v1 {
         CompatibilityPolicy: Strict Lenient;
         ConsumerKind: Group Queue Subscription Schedule Source;
         DryRunAction: Put Delete Compare;
+        FindingKind: Metadata Leaderless UnderMinInSync Corruption Node Gossip Replicas Versions
+            SlowNode Time Racks Transaction MisplacedKeys Autoscaler KafkaListener Restore
+            ObjectStore Consumer Endpoint Unknown;
         HealthState: DeadLetters Failing FallingBehind Full Healthy NoConsumers Paused RecordsLost
             Stuck Unknown;
         KafkaTransactionState: Open Committing Aborting;
-        KeyLimit: KeyConcurrency KeyRate;
+        KeyLimit: KeyConcurrency KeyRate Snooze Concurrency Rate;
         MessageState: NotReached Excluded Delayed InFlight Retrying Done Replaced Cancelled Dead
             Expired Skipped Unknown;
         MissedTimes: Latest All Skip;
+        ObjectKind: Schema Topic User Acl Queue Subscription Schedule Source;
+        PlannedAction: Put Delete RemoveRoles;
+        RefusalCause: Request Cluster;
         RegistryMode: Readwrite Readonly Import;
         ScheduleState: Active Failing Paused Unknown;
         SchemaType: Avro Json Protobuf;
@@ -358,8 +382,11 @@ mod api_v1 {
         DeadLetterId: new;
         DryRun: new;
         HealthState: as_str;
+        JobId: new;
         MessageState: is_unfinished;
         NewToken: for_topic;
+        PlannedChange: new;
+        RefusalCause: usual_for;
         RegistryError: ID_DIFFERS INCOMPATIBLE INVALID_LEVEL INVALID_MODE INVALID_SCHEMA
             INVALID_SUBJECT INVALID_VERSION NOT_PERMITTED NO_CONFIG NO_LEADER NO_MODE REFERENCED
             SCHEMA_NOT_FOUND STORE SUBJECT_NOT_FOUND SUBJECT_NOT_SOFT_DELETED SUBJECT_SOFT_DELETED
@@ -429,7 +456,7 @@ mod api_v1 {
         ConsumerHealthList: Auto, Value, Default, Serde, ToSchema;
         ConsumerKind, HealthState: Auto, Value, Copy, Ord, Serde, ToSchema;
         KafkaTransactionState: Auto, Value, Copy, Serde, ToSchema;
-        QueueConfigPatch: Auto, Value, Default, Serialize, ToSchema;
+        QueueConfigPatch: Auto, Value, Default, Serde, ToSchema;
         ReleaseWithReason: From<String>;
         QueueExits: Auto, Value, Copy, Default, Serde, ToSchema;
         RedriveOutcome: Auto, Value, Serde, ToSchema;
@@ -446,6 +473,19 @@ mod api_v1 {
         DryRunResult, SourceSettings: Auto, Value, Default, Serde, ToSchema;
         QueueItems: Auto, Value, Serde;
         SignatureEncoding: Auto, Value, Copy, Default, Serde, ToSchema;
+        ChangeImpact, Impact: Auto, Value, Default, Serde, ToSchema;
+        ClusterReport: Auto, Debug, Clone, PartialEq, Serde;
+        FindingDetails, Snooze: Auto, Value, Serde, ToSchema;
+        FindingKind: Auto, Value, Copy, Default, Serde, ToSchema;
+        InvalidJobId: Auto, Value, Error;
+        Job, JobList, JobProgress, JobResult, PlannedChange: Auto, Debug, Clone, Serde, ToSchema;
+        JobId: Auto, Value, Ord, Hash, Display, FromStr, Serde, TryFrom<String>, TryFrom<&'static
+            Message>, Into<String>;
+        ObjectKind, PlannedAction: Auto, Value, Copy, Ord, Serde, ToSchema;
+        ObjectName: Auto, Value, Ord, Serde, ToSchema;
+        PlannedChanges: Auto, Debug, Clone, Default, Serde, ToSchema;
+        RefusalCause: Auto, Value, Copy, Serde, ToSchema;
+        Snooze: From<String>;
     }
 
     fn generic_methods() {
@@ -453,6 +493,7 @@ mod api_v1 {
         _ = DryRunStep::new(any(), "", "");
         _ = NewApiKey::new("", "");
         _ = NewToken::for_key(any(), "");
+        _ = ObjectName::new(any(), "");
         _ = Problem::new(any(), "");
         _ = ScheduleSettings::new("", any());
         _ = SchemaDefinition::new(any(), "");

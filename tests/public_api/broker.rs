@@ -117,12 +117,12 @@ mod broker {
         DelayedPage: messages next;
         ExtraOptions: bootstrap_expect master_keys push_allow push_hosts object_store memory_limit
             shutdown_timeout process_memory_limit;
-        FairnessPatch: fair key_concurrency key_rate;
+        FairnessPatch: fair key_concurrency key_rate concurrency rate urgent;
         ObjectStoreOptions: url restore upload_interval cache_bytes variables reclaim_generation;
         ObjectStoreStatus: url in_use taken_over restorable_at upload_interval_ms remote_bytes error
             corrupt_objects generation;
         PartitionStorage: partition remote_bytes uploaded_to local_start;
-        QueueControls: fair key_concurrency key_rate paused;
+        QueueControls: fair key_concurrency key_rate paused concurrency rate urgent;
         RestoredBackup: taken_at topics bytes expiring;
         TopicStorage: remote_bytes partitions;
     }
@@ -176,15 +176,15 @@ mod broker {
             dead_letters decode_record delete_acl delete_api_key delete_group delete_queue
             delete_schema_version delete_subject delete_topic delete_topic_schema delete_user
             describe_group describe_queue drain_node durability elect elsewhere enable_auth
-            encryption failed finalize_upgrade find_schema force_trim groups has_majority has_node
-            held_by id import_schema import_schema_with_guid is_ready kafka_transactions keep_alive
-            lags latest_value leader_elsewhere leads_all leave_group login max_partitions name_of
-            new_producer node_named object_storage open open_with options partition_count partitions
-            pass_on passed_requests pause_queue peer_address poll process produce produce_batches
-            produce_encoded produce_once progress put_queue put_queue_latest_per_key put_topic
-            put_topic_with put_topic_with_cleanup put_user queue_controls queue_keys queue_messages
-            queues queues_here reassign receive_message record_list recover_topic redrive
-            register_schema registry_config registry_mode release remove_node replace_node
+            encryption failed finalize_upgrade find_schema findings force_trim groups has_majority
+            has_node held_by id import_schema import_schema_with_guid is_ready kafka_transactions
+            keep_alive lags latest_value leader_elsewhere leads_all leave_group login max_partitions
+            name_of new_producer node_named object_storage open open_with options partition_count
+            partitions pass_on passed_requests pause_queue peer_address poll process produce
+            produce_batches produce_encoded produce_once progress put_queue put_queue_latest_per_key
+            put_topic put_topic_with put_topic_with_cleanup put_user queue_controls queue_keys
+            queue_messages queues queues_here reassign receive_message record_list recover_topic
+            redrive register_schema registry_config registry_mode release remove_node replace_node
             requires_auth reset_group reset_group_as_seen reset_queue reset_registry_config
             reset_registry_mode resolve resume_queue rewrap_data_keys rotate_api_key
             rotate_data_keys schema_by_id schema_version schema_versions set_autoscaler

@@ -18,7 +18,8 @@ macro_rules! exports {
 
 exports! {
     Acks BackupDownload Batches Client ClientError ClientOptions ClientSecurity Consumer
-    ConsumerError Creation Credentials Follow Idempotency InvalidPosition LatestValue ListTopics
-    Messages NO_MESSAGES Next PolledBatches ProduceOptions Producer Publish RawRecord Read
-    ReadBatches RegistryClientError Start TraceOptions Verdict Worker api record types
+    ConsumerError Creation Credentials Follow Idempotency InvalidPosition JobEvent JobEvents
+    JobOutcome JobWorker Jobs LatestValue ListTopics Messages NO_MESSAGES Next PolledBatches
+    ProduceOptions Producer Publish RawRecord Read ReadBatches RegistryClientError RunningJob Start
+    TraceOptions Verdict Worker api record types
 }

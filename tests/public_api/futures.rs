@@ -2,7 +2,7 @@
 //! `.await` can take that away without a change to the signature.
 
 use pilgrimage::broker::{Broker, UserBroker};
-use pilgrimage::client::Client;
+use pilgrimage::client::{Client, JobEvents, JobWorker, Jobs, RunningJob};
 use pilgrimage::types::FetchPosition;
 
 use crate::any;
@@ -18,6 +18,7 @@ fn broker(broker: &Broker) {
     is_send(broker.create_topic(any(), 1));
     is_send(broker.delete_topic(any()));
     is_send(broker.fetch(any(), any(), any::<FetchPosition>(), any()));
+    is_send(broker.findings());
     is_send(broker.force_trim(any(), any(), any()));
     is_send(broker.kafka_transactions());
     is_send(Broker::new(any(), any(), any(), ""));
@@ -55,12 +56,14 @@ fn user_broker(broker: &UserBroker) {
 
 fn client(client: &Client) {
     is_send(client.cluster_memory());
+    is_send(client.cluster_report());
     is_send(client.create_token(any()));
     is_send(client.delete_source(any()));
     is_send(client.dry_run(any()));
     is_send(client.force_alter_topic(any(), any()));
     is_send(client.force_compact_topic(any()));
     is_send(client.force_trim(any(), any(), any()));
+    is_send(client.impact(any()));
     is_send(client.pause_queue(any()));
     is_send(client.put_source(any(), any()));
     is_send(client.queue_items());
@@ -84,4 +87,21 @@ fn workers(embedded: &mut pilgrimage::broker::Worker, remote: &mut pilgrimage::c
     is_send(remote.flush());
     is_send(embedded.try_each(any(), any(), |_| async { Err(std::fmt::Error) }));
     is_send(remote.try_each(any(), any(), |_| async { Err(std::fmt::Error) }));
+}
+
+fn jobs(jobs: &Jobs, events: &mut JobEvents, worker: &JobWorker, running: &RunningJob) {
+    is_send(jobs.add_progress(any(), any(), &[""]));
+    is_send(jobs.cancel(any()));
+    is_send(jobs.events_url(any(), any()));
+    is_send(jobs.get(any()));
+    is_send(jobs.list());
+    is_send(jobs.snooze(any()));
+    is_send(jobs.store_result(any(), any(), ""));
+    is_send(jobs.submit(any()));
+    is_send(jobs.submit_to(any(), any(), any()));
+    is_send(jobs.token(any(), any()));
+    is_send(jobs.wait(any(), any()));
+    is_send(events.next());
+    is_send(worker.run(async {}, |_| async { Err(std::fmt::Error) }));
+    is_send(running.progress(""));
 }

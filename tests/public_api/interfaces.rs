@@ -122,9 +122,10 @@ mod autoscale {
 mod client {
     use pilgrimage::client::{
         Acks, BackupDownload, Batches, Client, ClientError, ClientOptions, ClientSecurity,
-        Consumer, Creation, Credentials, Follow, Idempotency, InvalidPosition, LatestValue,
-        ListTopics, Messages, NO_MESSAGES, Next, PolledBatches, ProduceOptions, Producer, Publish,
-        RawRecord, Read, ReadBatches, RegistryClientError, Start, TraceOptions, Verdict, Worker,
+        Consumer, Creation, Credentials, Follow, Idempotency, InvalidPosition, JobEvent, JobEvents,
+        JobOutcome, JobWorker, Jobs, LatestValue, ListTopics, Messages, NO_MESSAGES, Next,
+        PolledBatches, ProduceOptions, Producer, Publish, RawRecord, Read, ReadBatches,
+        RegistryClientError, RunningJob, Start, TraceOptions, Verdict, Worker,
     };
 
     type ConsumerError = pilgrimage::client::ConsumerError<std::fmt::Error>;
@@ -152,6 +153,7 @@ mod client {
     some_fields! {
         ClientSecurity: credentials ca_pem identity_pem;
         LatestValue: partition offset record;
+        RunningJob: id message;
         TraceOptions: limit partition before fold;
     }
 
@@ -171,6 +173,8 @@ mod client {
     }
 
     some_variants! {
+        JobEvent: Start{attempt} Progress(_) End(_);
+        JobOutcome: Done(_) Retry(_) Reject(_) Snooze{delay whole_key};
         RegistryClientError: Registry(_) Client(_);
     }
 
@@ -180,15 +184,15 @@ mod client {
         Client: abort_kafka_transaction acknowledge acls acquire add_acl all_topics alter_topic
             alter_topic_with alter_topic_with_cleanup api_keys autoscaler autoscaler_history backup
             batches broker_status check_schema cluster cluster_details cluster_level cluster_memory
-            cluster_time commit compact_topic consume_message consumer create_api_key
+            cluster_report cluster_time commit compact_topic consume_message consumer create_api_key
             create_subscription create_token create_topic create_topic_with
             create_topic_with_cleanup dead_letters delete_acl delete_api_key delete_group
             delete_queue delete_schedule delete_schema_version delete_source delete_subject
             delete_subscription delete_topic delete_topic_schema delete_user describe_node
             disable_autoscaler drain_node dry_run elect encryption finalize_upgrade find_schema
             follow force_alter_topic force_compact_topic force_delete_queue force_delete_topic
-            force_trim group groups healthz held_by import_schema import_schema_with_guid
-            kafka_transactions logout max_partitions metrics new new_producer node nodes
+            force_trim group groups healthz held_by impact import_schema import_schema_with_guid
+            jobs kafka_transactions logout max_partitions metrics new new_producer node nodes
             object_store offload_topic parse_urls partition_details partitions pause_queue
             pause_schedule pause_subscription poll poll_batches produce produce_batches produce_json
             producer publish put_queue put_queue_config put_schedule put_source put_subscription
@@ -211,6 +215,9 @@ mod client {
         ClientSecurity: credentials;
         Consumer: discard finished heartbeat leave poll request skipped through;
         Follow: into_stream matching next position;
+        JobEvents: into_stream next;
+        JobWorker: at_once grace lock timeout;
+        Jobs: cancel events events_url get list snooze submit submit_to token wait worker;
         Messages: cancel dead_letters_with_key delayed delayed_page delayed_with_key discard keys
             redrive redrive_pending;
         Next: advance of;
@@ -236,6 +243,9 @@ mod client {
         ConsumerError: From<ClientError>;
         RegistryClientError: From<ClientError>, From<pilgrimage::api::v1::RegistryError>;
         TraceOptions: Auto, Value, Copy, Default;
+        JobEvent, JobOutcome: Auto, Debug, Clone;
+        JobWorker, Jobs: Shared, Debug, Clone;
+        JobEvents, RunningJob: Shared, Debug;
     }
 
     fn generic_methods() {
@@ -251,7 +261,13 @@ mod client {
         _ = ClientSecurity::identity_pem(any(), "");
         _ = Consumer::each(any(), any(), any(), |_| async { Ok::<(), ()>(()) });
         _ = Consumer::page(any(), any(), |_| async { Ok::<(), ()>(()) });
+        _ = JobOutcome::result("");
+        _ = JobWorker::run(any(), async {}, |_| async { Err("") });
+        _ = Jobs::add_progress(any(), any(), any(), &[""]);
+        _ = Jobs::store_result(any(), any(), any(), "");
         _ = Publish::new("");
+        _ = RunningJob::progress(any(), "");
+        _ = RunningJob::value::<String>(any());
         _ = Worker::each(any(), any(), any(), |_| async { any() });
         _ = Worker::page(any(), any(), any(), |_| async { any() });
         _ = Worker::try_each(any(), any(), any(), |_| async { Err("") });
