@@ -263,5 +263,8 @@ async fn transactional_ids_beyond_the_budget_are_admitted_and_still_fence_after_
     node.kill();
     clock.set("+16m");
     let (_node, http) = start(dir.path(), tuning, &clock).await;
+    // The jump of the clock holds deletion by age.
+    let resume = http.request(Method::POST, "/v1/cluster/resume-retention");
+    Reply::to(resume).await.success();
     wait_until("their expiry", || async { known(&http).await == (0, 150) }).await;
 }
