@@ -1,5 +1,5 @@
 import { ApiKeys } from "./api_keys.js";
-import { isBytes, randomId, toBase64, toBytes, toText } from "./bytes.js";
+import { isBytes, toBase64, toBytes, toText } from "./bytes.js";
 import { Consumers, type Stopped } from "./consumers.js";
 import { hasCode } from "./errors.js";
 import { Group } from "./group.js";
@@ -10,14 +10,14 @@ import { type Camel, integer, onlyOptions, pathOf, toCamel } from "./options.js"
 import { Producer, type ProducerOptions, type Producers } from "./producer.js";
 import { Queue } from "./queue.js";
 import { read, type ReadOptions } from "./reader.js";
-import { type Position, RECORD_OPTIONS, type RecordOptions, serialise, type StoredRecord } from "./records.js";
+import { type Position, RECORD_OPTIONS, type RecordOptions, type StoredRecord } from "./records.js";
 import { Schedules } from "./schedules.js";
+import { Write } from "./shared_writes.js";
+import { Sharing } from "./sharing.js";
 import { Sources } from "./sources.js";
 import { Subscription, Subscriptions } from "./subscription.js";
-import { appendCall } from "./sender.js";
 import { after, type Duration, durationText, milliseconds } from "./time.js";
 import { Topics } from "./topics.js";
-import { currentTrace } from "./trace.js";
 import { type ClientOptions, Transport } from "./transport.js";
 import type * as wire from "./wire.js";
 
@@ -50,6 +50,7 @@ export type IssuedToken = Camel<wire.IssuedToken>;
 
 /** Kubernetes kills a process after 30 seconds, and the program may have more to clean up. */
 const CLOSE_TIMEOUT = 20_000;
+const PUBLISH_OPTIONS = [...RECORD_OPTIONS, "encode", "idempotencyKey", "expectedOffset"] as const;
 
 /** A client for one cluster. It holds no connection of its own, so only its producers and consumers need closing. */
 export class Client {
@@ -59,6 +60,7 @@ export class Client {
   readonly sources: Sources;
   readonly apiKeys: ApiKeys;
   readonly #transport: Transport;
+  readonly #sharing: Sharing;
   readonly #closeTimeout: number;
   readonly #consumers = new Consumers();
   readonly #producers: Producers = { closed: false, busy: new Set() };
@@ -66,6 +68,7 @@ export class Client {
   /** `urls` are nodes of the cluster: a list, or a text with commas. */
   constructor(urls: string | readonly string[], options: ClientOptions = {}) {
     this.#transport = new Transport(urls, options);
+    this.#sharing = new Sharing(this.#transport);
     this.#closeTimeout = milliseconds("closeTimeout", options.closeTimeout ?? CLOSE_TIMEOUT);
     this.topics = new Topics(this.#transport);
     this.schedules = new Schedules(this.#transport);
@@ -74,15 +77,19 @@ export class Client {
     this.apiKeys = new ApiKeys(this.#transport);
   }
 
-  /** Stores one record. A string is stored as text, a `Uint8Array` as bytes, and any other value but `TOMBSTONE` as JSON. */
+  /**
+   * Stores one record. A string is stored as text, a `Uint8Array` as bytes, and any other value but `TOMBSTONE` as JSON.
+   * Concurrent calls share requests.
+   */
   async publish(topic: string, value: unknown, options: PublishOptions = {}): Promise<Position> {
-    onlyOptions(options, [...RECORD_OPTIONS, "encode", "idempotencyKey", "expectedOffset"]);
-    const { encode = false, idempotencyKey = randomId(), expectedOffset } = options;
-    if (!/^[ -~]{1,255}$/.test(idempotencyKey)) throw new TypeError("idempotencyKey must have 1 to 255 printable ASCII characters");
-    // In the request's headers, the trace context may differ when the call is repeated under the same key.
-    const call = appendCall([serialise(value, options, encode, {})], idempotencyKey, encode, currentTrace());
-    if (expectedOffset !== undefined) call.query.expected_offset = integer("expectedOffset", expectedOffset, 0, Number.MAX_SAFE_INTEGER);
-    return (await this.#transport.json<wire.Produced>("POST", `${pathOf("topics", topic)}/records`, call)).records[0]!;
+    onlyOptions(options, PUBLISH_OPTIONS);
+    const write = new Write(value, options);
+    if (options.expectedOffset !== undefined) {
+      const query = { encode: write.encode, expected_offset: integer("expectedOffset", options.expectedOffset, 0, Number.MAX_SAFE_INTEGER) };
+      return (await this.#sharing.append(pathOf("topics", topic), [write.text], { ...write.call(), query }))[0]!;
+    }
+    const token = this.#transport.callerToken();
+    return await this.#sharing.publishes(topic, write.encode, token && (await token)).add(write);
   }
 
   /** A batching producer. Close it, or buffered records may be lost. */
@@ -138,7 +145,7 @@ export class Client {
 
   /** The messages of a queue as jobs, which have an id, progress and a result, and can be cancelled. */
   jobs(queue: string): Jobs {
-    return new Jobs(this, this.#transport, this.#consumers, queue);
+    return new Jobs(this.#transport, this.#sharing, this.#consumers, queue);
   }
 
   /** A push subscription, with its single messages and dead letters. */

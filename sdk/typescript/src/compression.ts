@@ -1,6 +1,6 @@
 // When and how the bodies of writes are compressed.
 
-import { toBytes } from "./bytes.js";
+import { concat, toBytes } from "./bytes.js";
 
 type Bytes = Uint8Array<ArrayBuffer>;
 
@@ -42,14 +42,4 @@ async function readAll(stream: ReadableStream<Bytes>): Promise<Bytes> {
   const chunks: Bytes[] = [];
   for (let next = await reader.read(); !next.done; next = await reader.read()) chunks.push(next.value);
   return concat(chunks);
-}
-
-function concat(parts: Bytes[]): Bytes {
-  const whole = new Uint8Array(parts.reduce((length, part) => length + part.length, 0));
-  let at = 0;
-  for (const part of parts) {
-    whole.set(part, at);
-    at += part.length;
-  }
-  return whole;
 }

@@ -1,6 +1,7 @@
 // The running workers and group members of a client: how their handlers are called, and how they stop together.
 
 import { IN_WORKERD } from "./host.js";
+import { onAbort } from "./signals.js";
 
 interface AsyncStorage {
   run<T>(store: Consumers, action: () => T): T;
@@ -14,28 +15,6 @@ const hooks = IN_WORKERD ? undefined : (globalThis as Host).process?.getBuiltinM
 const caller = hooks && new hooks.AsyncLocalStorage();
 
 const isGenerator = (value: unknown): boolean => /^\[object (Async)?Generator(Function)?]$/.test(Object.prototype.toString.call(value));
-
-/** The consumers of a signal share one listener, because Node.js warns of a leak at the eleventh. */
-const followers = new WeakMap<AbortSignal, { controllers: Set<AbortController>; abort: () => void }>();
-
-/** Aborts `controller` with `signal`, until the returned function is called. */
-function follow(signal: AbortSignal, controller: AbortController): () => void {
-  if (signal.aborted) controller.abort(signal.reason);
-  if (!followers.has(signal)) {
-    const controllers = new Set<AbortController>();
-    const abort = () => controllers.forEach((each) => each.abort(signal.reason));
-    followers.set(signal, { controllers, abort });
-    signal.addEventListener("abort", abort);
-  }
-  const { controllers, abort } = followers.get(signal)!;
-  controllers.add(controller);
-  return () => {
-    controllers.delete(controller);
-    if (controllers.size > 0) return;
-    signal.removeEventListener("abort", abort);
-    followers.delete(signal);
-  };
-}
 
 /** Each resolves once those consumers have finished their work. */
 export interface Stopped {
@@ -60,7 +39,8 @@ export class Consumers {
       return result;
     };
     const controller = new AbortController();
-    const unfollow = signal && follow(signal, controller);
+    if (signal?.aborted) controller.abort(signal.reason);
+    const unfollow = signal && onAbort(signal, () => controller.abort(signal.reason));
     try {
       const consuming = consume(checked, controller.signal);
       // In workerd, a consumer belongs to its request, and others can neither stop nor await it.

@@ -122,11 +122,11 @@ export function responseError(what: string, status: number, body: string): Pilgr
   return new Kind(`${what}: ${problem.detail}`, { code, status, outcome, retryable, problem });
 }
 
-/** The error for a failed `fetch`. Only some runtimes say whether the request was sent. */
+/** The error for a request without a response. Only some runtimes say whether it was sent. */
 export function connectionError(what: string, cause: unknown): UnavailableError {
   const inner = ((cause as Error | undefined)?.cause ?? cause ?? {}) as { code?: unknown; message?: string };
   const code = String(inner.code ?? "");
-  const unsent = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT)$|CERT|UNABLE_TO_VERIFY/.test(code);
+  const unsent = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|(UND_ERR_)?CONNECT_TIMEOUT)$|CERT|UNABLE_TO_VERIFY/.test(code);
   const outcome = unsent ? "refused" : "unknown";
   return new UnavailableError(`${what}: ${inner.message || code}`, { code: "connection_failed", outcome, retryable: true, cause });
 }

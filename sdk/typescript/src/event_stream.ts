@@ -1,12 +1,13 @@
 // Parses server-sent events.
 
-import type { HttpResponse } from "./node_http.js";
+import type { HttpResponse } from "./http.js";
 import { after } from "./time.js";
 
 /** A node sends an event at least every 15 s. */
 const SILENCE_TIMEOUT = 45_000;
 
-export const isEventStream = ({ ok, headers }: HttpResponse): boolean => ok && (headers.get("content-type") ?? "").startsWith("text/event-stream");
+export const isEventStream = ({ status, headers }: Pick<HttpResponse, "status" | "headers">): boolean =>
+  status >= 200 && status < 300 && (headers.get("content-type") ?? "").startsWith("text/event-stream");
 
 /** The fields of each whole event. It ends when the connection does, in whatever way. */
 export async function* events(body: ReadableStream<Uint8Array>, abort: () => void): AsyncGenerator<Map<string, string>, void> {

@@ -37,7 +37,7 @@ export async function* jobEvents<Result, Progress>(transport: Transport, path: s
 
 /** The events of one request. It throws that of a problem. */
 async function* connection(transport: Transport, path: string, headers: Record<string, string>, signal: AbortSignal | undefined): AsyncGenerator<Map<string, string>, void> {
-  const { what, status, body, stream } = await transport.send("GET", path, { headers, signal, streams: true });
+  const { what, status, body, stream } = await transport.send("GET", path, { headers, signal, streams: "events" });
   if (!stream) throw responseError(what, status, toText(body));
   signal?.addEventListener("abort", stream.abort);
   try {

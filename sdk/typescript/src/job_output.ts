@@ -15,7 +15,7 @@ const LINGER = 50;
 const YIELD_INTERVAL = 20;
 
 /** Replaces the halves of surrogate pairs, which remain when text is cut inside an emoji. A node would refuse them. */
-const wellFormed = (json: string): string => json.replace(/\\(?:\\|(ud[89a-f]..))/g, (escape, half) => (half ? "\ufffd" : escape));
+export const wellFormed = (json: string): string => json.replace(/\\(?:\\|(ud[89a-f]..))/g, (escape, half) => (half ? "\ufffd" : escape));
 
 interface Batch {
   values: string[];
@@ -59,9 +59,9 @@ export class JobOutput {
     this.#aborted.signal.throwIfAborted();
   }
 
-  /** Stores the result, which is JSON text, and so accepts the job. A retry is safe, because it has the same bytes. */
+  /** Stores the result, which is well-formed JSON text, and so accepts the job. A retry is safe, because it has the same bytes. */
   async store(result: string): Promise<void> {
-    await this.#post("result", `"value":${wellFormed(result)}`);
+    await this.#post("result", `"value":${result}`);
   }
 
   /** Ends the requests. All calls then reject with `reason`. */

@@ -1,14 +1,17 @@
+import { type Completion, type Held, Result, type Verdict } from "./acknowledgements.js";
+import { byteLength } from "./bytes.js";
 import { AuthError, hasCode, lockLost, PilgrimageError } from "./errors.js";
 import { checkJobs } from "./job_check.js";
 import { jobId } from "./job_info.js";
-import { JobOutput } from "./job_output.js";
+import { JobOutput, wellFormed } from "./job_output.js";
 import { stringify } from "./json.js";
 import { described, isFailure, outcomeOf, Reject, Retry, Snooze } from "./outcomes.js";
+import { withSignal } from "./signals.js";
 import { after, type Duration, milliseconds } from "./time.js";
 import { inTraceOf } from "./trace.js";
 import type { Transport } from "./transport.js";
 import type * as wire from "./wire.js";
-import { ACQUIRE_WAIT, type AcquiredMessage, acquiredMessage, type Completion, type Held, type Verdict, Worker, type WorkOptions } from "./worker.js";
+import { type AcquiredMessage, acquiredMessage, Worker, type WorkOptions } from "./worker.js";
 
 export interface JobWorkOptions extends WorkOptions {
   /** How long a handler may run. Then it is told to stop, and its attempt has failed. Default: no limit. */
@@ -33,6 +36,8 @@ const GRACE = 20_000;
 const RENEWAL_INTERVAL_MAX = 2000;
 /** How long a handler that was told to stop may clean up. Nothing can end it, so the worker then goes on without it. */
 const STOP_TIMEOUT = 2000;
+/** A larger result gets a request of its own, which may be compressed. */
+const SHARED_RESULT_BYTES = 32 << 10;
 
 const named = (name: string, message: string): Error => Object.assign(new Error(message), { name });
 
@@ -40,32 +45,68 @@ type Ending = { value: unknown } | { error: unknown };
 
 /** One delivery of a job, until it has a result or a verdict. */
 class Attempt {
+  isInterrupted = false;
   /** Set while the handler runs. */
   #onInterrupt: (() => void) | undefined;
+  #output: JobOutput | undefined;
+  #aborted: { reason: unknown } | undefined;
 
   constructor(
+    private readonly transport: Transport,
+    private readonly queuePath: string,
     readonly id: string,
     readonly held: Held,
-    readonly output: JobOutput,
   ) {}
 
-  /** Returns nothing if the handler has ignored an interruption. */
-  async run(handler: () => Promise<unknown>): Promise<Ending | undefined> {
-    let cancel: (() => void) | undefined;
-    const ending = await new Promise<Ending | undefined>((resolve) => {
-      this.#onInterrupt = () => (cancel ??= after(STOP_TIMEOUT, () => resolve(undefined)));
-      handler().then((value) => resolve({ value }), (error) => resolve({ error }));
+  /** Created on first use, because most jobs need no request of their own. */
+  get output(): JobOutput {
+    if (!this.#output) {
+      this.#output = new JobOutput(this.transport, `${this.queuePath}/jobs/${this.id}`, this.held.token, (error) => this.interrupt(error));
+      if (this.#aborted) this.#output.abort(this.#aborted.reason);
+    }
+    return this.#output;
+  }
+
+  get hasOutput(): boolean {
+    return this.#output !== undefined;
+  }
+
+  progress(value: unknown): Promise<void> {
+    // Closing takes effect at once, so that progress after the handler's end is refused.
+    if (!this.#onInterrupt && !this.#output) this.output.close().catch(() => {});
+    return this.output.progress(value);
+  }
+
+  /** Resolves with nothing if the handler has ignored an interruption. */
+  run(handler: () => unknown): Promise<Ending | undefined> {
+    return new Promise((resolve) => {
+      let cancel: (() => void) | undefined;
+      const end = (ending?: Ending) => {
+        this.#onInterrupt = undefined;
+        cancel?.();
+        resolve(ending);
+      };
+      this.#onInterrupt = () => (cancel ??= after(STOP_TIMEOUT, end));
+      try {
+        Promise.resolve(handler()).then((value) => end({ value }), (error) => end({ error }));
+      } catch (error) {
+        end({ error });
+      }
     });
-    this.#onInterrupt = undefined;
-    cancel?.();
-    return ending;
+  }
+
+  /** Ends the requests of its output, also future ones. */
+  abort(reason: unknown): void {
+    this.#aborted ??= { reason };
+    this.#output?.abort(reason);
   }
 
   /** Tells the handler to stop, unless it has ended: a job also loses its lock when its own result is stored. */
   interrupt(reason: unknown): void {
     if (!this.#onInterrupt) return;
+    this.isInterrupted = true;
     this.#onInterrupt();
-    this.output.abort(reason);
+    this.abort(reason);
     this.held.controller.abort(reason);
   }
 }
@@ -73,7 +114,7 @@ class Attempt {
 /** The worker of `jobs.work`. It stores what a handler returns, and stops handlers that may not continue. */
 export class JobWorker<T> extends Worker {
   /** A shutdown snoozes what it has acquired, so every acquire can wait. */
-  protected readonly backlogWait = ACQUIRE_WAIT;
+  protected readonly drainsFirst = false;
   readonly #attempts = new Map<Held, Attempt>();
   readonly #stopping = new AbortController();
   readonly #shutdown = named("AbortError", "the worker is shutting down");
@@ -97,7 +138,7 @@ export class JobWorker<T> extends Worker {
     const endGrace = () => {
       for (const attempt of this.#attempts.values()) attempt.interrupt(this.#shutdown);
       // The results of handlers that have returned get a little longer.
-      cancel = after(STOP_TIMEOUT, () => this.#attempts.forEach(({ output }) => output.abort(this.#shutdown)));
+      cancel = after(STOP_TIMEOUT, () => this.#attempts.forEach((attempt) => attempt.abort(this.#shutdown)));
     };
     this.#stopping.signal.addEventListener("abort", () => (cancel = after(gracePeriod, endGrace)));
     const stop = () => this.#stopping.abort();
@@ -135,36 +176,49 @@ export class JobWorker<T> extends Worker {
     attempt?.interrupt(lockLost(`the job ${attempt.id} was cancelled, or its lock was lost`));
   }
 
-  protected async handle(message: wire.Message, held: Held): Promise<Completion> {
+  protected override onFinished(held: Held): void {
+    this.#attempts.delete(held);
+  }
+
+  protected async handle(message: wire.Message, held: Held): Promise<Verdict | Result | Completion> {
     const id = jobId(message.topic, message);
-    const output = new JobOutput(this.transport, `${this.path}/jobs/${id}`, held.token, (error) => attempt.interrupt(error));
-    const attempt: Attempt = new Attempt(id, held, output);
+    const attempt = new Attempt(this.transport, this.path, id, held);
     this.#attempts.set(held, attempt);
     const timeOut = () => attempt.interrupt(named("TimeoutError", `the job ran longer than its timeout of ${this.#timeout} ms`));
     const cancel = this.#timeout === Infinity ? undefined : after(this.#timeout, timeOut);
-    const ending = await attempt.run(async () => {
-      const job: RunningJob<T> = { ...acquiredMessage<T>(message), id, signal: held.controller.signal, progress: (value) => output.progress(value) };
+    const ending = await attempt.run(() => {
+      const job: RunningJob<T> = withSignal(Object.assign(acquiredMessage<T>(message), { id, progress: (value: unknown) => attempt.progress(value) }), held.controller);
       return inTraceOf(job, () => this.handler(job));
     });
     cancel?.();
     if (!ending) this.transport.report(new Error(`the handler of the job ${id} ignores its signal, and may still be running`));
-    return () => this.#complete(attempt, ending).finally(() => this.#attempts.delete(held));
+    if (!ending || attempt.isInterrupted) return this.#verdictAfter(held.controller.signal.reason, held);
+    const result = this.#resultOf(ending);
+    if (attempt.hasOutput) return () => this.#afterProgress(attempt, result);
+    return typeof result === "string" ? this.#toStore(attempt, result) : result;
   }
 
-  async #complete(attempt: Attempt, ending: Ending | undefined): Promise<Verdict | undefined> {
-    const { held, output } = attempt;
-    const { signal } = held.controller;
-    if (!ending || signal.aborted) return this.#verdictAfter(signal.reason, held);
-    const result = this.#resultOf(ending);
+  /** Progress is stored before the job ends. */
+  async #afterProgress(attempt: Attempt, result: string | Retry | Snooze | Reject): Promise<Verdict | Result | undefined> {
     try {
-      await output.close();
-      if (typeof result !== "string") return result;
-      await output.store(result);
-      return undefined;
+      await attempt.output.close();
     } catch (error) {
-      const verdict = this.#verdictAfter(error, held);
+      const verdict = this.#verdictAfter(error, attempt.held);
       return typeof result === "string" ? verdict : result;
     }
+    if (typeof result !== "string") return result;
+    const toStore = this.#toStore(attempt, result);
+    return toStore instanceof Result ? toStore : toStore();
+  }
+
+  #toStore(attempt: Attempt, result: string): Result | Completion {
+    const { id, held } = attempt;
+    const storeAlone = () => attempt.output.store(result).then(() => undefined, (error) => this.#verdictAfter(error, held));
+    const bytes = byteLength(result);
+    if (bytes > SHARED_RESULT_BYTES) return storeAlone;
+    const entry = `{"token":${JSON.stringify(held.token)},"id":"${id}","value":${result},"has_progress":${attempt.hasOutput}}`;
+    const onLost = () => this.#verdictAfter(lockLost(`the job ${id} has lost its lock, so its result is not stored`), held);
+    return new Result(entry, bytes + entry.length - result.length, storeAlone, onLost);
   }
 
   /** The result as JSON text, or else the verdict. */
@@ -174,7 +228,7 @@ export class JobWorker<T> extends Worker {
       return outcomeOf(ending.error);
     }
     try {
-      return stringify(ending.value ?? null);
+      return wellFormed(stringify(ending.value ?? null));
     } catch (error) {
       this.transport.report(error);
       return new Reject(`the result cannot be stored: ${described(error)}`);

@@ -1,13 +1,16 @@
-import type { Client, PublishOptions } from "./client.js";
+import type { PublishOptions } from "./client.js";
 import type { Consumers } from "./consumers.js";
 import { hasCode } from "./errors.js";
 import { type JobEvent, jobEvents } from "./job_events.js";
-import { checkedId, jobId, type JobInfo, jobInfo } from "./job_info.js";
+import { checkedId, type JobInfo, jobInfo } from "./job_info.js";
+import { WAIT_MAX } from "./job_waits.js";
 import { JobWorker, type JobWorkOptions, type RunningJob } from "./job_worker.js";
 import { PAGE_MAX } from "./messages.js";
 import { integer, onlyOptions, pathOf } from "./options.js";
 import { longPoll } from "./polls.js";
 import { RECORD_OPTIONS } from "./records.js";
+import { Write } from "./shared_writes.js";
+import type { Sharing } from "./sharing.js";
 import { type Duration, durationText, milliseconds, sleep } from "./time.js";
 import { baseUrls, type Call, queryString, type Transport } from "./transport.js";
 import type * as wire from "./wire.js";
@@ -31,41 +34,54 @@ export interface EventsUrlOptions {
   baseUrl?: string | undefined;
 }
 
-/** The longest wait of one request. Many proxies end a request that is silent for a minute. */
-const WAIT_MAX = 30_000;
+const SUBMIT_OPTIONS = [...RECORD_OPTIONS, "topic", "encode", "idempotencyKey"] as const;
 /** A node that is shutting down responds at once, and must not be polled in a tight loop. */
 const POLL_BACKOFF = 100;
 
 /** The messages of a queue as jobs. */
 export class Jobs {
-  readonly #client: Client;
   readonly #transport: Transport;
+  readonly #sharing: Sharing;
   readonly #consumers: Consumers;
   readonly #queue: string;
   readonly #path: string;
 
   /** @internal */
-  constructor(client: Client, transport: Transport, consumers: Consumers, queue: string) {
-    this.#client = client;
+  constructor(transport: Transport, sharing: Sharing, consumers: Consumers, queue: string) {
     this.#transport = transport;
+    this.#sharing = sharing;
     this.#consumers = consumers;
     this.#queue = queue;
     this.#path = pathOf("queues", queue);
   }
 
-  /** Stores a job as `client.publish` stores a record, and returns its id. */
+  /** Stores a job as `client.publish` stores a record, and returns its id. A topic that the queue does not read is refused. */
   async submit(value: unknown, options: SubmitOptions = {}): Promise<string> {
-    onlyOptions(options, [...RECORD_OPTIONS, "topic", "encode", "idempotencyKey"]);
-    const { topic = this.#queue, ...record } = options;
-    return jobId(topic, await this.#client.publish(topic, value, record));
+    onlyOptions(options, SUBMIT_OPTIONS);
+    const { topic = this.#queue } = options;
+    const write = new Write(value, options);
+    const token = this.#transport.callerToken();
+    return await this.#sharing.submits(this.#path, topic, write.encode, token && (await token)).add(write);
   }
 
   /** Returns a job as soon as it has ended, or else as it is after `wait`. The wait outlasts outages. */
   async get<Result = unknown, Progress = unknown>(id: string, options: GetJobOptions = {}): Promise<JobInfo<Result, Progress>> {
     onlyOptions(options, ["wait", "signal"]);
-    const { wait = 0, signal } = options;
+    const { signal } = options;
+    id = checkedId(id);
+    const wait = milliseconds("wait", options.wait === undefined ? 0 : options.wait);
+    const deadline = performance.now() + wait;
+    if (wait === 0) return this.#poll(id, deadline, signal);
+    const token = this.#transport.callerToken();
+    const waited = await this.#sharing.waits(this.#path, id.slice(0, id.indexOf(":")), token && (await token)).wait(id, wait, signal);
+    if (typeof waited === "object") return jobInfo(waited);
+    // Shared requests tell only of endings.
+    return waited === "alone" ? this.#poll(id, deadline, signal) : this.#sharing.gate.pass(() => this.#poll(id, deadline, signal), signal);
+  }
+
+  /** Waits for one job in requests of its own. */
+  async #poll<Result, Progress>(id: string, deadline: number, signal: AbortSignal | undefined): Promise<JobInfo<Result, Progress>> {
     const path = this.#pathOf(id);
-    const deadline = performance.now() + milliseconds("wait", wait);
     const left = (most: number) => Math.min(Math.max(Math.ceil(deadline - performance.now()), 0), most);
     const poll = async (most: number) => {
       // Each retry waits only for the rest of the time.

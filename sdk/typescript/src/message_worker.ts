@@ -1,16 +1,18 @@
+import type { Completion, Held, Verdict } from "./acknowledgements.js";
 import { lockLost } from "./errors.js";
 import { isFailure, outcomeOf, Retry, Snooze, snooze } from "./outcomes.js";
+import { withSignal } from "./signals.js";
 import { inTraceOf } from "./trace.js";
 import type { Transport } from "./transport.js";
 import type * as wire from "./wire.js";
-import { acquiredMessage, type Completion, type Held, type Message, type Verdict, Worker } from "./worker.js";
+import { acquiredMessage, type Message, Worker } from "./worker.js";
 
 const LAST_CALL = { timeout: 2000, retryFor: 0 };
 
 /** The worker of `queue.work`. It accepts a message when its handler returns, and lets handlers finish at a shutdown. */
 export class MessageWorker<T> extends Worker {
   /** The messages of an acquire that does not wait count as begun, so that a shutdown uses up none of their deliveries. */
-  protected readonly backlogWait = 0;
+  protected readonly drainsFirst = true;
 
   constructor(
     transport: Transport,
@@ -26,8 +28,8 @@ export class MessageWorker<T> extends Worker {
 
   protected async handle(message: wire.Message, { controller }: Held): Promise<Verdict> {
     try {
-      const acquired = acquiredMessage<T>(message);
-      await inTraceOf(acquired, () => this.handler({ ...acquired, signal: controller.signal }));
+      const acquired = withSignal(acquiredMessage<T>(message), controller);
+      await inTraceOf(acquired, () => this.handler(acquired));
       return "accept";
     } catch (error) {
       if (isFailure(error)) this.transport.report(error);
@@ -36,8 +38,8 @@ export class MessageWorker<T> extends Worker {
   }
 
   /** A snooze uses up no delivery. Older nodes refuse it and get a release, so a message at its last delivery is handled instead. */
-  protected async turnAway(messages: wire.Message[], wait: number): Promise<Array<Completion | undefined>> {
-    if (wait === 0) return [];
+  protected async turnAway(messages: wire.Message[], hasWaited: boolean): Promise<Array<Completion | undefined>> {
+    if (!hasWaited) return [];
     const queue = await this.transport.json<wire.Queue>("GET", this.path, LAST_CALL).catch(() => undefined);
     const goesBack = ({ attempt }: wire.Message) => attempt < (queue?.max_deliveries ?? 0);
     if (!messages.some(goesBack)) return [];

@@ -1,69 +1,70 @@
-// What the transport needs of `fetch`, on `node:http`, whose requests take about a third of the CPU time.
+// Requests with `node:http`, which take about a third of the CPU time of `fetch`.
 
-/** The parts of a `Response` that the transport uses. */
-export interface HttpResponse extends Pick<Response, "ok" | "status" | "body"> {
-  headers: Pick<Headers, "get">;
-  arrayBuffer(): Promise<ArrayBuffer | Uint8Array>;
-}
+import { concat } from "./bytes.js";
+import type { Http, HttpResponse } from "./http.js";
+import { builtinLoader, type Emitter, type Incoming, type Outgoing } from "./node_builtins.js";
+import { after } from "./time.js";
 
-export type Fetch = (url: string, init: RequestInit) => Promise<HttpResponse>;
+// Both are those of `fetch`. An idle connection is closed before most servers would close it.
+const IDLE_TIMEOUT = 4000;
+const CONNECT_TIMEOUT = 10_000;
 
-// The package is compiled without the types of Node.js.
-interface Emitter {
-  on<T>(event: string, listener: (value: T) => void): this;
-}
-
-interface Incoming extends Emitter {
-  statusCode: number;
-  headers: Record<string, string | undefined>;
-}
-
-interface Http {
-  request(url: string, options: object, onResponse: (response: Incoming) => void): Emitter & { end(body: unknown): void; destroy(): void };
-}
-
-interface Modules {
-  "node:http": Http;
-  "node:https": Http;
-  "node:buffer": { Buffer: { concat(chunks: Uint8Array[]): Uint8Array } };
-  "node:stream": { Readable: { toWeb(stream: Incoming): ReadableStream<Uint8Array<ArrayBuffer>> } };
-}
-
-type Host = { process?: { getBuiltinModule?<Name extends keyof Modules>(name: Name): Modules[Name] } };
-
-/** It uses the global agents, which keep connections alive. */
-export function nodeHttp(): Fetch {
-  // Not imported, because bundlers for other hosts would fail on these modules.
-  const load = (globalThis as Host).process?.getBuiltinModule;
+/** Its own agents stand in for those of `fetch`, which knows nothing of a proxy or limit on the global ones. */
+export function nodeHttp(agents: "own" | "global"): Http {
+  const load = builtinLoader();
   if (!load) throw new TypeError("nodeHttp needs Node.js 20.16 or later");
-  const [http, https, { Buffer }, { Readable }] = [load("node:http"), load("node:https"), load("node:buffer"), load("node:stream")];
+  const ownAgents: Partial<Record<string, object>> = {};
 
-  const read = (incoming: Incoming) =>
-    new Promise<Uint8Array>((resolve, reject) => {
-      const chunks: Uint8Array[] = [];
-      incoming.on("data", (chunk: Uint8Array) => chunks.push(chunk)).on("error", reject).on("end", () => resolve(Buffer.concat(chunks)));
-    });
+  const decoded = (incoming: Incoming): Emitter => {
+    const encoding = incoming.headers["content-encoding"];
+    if (!encoding || !/^((x-)?gzip|deflate|br)$/i.test(encoding)) return incoming;
+    const zlib = load("node:zlib");
+    // The option lets a body be empty.
+    const decoder = /^br$/i.test(encoding) ? zlib.createBrotliDecompress() : zlib.createUnzip({ finishFlush: zlib.constants.Z_SYNC_FLUSH });
+    return load("node:stream").pipeline(incoming, decoder, () => {});
+  };
 
-  function response(incoming: Incoming): HttpResponse {
-    const { statusCode: status, headers } = incoming;
-    const isCompressed = headers["content-encoding"] === "gzip";
-    // Web streams are slow, so a plain body is read without one.
-    const stream = () => (isCompressed ? Readable.toWeb(incoming).pipeThrough(new DecompressionStream("gzip")) : Readable.toWeb(incoming));
+  function responseOf(incoming: Incoming): HttpResponse {
+    // Web streams are slow, so only `stream` makes one.
+    const read: HttpResponse["read"] = (onChunk) => new Promise((resolve, reject) => decoded(incoming).on("data", onChunk).on("error", reject).on("end", resolve));
     return {
-      status,
-      ok: status >= 200 && status < 300,
-      headers: { get: (name) => headers[name] ?? null },
-      get body() {
-        return stream();
+      status: incoming.statusCode,
+      headers: { get: (name) => incoming.headers[name] ?? null },
+      async bytes() {
+        const chunks: Uint8Array[] = [];
+        await read((chunk) => chunks.push(chunk));
+        // A copy, because callers must not get a `Buffer`, nor a part of a larger one.
+        return concat(chunks);
       },
-      arrayBuffer: () => (isCompressed ? new Response(stream()).arrayBuffer() : read(incoming)),
+      read,
+      stream: () => load!("node:stream").Readable.toWeb(decoded(incoming)),
     };
   }
 
-  return (url, { method, headers, body, signal }) =>
-    new Promise((resolve, reject) => {
-      const request = (url.startsWith("https:") ? https : http).request(url, { method, headers }, (incoming) => resolve(response(incoming)));
-      signal?.addEventListener("abort", () => request.destroy());
+  const modules: Partial<Record<string, ReturnType<typeof load<"node:http">>>> = {};
+  return (url, { method, headers, body }) => {
+    const name = url.startsWith("https:") ? "node:https" : "node:http";
+    const module = (modules[name] ??= load(name));
+    const agent = agents === "own" ? (ownAgents[name] ??= new module.Agent({ keepAlive: true, timeout: IDLE_TIMEOUT })) : undefined;
+    let request: Outgoing | undefined;
+    let fail: (error: Error) => void;
+    const response = new Promise<HttpResponse>((resolve, reject) => {
+      fail = reject;
+      // Some firewalls refuse a request that names no user agent.
+      request = module.request(url, { method, agent, headers: { "user-agent": "node", ...headers } }, (incoming) => resolve(responseOf(incoming)));
+      if (agent && !request.reusedSocket) limitConnecting(request, name === "node:https" ? "secureConnect" : "connect");
       request.on("error", reject).end(body);
     });
+    const abort = () => {
+      request?.destroy();
+      fail(new Error("the request was aborted"));
+    };
+    return { response, abort };
+  };
+}
+
+function limitConnecting(request: Outgoing, event: string): void {
+  const timeOut = () => request.destroy(Object.assign(new Error(`no connection within ${CONNECT_TIMEOUT} ms`), { code: "CONNECT_TIMEOUT" }));
+  const cancel = after(CONNECT_TIMEOUT, timeOut);
+  request.on("socket", (socket: Emitter) => socket.on(event, cancel)).on("close", cancel);
 }

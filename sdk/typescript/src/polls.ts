@@ -3,7 +3,7 @@
 import { type Context, currentContext, IN_WORKERD } from "./host.js";
 import { sleep } from "./time.js";
 
-const FEW_CONNECTIONS = IN_WORKERD || "XMLHttpRequest" in globalThis || "importScripts" in globalThis;
+export const FEW_CONNECTIONS = IN_WORKERD || "XMLHttpRequest" in globalThis || "importScripts" in globalThis;
 const LONG_POLLS_MAX = 4;
 const SHORT_POLL_INTERVAL = 500;
 

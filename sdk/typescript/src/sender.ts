@@ -16,8 +16,8 @@ const LOOKUP_INTERVAL = 60_000;
 const LOOKUP_TIMEOUT = 5000;
 
 /** The call that appends serialised records. Retries under the same key append nothing twice. */
-export function appendCall(records: string[], key: string, encode: boolean, trace = {}): Call & Required<Pick<Call, "query" | "headers">> {
-  return { query: { encode }, headers: { ...trace, "idempotency-key": key }, body: `{"records":[${records.join(",")}]}`, hasRecords: true };
+function appendCall(records: string[], key: string, encode: boolean): Call & Required<Pick<Call, "query" | "headers">> {
+  return { query: { encode }, headers: { "idempotency-key": key }, body: `{"records":[${records.join(",")}]}`, hasRecords: true };
 }
 
 /** A partition has one request in flight, so retries cannot reorder the records of a key, nor hold up other partitions. */

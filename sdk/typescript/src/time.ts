@@ -40,6 +40,13 @@ export function after(delay: number, action: () => void): () => void {
   return () => clearTimeout(timer);
 }
 
+const RESOLVED = Promise.resolve();
+
+/** Calls `action` after the code that is ready to run. Fake timers would hold up `queueMicrotask`. */
+export function soon(action: () => void): void {
+  void RESOLVED.then(action);
+}
+
 /** Calls `action` repeatedly, until the returned function is called. */
 export function every(interval: number, action: () => void): () => void {
   const timer = setInterval(action, interval);

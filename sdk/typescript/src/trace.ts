@@ -32,6 +32,13 @@ export function currentTrace(): Carrier {
   return carrier;
 }
 
+/** Returns a function that calls another in the span that is active now, if there is an SDK. */
+export function currentScope(): (<T>(run: () => T) => T) | undefined {
+  const { context } = registered();
+  const active = context?.active();
+  return context && ((run) => context.with(active, run));
+}
+
 /** Calls `run` with the span that wrote a record as the parent of new spans. */
 export function inTraceOf<T>(record: { rawHeaders: Array<[string, unknown]> }, run: () => T): T {
   const { context, propagation } = registered();

@@ -4,13 +4,16 @@ import { hex, isBytes, toBase64, toBytes, toText } from "./bytes.js";
 import { compress, isLoopback } from "./compression.js";
 import { connectionError, NotFoundError, PilgrimageError, responseError, UnavailableError } from "./errors.js";
 import { isEventStream } from "./event_stream.js";
+import type { HttpRequest, HttpResponse } from "./http.js";
+import { chooseHttp, type HttpChoice } from "./http_choice.js";
 import { parse, stringify } from "./json.js";
-import { type Fetch, type HttpResponse, nodeHttp } from "./node_http.js";
+import { hasLines, Lines } from "./lines.js";
 import { onlyOptions } from "./options.js";
+import { onAbort } from "./signals.js";
 import { after, type Duration, milliseconds, sleep, Stopwatch } from "./time.js";
 
 export interface ClientOptions {
-  /** An API key, session token or OIDC token. A function is called before each request. */
+  /** An API key, session token or OIDC token. A function is called before each request, and calls share one only if it gives them the same token. */
   token?: string | (() => string | Promise<string>) | undefined;
   user?: string | undefined;
   password?: string | undefined;
@@ -26,7 +29,10 @@ export interface ClientOptions {
   onError?: ((error: unknown) => void) | undefined;
   /** Replaces the global `fetch`, for example to trust a private CA. */
   fetch?: ((url: string, init: RequestInit) => Promise<Response>) | undefined;
-  /** Sends requests with `node:http` instead of `fetch`, which takes less CPU time. It needs Node.js 20.16. */
+  /**
+   * `true` sends requests with `node:http` and its global agents, which needs Node.js 20.16, and `false` with `fetch`.
+   * Default: `node:http` with agents of its own, unless the program has replaced or configured `fetch`.
+   */
   nodeHttp?: boolean | undefined;
 }
 
@@ -50,8 +56,14 @@ export interface Call {
   finishAttempt?: boolean;
   /** Called before a retry if no attempt has had an effect. It may change `query` and `headers`. */
   onRefusal?: () => void;
-  /** Set if an event stream is to be returned unread, as the reply's `stream`. */
-  streams?: boolean;
+  /** Called after each failed attempt. If it returns true, there is no retry. */
+  onFailure?: (error: PilgrimageError) => boolean;
+  /** Set if an earlier request for the same operation may have had an effect. */
+  isUncertain?: boolean;
+  /** What `callerToken` has just returned, for the first attempt. */
+  token?: string | undefined;
+  /** The kind of response that is returned before its end, as the reply's `stream` or `lines`. */
+  streams?: "events" | "lines";
 }
 
 interface Reply {
@@ -61,8 +73,11 @@ interface Reply {
   body: Uint8Array;
   /** The caller must abort it. Neither the timeout nor the call's signal does. */
   stream?: { body: ReadableStream<Uint8Array>; abort: () => void };
+  /** Its first line has arrived. The timeout still ends it, but the call's signal does not. */
+  lines?: Lines;
 }
 
+const NO_BODY = new Uint8Array();
 const BACKOFF_MIN = 50;
 const BACKOFF_MAX = 2000;
 
@@ -93,12 +108,14 @@ export function bearer(token: string): Record<string, string> {
 }
 
 export function queryString(query: Call["query"] = {}): string {
-  const parameters = Object.entries(query).flatMap(([name, value]) => {
-    if (value === undefined || value === false) return [];
+  let text = "";
+  for (const name in query) {
+    const value = query[name];
+    if (value === undefined || value === false) continue;
     // Positions stay short if their separators are not escaped.
-    return `${name}=${isBytes(value) ? hex(value, "%") : encodeURIComponent(value).replace(/%(2C|3A|40)/g, decodeURIComponent)}`;
-  });
-  return parameters.length ? `?${parameters.join("&")}` : "";
+    text += `${text ? "&" : "?"}${name}=${isBytes(value) ? hex(value, "%") : encodeURIComponent(value).replace(/%(2C|3A|40)/g, decodeURIComponent)}`;
+  }
+  return text;
 }
 
 function retryAfter(headers: Reply["headers"]): number {
@@ -110,7 +127,7 @@ export class Transport {
   readonly report: (error: unknown) => void;
   readonly #urls: string[];
   readonly #options: ClientOptions;
-  readonly #fetch: Fetch | undefined;
+  readonly #http: HttpChoice;
   readonly #timeout: number;
   readonly #retryFor: number;
   readonly #compress: boolean;
@@ -123,10 +140,8 @@ export class Transport {
     if ((options.user === undefined) !== (options.password === undefined)) throw new TypeError("give user and password together");
     if (options.token !== undefined && options.user !== undefined) throw new TypeError("give either a token, or user and password");
     if (typeof crypto === "undefined") throw new TypeError("Web Crypto is missing; run Node.js 18 with --experimental-global-webcrypto");
-    if (typeof (options.nodeHttp ?? false) !== "boolean") throw new TypeError("nodeHttp must be true or false");
-    if (options.nodeHttp && options.fetch) throw new TypeError("give either fetch or nodeHttp");
     this.#options = { ...options };
-    this.#fetch = options.nodeHttp ? nodeHttp() : options.fetch;
+    this.#http = chooseHttp(options);
     this.#timeout = milliseconds("timeout", options.timeout ?? "30s");
     this.#retryFor = milliseconds("retryFor", options.retryFor ?? "60s");
     if (this.#timeout === 0) throw new RangeError("timeout must be greater than 0; Infinity turns it off");
@@ -144,6 +159,20 @@ export class Transport {
   /** The URL of the node in use. */
   get url(): string {
     return this.#urls[this.#current]!;
+  }
+
+  mayLimitConnections(): boolean {
+    return this.#http.mayBeLimited();
+  }
+
+  mayBeMocked(): boolean {
+    return this.#http.mayBeMocked();
+  }
+
+  /** Calls the option `token` if it is a function. */
+  callerToken(): Promise<string> | undefined {
+    const { token } = this.#options;
+    return typeof token === "function" ? Promise.resolve(token()) : undefined;
   }
 
   async json<T>(method: string, path: string, call: Call = {}): Promise<T> {
@@ -179,7 +208,6 @@ export class Transport {
 
   /** Returns the first successful response, or throws the last error. */
   async send(method: string, path: string, call: Call = {}): Promise<Reply> {
-    if (!this.#fetch && typeof fetch === "undefined") throw new TypeError("this host has no fetch; pass one as the option fetch");
     const stopwatch = new Stopwatch();
     try {
       return await this.#retry(method, path, call, stopwatch);
@@ -192,14 +220,18 @@ export class Transport {
     const text = typeof call.body === "object" ? stringify(call.body) : call.body;
     const compressed = text && call.hasRecords && this.#compress ? await compress(text) : undefined;
     const body = compressed ?? text;
-    const format = { ...(text && { "content-type": "application/json" }), ...(compressed && { "content-encoding": "gzip" }), ...this.#accepted() };
+    const format = this.#accepted();
+    if (text) format["content-type"] = "application/json";
+    if (compressed) format["content-encoding"] = "gzip";
     const retryFor = Math.min(call.retryFor ?? Infinity, this.#retryFor);
     let node = this.#current;
-    let uncertain = false;
+    let uncertain = call.isUncertain ?? false;
     for (let attempt = 1; ; attempt++) {
       const url = this.#urls[node]!;
       const what = `${method} ${url}${path}`;
-      const headers = { ...call.headers, ...(await this.#credentials()), ...format };
+      const pinned = attempt === 1 ? call.token : undefined;
+      const token = pinned ?? (typeof this.#options.token === "function" ? await this.callerToken() : this.#options.token);
+      const headers = Object.assign({}, call.headers, this.#credentials(token), format);
       call.signal?.throwIfAborted();
       const reply = await this.#attempt(what, url + path + queryString(call.query), { method, headers, body }, call);
       const failed = reply instanceof PilgrimageError;
@@ -218,7 +250,7 @@ export class Transport {
       // A proxy's error page has a fixed Retry-After, which may outlast `retryFor`, a lock or a session.
       const longest = !error.problem && (error.status ?? 0) >= 500 ? BACKOFF_MAX : Infinity;
       const pause = Math.max(backoff, failed ? 0 : Math.min(retryAfter(reply.headers), longest));
-      const givesUp = !error.retryable || (uncertain && call.unsafe) || stopwatch.elapsed() + pause > retryFor;
+      const givesUp = call.onFailure?.(error) || !error.retryable || (uncertain && call.unsafe) || stopwatch.elapsed() + pause > retryFor;
       if (error.retryable && (error.status ?? 500) >= 500) {
         const next = (node + 1) % this.#urls.length;
         // A node that responds with 503 may be cut off from the others, or only lack one partition. Other calls stay with it for now.
@@ -246,39 +278,40 @@ export class Transport {
     return this.#options.fetch ? {} : { "accept-encoding": "gzip" };
   }
 
-  async #credentials(): Promise<Record<string, string>> {
-    const { token, user, password } = this.#options;
+  #credentials(token: string | undefined): Record<string, string> | undefined {
+    const { user, password } = this.#options;
     if (user !== undefined) return { authorization: `Basic ${toBase64(toBytes(`${user}:${password}`))}` };
-    return token === undefined ? {} : bearer(typeof token === "function" ? await token() : token);
+    return this.#options.token === undefined ? undefined : bearer(token!);
   }
 
-  async #attempt(what: string, url: string, init: RequestInit, call: Call): Promise<Reply | UnavailableError> {
+  async #attempt(what: string, url: string, request: HttpRequest, call: Call): Promise<Reply | UnavailableError> {
     const timeout = Math.min(call.timeout ?? Infinity, this.#timeout) + (call.wait ?? 0);
     const signal = call.finishAttempt ? undefined : call.signal;
-    const controller = new AbortController();
-    let abort!: () => void;
-    // The `fetch` of Node.js never settles if it is aborted while it decompresses a response.
-    const aborted = new Promise<never>((_, reject) => {
-      abort = () => {
-        controller.abort();
-        reject(controller.signal.reason);
-      };
+    const { response: responded, abort } = this.#http.send(url, request);
+    let hasTimedOut = false;
+    const cancel = after(timeout, () => {
+      hasTimedOut = true;
+      abort();
     });
-    aborted.catch(() => {});
-    const cancel = after(timeout, abort);
-    signal?.addEventListener("abort", abort);
+    const unfollow = signal && onAbort(signal, abort);
+    if (signal?.aborted) abort();
+    let lines: Lines | undefined;
     try {
-      const response = await Promise.race([(this.#fetch ?? fetch)(url, { ...init, redirect: "manual", signal: controller.signal }), aborted]);
+      const response = await responded;
       const { status, headers } = response;
-      if (call.streams && isEventStream(response)) return { what, status, headers, body: new Uint8Array(), stream: { body: response.body!, abort } };
-      return { what, status, headers, body: new Uint8Array(await Promise.race([response.arrayBuffer(), aborted])) };
+      if (call.streams === "events" && isEventStream(response)) return { what, status, headers, body: NO_BODY, stream: { body: response.stream(), abort } };
+      if (call.streams !== "lines" || !hasLines(response)) return { what, status, headers, body: await response.bytes() };
+      lines = new Lines(response, abort);
+      await lines.first;
+      return { what, status, headers, body: NO_BODY, lines };
     } catch (cause) {
       signal?.throwIfAborted();
-      if (!controller.signal.aborted) return connectionError(what, cause);
+      if (!hasTimedOut) return connectionError(what, cause);
       return new UnavailableError(`${what}: no response within ${Math.round(timeout)} ms`, { code: "timeout", outcome: "unknown", retryable: true });
     } finally {
-      cancel();
-      signal?.removeEventListener("abort", abort);
+      if (lines) void lines.ended.then(cancel);
+      else cancel();
+      unfollow?.();
     }
   }
 }

@@ -11,6 +11,7 @@ export type AcknowledgeRequest = {
 export type Acknowledged = {
   acknowledged: number;
   lost: Array<string>;
+  refused?: Array<{ token: string }>;
 };
 
 export type AcquireRequest = {
@@ -25,6 +26,7 @@ export type Acquired = {
   acknowledged?: number;
   acquire_error?: string;
   lost?: Array<string>;
+  refused?: Array<{ token: string }>;
   messages: Array<Message>;
 };
 
@@ -84,6 +86,7 @@ export type Problem = {
   retryable: boolean;
   start_offset?: number | null;
   status: number;
+  stored?: Array<Position & { record: number }>;
   title: string;
   topic?: string | null;
   type: string;

@@ -1,8 +1,10 @@
+import { acknowledgements, type Completion, type Held, Result, takeBatch, timeoutFor, type Verdict } from "./acknowledgements.js";
+import { PilgrimageError } from "./errors.js";
 import { integer } from "./options.js";
-import { type Reject, release, Retry, shortened, Snooze, snooze } from "./outcomes.js";
-import { longPoll } from "./polls.js";
+import { FEW_CONNECTIONS, longPoll } from "./polls.js";
 import { deserialise, EXACT_VALUES, type StoredRecord } from "./records.js";
-import { Condition, type Duration, durationText } from "./time.js";
+import { Renewals } from "./renewals.js";
+import { type Duration, durationText, soon } from "./time.js";
 import type { Call, Transport } from "./transport.js";
 import type * as wire from "./wire.js";
 
@@ -29,169 +31,223 @@ export interface Message<T = unknown> extends AcquiredMessage<T> {
   signal: AbortSignal;
 }
 
-/** Short, because a shutdown waits for the acquire: cancelling it could lose messages, which uses up an attempt. */
-export const ACQUIRE_WAIT = 2000;
-/** Keeps a request with the longest reasons below the node's limit of 1 MiB. */
-const ACKNOWLEDGEMENTS_MAX = 500;
+/** Short, because a shutdown waits for the acquires: cancelling one could lose messages, which uses up an attempt. */
+const ACQUIRE_WAIT = 2000;
+/** The most acquires that wait at once. One more may carry verdicts without waiting. */
+const WAITING_MAX = 4;
+/** An acquire that follows a full one, and is answered within this time, has found a backlog. */
+const PROMPT = 100;
 /** An acquire carries verdicts only if their locks leave time to send them to another node when it hangs. */
 const CARRIED_LOCK_MIN = 10_000;
-/** How long verdicts are sent separately after such an acquire has failed. Older nodes refuse all of them. */
+/** How long verdicts or results are sent separately after a request with them has failed. Older nodes refuse all of them. */
 const CARRY_BACKOFF = 60_000;
 
 export function acquiredMessage<T>(message: wire.Message): AcquiredMessage<T> {
-  return { ...deserialise<T>(message.topic, message), token: message.token, attempt: message.attempt };
+  return Object.assign(deserialise<T>(message.topic, message), { token: message.token, attempt: message.attempt });
 }
 
-export type Verdict = "accept" | Retry | Snooze | Reject;
-
-/** Finishes a message by other means than an acknowledgement, while its lock is still renewed. Returns a verdict only if that fails. */
-export type Completion = () => Promise<Verdict | undefined>;
-
-export interface Held {
-  token: string;
-  lock: number;
-  renewAt: number;
-  /** When the lock ends unless it is renewed. */
-  expiresAt: number;
-  /** Tells the handler to stop. */
-  controller: AbortController;
-  /** Set once the handler has ended. */
-  verdict?: Verdict | undefined;
-  /** Set while a request for it is under way. */
-  sending?: boolean;
-}
-
-function acknowledgements(batch: Held[]): wire.AcknowledgeRequest {
-  // Older nodes refuse even an empty list of snoozes.
-  const request: wire.AcknowledgeRequest & Required<Omit<wire.AcknowledgeRequest, "snooze">> = { accept: [], release: [], reject: [], renew: [] };
-  for (const { token, lock, verdict } of batch) {
-    if (!verdict) request.renew.push({ token, lock: `${lock}ms` });
-    else if (verdict === "accept") request.accept.push(token);
-    else if (verdict instanceof Retry) request.release.push(release(token, verdict));
-    else if (verdict instanceof Snooze) (request.snooze ??= []).push(snooze(token, verdict));
-    else request.reject.push({ token, reason: shortened(verdict.message) });
-  }
-  return request;
-}
-
-/** A node that hangs must be given up while the locks still hold. */
-const timeoutFor = (batch: Held[]): number => Math.max(Math.min(...batch.map((held) => held.lock)) / 3, 1000);
+const isResult = (held: Held): boolean => held.verdict instanceof Result;
 
 /**
- * One loop acquires messages for the free handlers, and takes the verdicts along. Another renews locks, and sends the
- * verdicts that would have to wait for an acquire.
+ * Verdicts travel with an acquire for the places that no other acquire covers, so several acquires can wait at once.
+ * Every change of state ends in `#dispatch`, which decides what to send.
  */
 export abstract class Worker {
-  readonly #held = new Set<Held>();
-  readonly #changed = new Condition();
+  readonly #renewals: Renewals;
+  /** Those whose verdicts are not sent yet. */
+  readonly #ready = new Set<Held>();
+  #held = 0;
   #running = 0;
-  #drained = false;
-  #concurrency = 0;
-  /** Whether the next acquire is sent as soon as a handler is free. */
-  #awaitsHandler = false;
+  /** The acquires in flight, those of them that wait, and the messages that they may bring. */
+  #acquires = 0;
+  #waiting = 0;
+  #covered = 0;
+  #isAcknowledging = false;
+  #isScheduled = false;
+  /** Whether the last acquire was full, and whether all have been. */
+  #wasFull = false;
+  #wereAllFull = true;
   #carriesFrom = 0;
+  #sharesResultsFrom = 0;
+  #concurrency = 0;
+  #options: Omit<WorkOptions, "lock"> & { lock?: string | undefined } = {};
+  #failure: { error: unknown } | undefined;
+  #onEnd = () => {};
 
   constructor(
     protected readonly transport: Transport,
     protected readonly path: string,
-  ) {}
+  ) {
+    this.#renewals = new Renewals(transport, path, (lock) => this.renewalInterval(lock), (held) => this.onLost(held));
+  }
 
-  /** How long an acquire waits if it is the first, or if the last one found a backlog. */
-  protected abstract readonly backlogWait: number;
+  /** Whether acquires do not wait until the backlog that the worker finds at its start has ended. */
+  protected abstract readonly drainsFirst: boolean;
 
   protected abstract renewalInterval(lock: number): number;
 
   /** Runs the handler. It never rejects. */
-  protected abstract handle(message: wire.Message, held: Held): Promise<Verdict | Completion>;
+  protected abstract handle(message: wire.Message, held: Held): Promise<Verdict | Result | Completion>;
 
-  /** The verdicts on the messages that an acquire with this wait has returned during a shutdown. One without a verdict is handled. */
-  protected abstract turnAway(messages: wire.Message[], wait: number): Promise<Array<Verdict | Completion | undefined>>;
+  /** The verdicts on the messages that an acquire has returned during a shutdown. One without a verdict is handled. */
+  protected abstract turnAway(messages: wire.Message[], hasWaited: boolean): Promise<Array<Verdict | Completion | undefined>>;
 
   /** Called when the node reports a lock as lost, for a renewal and again for the verdict. */
   protected abstract onLost(held: Held): void;
 
+  /** Called when nothing more is sent for a message. */
+  protected onFinished?(held: Held): void;
+
   /** Runs before the first acquire. */
   protected prepare?(signal: AbortSignal | undefined): Promise<void>;
 
-  async run(options: WorkOptions): Promise<void> {
-    const acknowledging = this.#acknowledge();
-    try {
-      await this.#acquire(options);
-    } finally {
-      await this.#changed.until(() => this.#running === 0);
-      this.#drained = true;
-      this.#changed.notify();
-      await acknowledging;
-    }
-  }
-
-  async #acquire({ concurrency = 1, lock, decode, signal }: WorkOptions): Promise<void> {
+  async run({ concurrency = 1, lock, ...options }: WorkOptions): Promise<void> {
     this.#concurrency = integer("concurrency", concurrency, 1, 10_000);
-    const acquire = async (wait: number): Promise<wire.Acquired> => {
-      const body: wire.AcquireRequest = { max: this.#free(), wait: `${wait}ms`, lock: durationText("lock", lock) };
-      const call = { body, query: { decode }, headers: EXACT_VALUES, wait, signal, finishAttempt: true };
-      const batch = [...this.#held].filter((held) => this.#canCarry(held)).slice(0, ACKNOWLEDGEMENTS_MAX);
-      if (batch.length === 0) return this.transport.json<wire.Acquired>("POST", `${this.path}/acquire`, call);
-      body.acknowledge = acknowledgements(batch);
-      return this.#exchange(call, batch);
-    };
-    if (this.prepare) await this.prepare(signal);
-    let wait = this.backlogWait;
-    for (;;) {
-      this.#awaitsHandler = true;
-      await this.#changed.until(() => this.#free() > 0);
-      this.#awaitsHandler = false;
-      this.#changed.notify();
-      if (signal?.aborted) return;
-      try {
-        const wanted = this.#free();
-        const { messages } = await longPoll(wait, signal, acquire, (page) => page.messages.length);
-        const held = messages.map((message) => [message, this.#hold(message)] as const);
-        const verdicts = messages.length > 0 && signal?.aborted ? await this.turnAway(messages, wait) : [];
-        for (const [index, [message, entry]] of held.entries()) {
-          const verdict = verdicts[index];
-          void (verdict ? this.#settle(entry, verdict) : this.#handle(message, entry));
-        }
-        wait = messages.length === wanted ? this.backlogWait : ACQUIRE_WAIT;
-        this.#changed.notify();
-      } catch (error) {
-        await this.transport.survive(error, signal);
+    this.#options = { ...options, lock: durationText("lock", lock) };
+    if (this.prepare) await this.prepare(options.signal);
+    await new Promise<void>((resolve) => {
+      this.#onEnd = resolve;
+      this.#schedule();
+    });
+    await this.#renewals.stop();
+    if (this.#failure) throw this.#failure.error;
+  }
+
+  /** Lets handlers that end together share a request. */
+  #schedule(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    soon(() => {
+      this.#isScheduled = false;
+      this.#dispatch();
+    });
+  }
+
+  #dispatch(): void {
+    const isStopping = this.#options.signal?.aborted || this.#failure !== undefined;
+    if (isStopping && this.#held === 0 && this.#acquires === 0) return this.#onEnd();
+    const now = performance.now();
+    if (now < this.#sharesResultsFrom) for (const held of this.#ready) if (isResult(held)) this.#sendAgain(held);
+    // No message is fetched ahead. Unconfirmed verdicts are bounded too.
+    const free = isStopping ? 0 : Math.min(this.#concurrency - this.#running, 2 * this.#concurrency - this.#held) - this.#covered;
+    const canCarry = ({ lock }: Held) => free > 0 && lock >= CARRIED_LOCK_MIN && this.#carriesFrom <= now;
+    // A program that limits its connections has counted one for each worker to wait on.
+    const mayWait = this.#waiting === 0 || (this.#waiting < WAITING_MAX && !FEW_CONNECTIONS && !this.transport.mayLimitConnections());
+    const wait = mayWait && !(this.drainsFirst && this.#wereAllFull) ? ACQUIRE_WAIT : 0;
+    if (free > 0 && (wait > 0 || this.#acquires === this.#waiting)) {
+      const batch = takeBatch(this.#ready, canCarry);
+      if (batch.length > 0 || this.#acquires === 0) {
+        void this.#acquire(free, wait, batch);
+        // What has not fitted must not wait for this acquire.
+        if (this.#ready.size > 0) this.#schedule();
+        return;
       }
     }
+    // Those that can be carried gather behind the acquire that does not wait.
+    const batch = this.#isAcknowledging ? [] : takeBatch(this.#ready, (held) => !canCarry(held));
+    if (batch.length > 0) void this.#acknowledge(batch);
   }
 
-  /** No message is fetched ahead. Unsent verdicts are bounded too. */
-  #free(): number {
-    return Math.min(this.#concurrency - this.#running, 2 * this.#concurrency - this.#held.size);
-  }
-
-  #canCarry({ verdict, sending, lock }: Held): boolean {
-    return verdict !== undefined && !sending && lock >= CARRIED_LOCK_MIN && this.#carriesFrom <= performance.now();
-  }
-
-  /** Makes one attempt. After an error, the separate requests retry and report it. */
-  async #exchange(call: Call, batch: Held[]): Promise<wire.Acquired> {
-    for (const held of batch) held.sending = true;
+  async #acquire(max: number, wait: number, batch: Held[]): Promise<void> {
+    const { signal } = this.#options;
+    const [wasFull, sentAt] = [this.#wasFull, performance.now()];
+    this.#count(1, max, wait);
     try {
-      const acquired = await this.transport.json<wire.Acquired>("POST", `${this.path}/acquire`, { ...call, timeout: timeoutFor(batch), retryFor: 0 });
-      for (const held of batch) {
-        this.#held.delete(held);
-        if (acquired.lost?.includes(held.token)) this.onLost(held);
-      }
+      const { messages } = await longPoll(wait, signal, (wait) => this.#exchange(max, wait, batch), (page) => page.messages.length);
+      this.#wasFull = messages.length === max;
+      this.#wereAllFull &&= this.#wasFull;
+      const held = messages.map((message) => this.#hold(message));
+      const hasWaited = wait > 0 && !(wasFull && performance.now() - sentAt < PROMPT);
+      const verdicts = messages.length > 0 && signal?.aborted ? await this.turnAway(messages, hasWaited) : [];
+      held.forEach((entry, index) => {
+        const verdict = verdicts[index];
+        if (verdict) this.#settle(entry, verdict);
+        else void this.#handle(messages[index]!, entry);
+      });
+    } catch (error) {
+      await this.transport.survive(error, signal).catch((error) => (this.#failure ??= { error }));
+    }
+    this.#count(-1, max, wait);
+    this.#schedule();
+  }
+
+  #count(change: 1 | -1, max: number, wait: number): void {
+    this.#acquires += change;
+    this.#covered += change * max;
+    if (wait > 0) this.#waiting += change;
+  }
+
+  /** With verdicts, it makes one attempt. After an error, the separate requests retry and report it. */
+  async #exchange(max: number, wait: number, batch: Held[]): Promise<wire.Acquired> {
+    const { lock, decode, signal } = this.#options;
+    const fields = `"max":${max},"wait":"${wait}ms"${lock ? `,"lock":"${lock}"` : ""}`;
+    const call: Call = { body: `{${fields}}`, query: { decode }, headers: EXACT_VALUES, wait, signal, finishAttempt: true };
+    if (batch.length === 0) return this.transport.json<wire.Acquired>("POST", `${this.path}/acquire`, call);
+    // The node commits them before it waits.
+    for (const held of batch) this.#renewals.delete(held);
+    try {
+      call.body = `{${fields},"acknowledge":${acknowledgements(batch)}}`;
+      [call.timeout, call.retryFor] = [timeoutFor(batch), 0];
+      const acquired = await this.transport.json<wire.Acquired>("POST", `${this.path}/acquire`, call);
+      this.#onAcknowledged(batch, acquired);
       return acquired;
-    } catch {
-      this.#carriesFrom = performance.now() + CARRY_BACKOFF;
-      for (const held of batch) held.sending = false;
-      this.#changed.notify();
+    } catch (error) {
+      if (!this.#blameResults(batch, error)) this.#carriesFrom = performance.now() + CARRY_BACKOFF;
+      for (const held of batch) this.#sendAgain(held);
       return { messages: [] };
     }
   }
 
+  async #acknowledge(batch: Held[]): Promise<void> {
+    this.#isAcknowledging = true;
+    const hasResults = batch.some(isResult);
+    for (const held of batch) if (!isResult(held)) this.#renewals.delete(held);
+    try {
+      const call = { body: acknowledgements(batch), timeout: timeoutFor(batch), retryFor: hasResults ? 0 : Infinity };
+      this.#onAcknowledged(batch, await this.transport.json<wire.Acknowledged>("POST", `${this.path}/acknowledge`, call));
+    } catch (error) {
+      // Without results, the retries are over. The messages are delivered again once their locks expire.
+      if (hasResults) this.#blameResults(batch, error);
+      else this.transport.report(error);
+      for (const held of batch) {
+        if (hasResults) this.#sendAgain(held);
+        else this.#finish(held);
+      }
+    }
+    this.#isAcknowledging = false;
+    this.#schedule();
+  }
+
+  #onAcknowledged(batch: Held[], { lost, refused }: Pick<wire.Acquired, "lost" | "refused">): void {
+    for (const held of batch) {
+      const isLost = lost?.includes(held.token);
+      if (refused?.some(({ token }) => token === held.token)) this.#sendAgain(held);
+      else if (isLost && held.verdict instanceof Result) this.#settle(held, held.verdict.onLost());
+      else {
+        if (isLost) this.onLost(held);
+        this.#finish(held);
+      }
+    }
+  }
+
+  /** A node before 0.8.0 refuses a request with results, although it takes the other verdicts. */
+  #blameResults(batch: Held[], error: unknown): boolean {
+    if (!(error instanceof PilgrimageError) || error.retryable || !batch.some(isResult)) return false;
+    this.#sharesResultsFrom = performance.now() + CARRY_BACKOFF;
+    return true;
+  }
+
+  #sendAgain(held: Held): void {
+    this.#ready.delete(held);
+    this.#renewals.add(held);
+    this.#settle(held, held.verdict instanceof Result ? held.verdict.storeAlone : held.verdict);
+  }
+
   #hold({ token, lock_ms: lock }: wire.Message): Held {
     const now = performance.now();
-    const held: Held = { token, lock, renewAt: now + this.renewalInterval(lock), expiresAt: now + lock, controller: new AbortController() };
-    this.#held.add(held);
-    this.#changed.notify();
+    const held: Held = { token, lock, renewAt: now + this.renewalInterval(lock), expiresAt: now + lock, controller: new AbortController(), verdict: undefined };
+    this.#held++;
+    this.#renewals.add(held);
     return held;
   }
 
@@ -199,53 +255,19 @@ export abstract class Worker {
     this.#running++;
     const outcome = await this.handle(message, held);
     this.#running--;
-    await this.#settle(held, outcome);
+    this.#settle(held, outcome);
   }
 
-  async #settle(held: Held, outcome: Verdict | Completion): Promise<void> {
-    if (typeof outcome === "function") {
-      this.#changed.notify();
-      held.verdict = await outcome();
-      if (!held.verdict) this.#held.delete(held);
-    } else held.verdict = outcome;
-    this.#changed.notify();
+  #settle(held: Held, outcome: Verdict | Result | Completion | undefined): void {
+    if (typeof outcome === "function") void outcome().then((next) => this.#settle(held, next));
+    else if (outcome) this.#ready.add(Object.assign(held, { verdict: outcome }));
+    else this.#finish(held);
+    this.#schedule();
   }
 
-  async #acknowledge(): Promise<void> {
-    while (!this.#drained || this.#held.size > 0) {
-      const now = performance.now();
-      const isAboutToAcquire = this.#awaitsHandler && this.#free() > 0;
-      const held = [...this.#held].filter((held) => !held.sending && !(isAboutToAcquire && this.#canCarry(held))).sort((a, b) => a.renewAt - b.renewAt);
-      const batch = held.filter(({ verdict, renewAt }) => verdict || renewAt <= now).slice(0, ACKNOWLEDGEMENTS_MAX);
-      if (batch.length > 0) await this.#send(batch);
-      else await this.#changed.wait(held[0] && held[0].renewAt - now);
-    }
-  }
-
-  async #send(batch: Held[]): Promise<void> {
-    const finished = batch.filter((held) => held.verdict);
-    const timeout = timeoutFor(batch);
-    for (const held of batch) held.sending = true;
-    const sentAt = performance.now();
-    try {
-      const { lost } = await this.transport.json<wire.Acknowledged>("POST", `${this.path}/acknowledge`, { body: acknowledgements(batch), timeout });
-      for (const held of batch) {
-        if (lost.includes(held.token)) {
-          // The verdict is still sent, because a cancelled job keeps its place under the queue's limits until then.
-          held.renewAt = Infinity;
-          this.onLost(held);
-        } else {
-          held.renewAt = sentAt + this.renewalInterval(held.lock);
-          held.expiresAt = sentAt + held.lock;
-        }
-      }
-    } catch (error) {
-      // The retries are over. The finished messages are delivered again once their locks expire.
-      this.transport.report(error);
-      for (const held of batch) held.renewAt = performance.now() + this.renewalInterval(held.lock);
-    }
-    for (const held of batch) held.sending = false;
-    for (const held of finished) this.#held.delete(held);
-    this.#changed.notify();
+  #finish(held: Held): void {
+    this.#held--;
+    this.#renewals.delete(held);
+    this.onFinished?.(held);
   }
 }

@@ -26,7 +26,7 @@ describe("jobs", { concurrency: 8 }, () => {
   }
 
   test("a job has all its progress in order and then its result, although responses are lost", async (t) => {
-    const jobs = new Client(node.url, { fetch: losingResponses(/records$/) }).jobs("words");
+    const jobs = new Client(node.url, { fetch: losingResponses(/jobs$/) }).jobs("words");
     const id = await jobs.submit({ count: 2500 }, { key: "ada" });
     const absent = { attempt: undefined, due: undefined, progress: undefined, result: undefined, lastError: undefined };
     assert.deepEqual(await jobs.get(id, { wait: 10 }), { id, key: "ada", state: "not_reached", ended: false, ...absent });
@@ -35,7 +35,9 @@ describe("jobs", { concurrency: 8 }, () => {
       for (const number of range(job.value.count)) void job.progress(number);
       return { own_id: job.id, key: job.key, large: 2n ** 60n };
     };
-    const { errors, close } = work(t, "words", handler, {}, { fetch: losingResponses(/(progress|result)$/) });
+    const losing = losingResponses(/./);
+    const losingResults = (url, init) => (/progress$|result$/.test(url) || init.body?.includes('"complete"') ? losing : fetch)(url, init);
+    const { errors, close } = work(t, "words", handler, {}, { fetch: losingResults });
     const job = { ...absent, id, key: "ada", state: "done", ended: true, attempt: 1, progress: 2499, result: { own_id: id, key: "ada", large: 2n ** 60n } };
     assert.deepEqual(await ended(jobs, id), job);
     assert.deepEqual(await events, [{ type: "start", attempt: 1 }, ...range(2500).map((value) => ({ type: "progress", value })), { type: "end", job }]);
@@ -141,7 +143,11 @@ describe("jobs", { concurrency: 8 }, () => {
     test(`a later refusal that every job would meet ends the worker: ${code}`, async () => {
       await client.queue(code).configure({ maxDeliveries, backoff: "1m", lock: "1h" });
       const id = await client.jobs(code).submit(1);
-      const fetch = intercepting(({ path }, forward) => (path.endsWith("result") ? problem(status, code) : forward()));
+      const fetch = intercepting(async ({ path, body }, forward) => {
+        const refused = body?.acknowledge?.complete?.map(({ token }) => ({ token, problem: { status, code } }));
+        if (refused) return Response.json({ messages: [], lost: [], refused });
+        return path.endsWith("result") ? problem(status, code) : forward();
+      });
       await assert.rejects(new Client(node.url, { fetch }).jobs(code).work(() => "result", { signal: AbortSignal.timeout(60_000) }), { code });
       assert.equal((await client.jobs(code).get(id)).state, "retrying");
     });
@@ -156,7 +162,7 @@ describe("jobs", { concurrency: 8 }, () => {
       return response;
     });
     const id = await client.jobs("own").submit(1);
-    const { errors, close } = work(t, "own", (job) => void (signal = job.signal), {}, { fetch });
+    const { errors, close } = work(t, "own", (job) => ((signal = job.signal), "too large to share a request ".repeat(2000)), {}, { fetch });
     await until("a lost renewal", () => isLost);
     await close();
     assert.deepEqual([signal.aborted, errors, (await client.jobs("own").get(id)).state], [false, [], "done"]);
@@ -244,10 +250,10 @@ describe("jobs", { concurrency: 8 }, () => {
     assert.deepEqual([await codeOf(broken[0]), await codeOf(broken[1]), await codeOf(broken[2], { timeout: 200 })], ["connection_failed", "connection_failed", "timeout"]);
     const agents = [];
     const packed = await serve(t, ({ headers }, body, response) => {
-      agents.push(headers["user-agent"]);
+      agents.push(headers["user-agent"], headers["sec-fetch-mode"]);
       response.writeHead(200, { "content-encoding": "gzip" }).end(gzipSync(JSON.stringify({ state: "done", result: value })));
     });
-    assert.deepEqual([(await new Client(packed, { nodeHttp: true }).jobs("a").get("a:0:0:0")).result, agents], [value, [undefined]]);
+    assert.deepEqual([(await new Client(packed, { nodeHttp: true }).jobs("a").get("a:0:0:0")).result, agents], [value, ["node", undefined]]);
 
     const jobs = new Client([broken[0], node.url], { nodeHttp: true, compress: true }).jobs("lean");
     const id = await jobs.submit(value);

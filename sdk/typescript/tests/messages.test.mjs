@@ -6,7 +6,7 @@ import { collect, fill, http, start, stopNodesAfterwards, until } from "./suppor
 
 // Outside the project, so that the other suites show that the client works without it.
 const require = createRequire(`${process.env.OPENTELEMETRY}/`);
-const { trace } = require("@opentelemetry/api");
+const { context, propagation, trace } = require("@opentelemetry/api");
 const { NodeTracerProvider } = require("@opentelemetry/sdk-trace-node");
 new NodeTracerProvider().register();
 
@@ -69,7 +69,7 @@ describe("single messages and trace context", () => {
     assert.deepEqual(await paused(), [false, false]);
   });
 
-  test("messages are found by key, and a redrive warns of the rest", async (context) => {
+  test("messages are found by key, and a redrive warns of the rest", async (t) => {
     const [queue, stop] = [client.queue("found"), new AbortController()];
     await queue.configure({});
     for (const key of ["a", "b"]) {
@@ -82,7 +82,7 @@ describe("single messages and trace context", () => {
     }, { signal: stop.signal });
     const found = [...(await queue.deadLetters({ key: "b" })), ...(await queue.delayed({ key: "b" }))];
     assert.deepEqual(found.map(({ value }) => value), ["now b", "later b"]);
-    const warn = context.mock.method(console, "warn", () => {});
+    const warn = t.mock.method(console, "warn", () => {});
     assert.deepEqual([await queue.redrive({ max: 1 }), await queue.redrive({ max: 1 })], [1, 1]);
     assert.deepEqual(warn.mock.calls.map((call) => /dead letters remain/.test(call.arguments[0])), [true]);
   });
@@ -162,6 +162,19 @@ describe("single messages and trace context", () => {
     const id = await traced(publish);
     await traced(publish);
     assert.deepEqual(await storedTraces("retried"), [[id]]);
+  });
+
+  test("calls that share a request keep their own traces, also with an instrumented fetch, and tracing fails none", async () => {
+    await client.topics.create("together", { maxRecordBytes: 2000 });
+    const instrumented = (url, init) => {
+      propagation.inject(context.active(), init.headers);
+      return fetch(url, init);
+    };
+    const own = new Client(node.url, { fetch: instrumented });
+    const publish = (value, options) => () => own.publish("together", value, options);
+    const [first, , second] = await Promise.all([traced(publish(1)), publish(2)(), traced(publish(3)), traced(publish(4, { headers: { traceparent: "00-own" } }))]);
+    assert.deepEqual(await storedTraces("together"), [[first], [], [second], ["own"]]);
+    await Promise.all([traced(publish("x".repeat(1960))), traced(publish(5))]);
   });
 
   test("each record of a batch has the trace of its send, and its handlers run in it", async () => {

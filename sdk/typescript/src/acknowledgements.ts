@@ -1,0 +1,70 @@
+// The messages that a worker holds, and the bodies in which it acknowledges them.
+
+import { type Reject, release, Retry, shortened, Snooze, snooze } from "./outcomes.js";
+import type * as wire from "./wire.js";
+
+/** Both together keep a request with the longest reasons below the node's limit of 1 MiB. */
+export const ACKNOWLEDGEMENTS_MAX = 500;
+const RESULTS_BYTES = 256 << 10;
+
+export type Verdict = "accept" | Retry | Snooze | Reject;
+
+/** Finishes a message by other means than an acknowledgement, while its lock is still renewed. Returns what remains to be sent. */
+export type Completion = () => Promise<Verdict | Result | undefined>;
+
+/** A job's result, which accepts the job. It gets one attempt in a shared request. */
+export class Result {
+  constructor(
+    /** Its entry of the list `complete`, as JSON. */
+    readonly entry: string,
+    readonly bytes: number,
+    /** Stores it by the job's own route, which has retries, and an error for this job alone. */
+    readonly storeAlone: Completion,
+    /** Returns the verdict that is sent instead, because a cancelled job may keep its place until then. */
+    readonly onLost: () => Verdict,
+  ) {}
+}
+
+export interface Held {
+  token: string;
+  lock: number;
+  renewAt: number;
+  /** When the lock ends unless it is renewed. */
+  expiresAt: number;
+  /** Tells the handler to stop. */
+  controller: AbortController;
+  /** Set from the end of the handler until the node has responded. */
+  verdict: Verdict | Result | undefined;
+}
+
+/** Removes from `ready` as many as fit into a request. */
+export function takeBatch(ready: Set<Held>, isWanted: (held: Held) => boolean): Held[] {
+  const batch: Held[] = [];
+  let bytes = 0;
+  for (const held of ready) {
+    if (!isWanted(held)) continue;
+    if (held.verdict instanceof Result) bytes += held.verdict.bytes;
+    if (bytes > RESULTS_BYTES || batch.length === ACKNOWLEDGEMENTS_MAX) break;
+    ready.delete(held);
+    batch.push(held);
+  }
+  return batch;
+}
+
+/** The verdicts and results as JSON. It has no empty list that older nodes would refuse. */
+export function acknowledgements(batch: Held[]): string {
+  const request: wire.AcknowledgeRequest = {};
+  const results: string[] = [];
+  for (const { token, verdict } of batch) {
+    if (verdict instanceof Result) results.push(verdict.entry);
+    else if (verdict === "accept") (request.accept ??= []).push(token);
+    else if (verdict instanceof Retry) (request.release ??= []).push(release(token, verdict));
+    else if (verdict instanceof Snooze) (request.snooze ??= []).push(snooze(token, verdict));
+    else if (verdict) (request.reject ??= []).push({ token, reason: shortened(verdict.message) });
+  }
+  const text = JSON.stringify(request);
+  return results.length === 0 ? text : `{"complete":[${results.join(",")}]${text === "{}" ? "" : ","}${text.slice(1)}`;
+}
+
+/** A node that hangs must be given up while the locks still hold. */
+export const timeoutFor = (batch: Held[]): number => Math.max(batch.reduce((least, { lock }) => Math.min(least, lock), Infinity) / 3, 1000);

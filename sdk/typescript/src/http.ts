@@ -1,0 +1,59 @@
+// What the transport needs of an HTTP client, and how `fetch` provides it.
+
+export interface HttpRequest {
+  method: string;
+  headers: Record<string, string>;
+  body: string | Uint8Array<ArrayBuffer> | undefined;
+}
+
+/** Its body is read once, in one of three ways. */
+export interface HttpResponse {
+  status: number;
+  headers: Pick<Headers, "get">;
+  bytes(): Promise<Uint8Array>;
+  /** Passes each chunk on as it arrives, and resolves at the end. */
+  read(onChunk: (chunk: Uint8Array) => void): Promise<void>;
+  stream(): ReadableStream<Uint8Array>;
+}
+
+/** Sends one request, and follows no redirect. `abort` rejects whatever waits for the response or its body. */
+export type Http = (url: string, request: HttpRequest) => { response: Promise<HttpResponse>; abort(): void };
+
+export type Fetch = (url: string, init: RequestInit) => Promise<Response>;
+
+async function read(response: Response, onChunk: (chunk: Uint8Array) => void): Promise<void> {
+  const body = response.body as Partial<ReadableStream<Uint8Array> & AsyncIterable<Uint8Array>> | null;
+  if (body?.getReader) {
+    const reader = body.getReader();
+    for (let next = await reader.read(); !next.done; next = await reader.read()) onChunk(next.value);
+  } else if (body?.[Symbol.asyncIterator]) {
+    // The package node-fetch returns a stream of Node.js.
+    for await (const chunk of body as AsyncIterable<Uint8Array>) onChunk(chunk);
+  } else onChunk(new Uint8Array(await response.arrayBuffer()));
+}
+
+export function fetchHttp(fetch: Fetch): Http {
+  return (url, request) => {
+    const controller = new AbortController();
+    let abort!: () => void;
+    // The `fetch` of Node.js never settles if it is aborted while it decompresses a response.
+    const aborted = new Promise<never>((_, reject) => {
+      abort = () => {
+        controller.abort();
+        reject(controller.signal.reason);
+      };
+    });
+    aborted.catch(() => {});
+    const send = async (): Promise<HttpResponse> => {
+      const response = await Promise.race([fetch(url, { ...request, redirect: "manual", signal: controller.signal }), aborted]);
+      return {
+        status: response.status,
+        headers: response.headers,
+        bytes: async () => new Uint8Array(await Promise.race([response.arrayBuffer(), aborted])),
+        read: (onChunk) => Promise.race([read(response, onChunk), aborted]),
+        stream: () => response.body!,
+      };
+    };
+    return { response: send(), abort };
+  };
+}

@@ -1,0 +1,238 @@
+import assert from "node:assert/strict";
+import { getEventListeners } from "node:events";
+import { before, describe, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Client, NotFoundError, Reject } from "pilgrimage-client";
+import { asOldNode, proxy, refuse } from "./proxy.mjs";
+import { collect, range, sorted, start, stopNodesAfterwards, until } from "./support.mjs";
+
+const ended = (jobs, id, signal) => jobs.get(id, { wait: "2m", signal });
+const call = async (jobs, value) => (await ended(jobs, await jobs.submit(value))).result;
+const resultsIn = ({ body }) => (body?.acknowledge ?? body)?.complete ?? [];
+
+describe("shared waits, results and verdicts", { concurrency: 2 }, () => {
+  let node, client;
+  before(async () => (client = new Client((node = await start(["--partitions", "1"])).url)));
+  stopNodesAfterwards();
+
+  /** Runs `body` beside a worker, which must report no error. */
+  async function working(url, kind, queue, handler, options, body) {
+    const [errors, stop] = [[], new AbortController()];
+    await client.queue(queue).configure({});
+    const worker = new Client(url, { onError: (error) => errors.push(error) })[kind](queue).work(handler, { ...options, signal: stop.signal });
+    await body().finally(() => (stop.abort(), worker));
+    assert.deepEqual(errors, []);
+  }
+
+  /** Waits for ten steps in a row with just these requests. A busy machine adds some, as when a wait runs out. */
+  async function settlesAt(routes, seen, step) {
+    let run = 0;
+    await until(`ten steps with the requests ${routes}`, async () => {
+      seen.length = 0;
+      await step();
+      run = `${seen.map(({ route }) => route)}` === `${routes}` ? run + 1 : 0;
+      return run === 10;
+    });
+  }
+
+  for (const concurrency of [1, 8]) {
+    test(`a job takes two requests: ${concurrency} places`, async (t) => {
+      const { url, seen } = await proxy(t, node);
+      const jobs = new Client(url).jobs(`lone-${concurrency}`);
+      const step = async () => assert.equal(await call(jobs, "a"), "a");
+      await working(url, "jobs", `lone-${concurrency}`, ({ value }) => value, { concurrency }, () => settlesAt(["jobs", "acquire"], seen, step));
+    });
+
+    test(`a message takes two requests: ${concurrency} places`, async (t) => {
+      const { url, seen } = await proxy(t, node);
+      const [own, name] = [new Client(url), `plain-${concurrency}`];
+      const step = async () => {
+        await own.publish(name, "a");
+        await until("the verdict", () => seen.some(({ body }) => (body.acknowledge ?? body).accept));
+        await until("its commit", async () => (await client.queue(name).describe()).counts.inFlight === 0);
+      };
+      await working(url, "queue", name, () => {}, { concurrency }, () => settlesAt(["records", "acquire"], seen, step));
+    });
+  }
+
+  test("32 callers need less than a request for a job, and each result is stored once", async (t) => {
+    const { url, seen } = await proxy(t, node);
+    const jobs = new Client(url).jobs("crowd");
+    const caller = async (number) => {
+      for (const round of range(20)) assert.deepEqual(await call(jobs, [number, round]), [number, round]);
+    };
+    await working(url, "jobs", "crowd", ({ value }) => value, { concurrency: 32 }, () => Promise.all(range(32).map(caller)));
+    assert.ok(seen.length < 640, `${seen.length} requests`);
+    await until("the results", async () => (await collect(client.read("crowd.results"))).length >= 640);
+    assert.equal((await collect(client.read("crowd.results"))).length, 640);
+  });
+
+  test("a worker never runs more than its places, nor waits in more than four acquires", async (t) => {
+    let [running, most, mostWaiting, finished] = [0, 0, 0, 0];
+    const { url, open } = await proxy(t, node, ({ forward }) => {
+      mostWaiting = Math.max(mostWaiting, [...open].filter(({ body }) => parseInt(body?.wait) > 0).length);
+      return forward();
+    });
+    await Promise.all(range(100).map((value) => client.publish("places", value)));
+    const handler = async ({ value }) => {
+      most = Math.max(most, ++running);
+      await sleep((value % 16) * 10);
+      [running, finished] = [running - 1, finished + 1];
+    };
+    await working(url, "queue", "places", handler, { concurrency: 16 }, () => until("all messages", () => finished === 100));
+    assert.deepEqual([most, mostWaiting <= 4, (await client.queue("places").describe()).counts.inFlight], [16, true, 0]);
+  });
+
+  test("a worker with a fetch of its own waits on one connection", async () => {
+    let [waiting, most] = [0, 0];
+    const counting = (url, init) => {
+      const count = Number(/"wait":"[1-9]/.test(init.body));
+      most = Math.max(most, (waiting += count));
+      return fetch(url, init).finally(() => (waiting -= count));
+    };
+    const own = new Client(node.url, { fetch: counting });
+    const worker = own.jobs("pool").work(({ value }) => value, { concurrency: 8 });
+    for (const value of range(5)) assert.equal(await call(client.jobs("pool"), value), value);
+    await Promise.all([own.close(), worker]);
+    assert.equal(most, 1);
+  });
+
+  test("a result that is too large for its topic fails only its own job", async (t) => {
+    await client.topics.create("sizes.results", { maxRecordBytes: 2000 });
+    const { url, seen } = await proxy(t, node);
+    const jobs = client.jobs("sizes");
+    const ids = await Promise.all([1, 3000, 1].map((size) => jobs.submit(size)));
+    const worker = new Client(url, { onError() {} });
+    const running = worker.jobs("sizes").work(({ value }) => "x".repeat(value), { concurrency: 3 });
+    const states = (await Promise.all(ids.map((id) => ended(jobs, id)))).map(({ state }) => state);
+    await Promise.all([worker.close(), running]);
+    assert.deepEqual([states, seen.map(resultsIn).find(({ length }) => length).length], [["done", "dead", "done"], 3]);
+  });
+
+  test("the result of a cancelled job is dropped, and its place is freed", async () => {
+    await client.queue("dropped").configure({ concurrency: 1, lock: "1h" });
+    const jobs = client.jobs("dropped");
+    const [first, second] = [await jobs.submit("first"), await jobs.submit("second")];
+    await working(node.url, "jobs", "dropped", async ({ id }) => id === first && (await jobs.cancel(id)).state, {}, async () => {
+      assert.equal((await ended(jobs, second)).state, "done");
+    });
+    const { state, result } = await jobs.get(first);
+    assert.deepEqual([state, result], ["cancelled", undefined]);
+  });
+
+  for (const [name, isOld] of Object.entries({ old: () => true, mixed: (count) => count % 3 === 0 })) {
+    test(`jobs run on ${name} nodes, and other verdicts still travel with acquires`, async (t) => {
+      const { url, seen } = await proxy(t, node, (request) => (isOld(seen.length) ? asOldNode(request) : request.forward()));
+      const jobs = new Client(url).jobs(name);
+      const handler = ({ value }) => (value === "bad" ? Promise.reject(new Reject("no")) : value);
+      await working(url, "jobs", name, handler, { concurrency: 2 }, async () => {
+        for (const value of range(12)) assert.equal(await call(jobs, value), value);
+        assert.equal((await ended(jobs, await jobs.submit("bad"))).state, "dead");
+      });
+      assert.deepEqual([seen.filter(({ body }) => body?.acknowledge?.reject).length, (await collect(client.read(name))).length], [1, 13]);
+    });
+  }
+
+  test("callers who come one after another wait in a few requests", async (t) => {
+    let most = 0;
+    const { url, open } = await proxy(t, node, ({ forward }) => ((most = Math.max(most, open.size)), forward()));
+    const ids = await Promise.all(range(1000).map((value) => client.jobs("throng").submit(value)));
+    const [jobs, waits] = [new Client(url).jobs("throng"), []];
+    for (const id of ids) if (waits.push(jobs.get(id, { wait: "10m" })) % 5 === 0) await new Promise(setImmediate);
+    await working(node.url, "jobs", "throng", ({ value }) => value, { concurrency: 200 }, async () => {
+      assert.deepEqual((await Promise.all(waits)).map(({ result }) => result), range(1000));
+    });
+    assert.ok(most <= 40, `${most} requests at once`);
+  });
+
+  test("a request has at most 10,000 ids", async (t) => {
+    const { url, seen } = await proxy(t, node, ({ body, response }) => {
+      const lines = [{ ids: [] }, ...body.ids.map((id) => ({ job: { id, state: "done" } }))];
+      response.writeHead(200, { "content-type": "application/x-ndjson" }).end(lines.map((line) => `${JSON.stringify(line)}\n`).join(""));
+    });
+    const [jobs, ids] = [new Client(url).jobs("q"), range(25_000).map((offset) => `q:0:${offset}:1`)];
+    assert.deepEqual((await Promise.all(ids.map((id) => ended(jobs, id)))).map(({ id }) => id), ids);
+    assert.deepEqual(sorted(seen.map(({ body }) => body.ids.length)), [5000, 10_000, 10_000]);
+  });
+
+  test("a timeout, a signal and an unknown id affect only their own calls", async (t) => {
+    const { url, open } = await proxy(t, node);
+    await client.queue("apart").configure({});
+    const [id, other] = await Promise.all(range(2).map((value) => client.jobs("apart").submit(value)));
+    const [jobs, stop] = [new Client(url).jobs("apart"), new AbortController()];
+    const staying = Promise.all([ended(jobs, id), ended(jobs, id), ended(jobs, id.replace(":0:", ":00:"))]);
+    const leaving = Promise.allSettled([...range(20).map(() => ended(jobs, id, stop.signal)), ended(jobs, other, stop.signal)]);
+    const [short] = await Promise.all([jobs.get(id, { wait: 1100 }), assert.rejects(ended(jobs, "apart:0:7:1"), NotFoundError)]);
+    assert.deepEqual([short.ended, getEventListeners(stop.signal, "abort").length], [false, 1]);
+    stop.abort("gone");
+    assert.deepEqual(await leaving, Array(21).fill({ status: "rejected", reason: "gone" }));
+    await client.jobs("apart").cancel(id);
+    assert.deepEqual((await staying).map(({ state }) => state), Array(3).fill("cancelled"));
+    await until("no open response", () => open.size === 0);
+  });
+
+  test("many waits that run out together need few connections", async (t) => {
+    let most = 0;
+    const { url, open } = await proxy(t, node, ({ forward }) => ((most = Math.max(most, open.size)), forward()));
+    await client.queue("overdue").configure({});
+    const ids = await Promise.all(range(300).map((value) => client.jobs("overdue").submit(value)));
+    const jobs = new Client(url).jobs("overdue");
+    assert.deepEqual((await Promise.all(ids.map((id) => jobs.get(id, { wait: 1100 })))).map(({ id }) => id), ids);
+    assert.ok(most < 100, `${most} requests at once`);
+  });
+
+  test("a wait outlasts refusals, broken responses and responses that end early", async (t) => {
+    await client.queue("rough").configure({});
+    const id = await client.jobs("rough").submit(1);
+    await client.jobs("rough").cancel(id);
+    const begin = (response) => response.writeHead(200, { "content-type": "application/x-ndjson" });
+    const script = [
+      (response) => refuse(response, 429, "overloaded"),
+      (response) => begin(response).write('{"ids"', () => response.destroy()),
+      (response) => begin(response).write('{"ids":[]}\n{"job":', () => response.destroy()),
+      (response) => begin(response).end('{"ids":[]}\n'),
+      (response) => begin(response).end(`{"ids":[]}\n${JSON.stringify({ id, problem: { retryable: true } })}\n`),
+    ];
+    const { url, seen } = await proxy(t, node, ({ response, forward }) => (script.shift() ?? forward)(response));
+    const { state } = await ended(new Client(url, { retryFor: 0, onError() {} }).jobs("rough"), id);
+    assert.deepEqual([state, seen.map(({ body }) => body)], ["cancelled", Array(6).fill({ ids: [id] })]);
+  });
+
+  /** Makes a client's submits follow their jobs. */
+  async function followingSubmit(jobs, seen) {
+    await until("a submit with a wait", async () => {
+      await jobs.get(await jobs.submit(1), { wait: 1 });
+      return seen.some(({ body, query }) => body?.jobs && query.wait);
+    });
+  }
+
+  test("submits open no response until the program waits, nor once it has stopped waiting", async (t) => {
+    const { url, seen, open } = await proxy(t, node);
+    await client.queue("unheard").configure({});
+    const jobs = new Client(url).jobs("unheard");
+    for (const value of range(3)) await jobs.submit(value);
+    assert.deepEqual(seen.map(({ query }) => query.wait), Array(3).fill(undefined));
+    await until("a submit with a wait", async () => {
+      await jobs.get(await jobs.submit(1), { wait: 1 });
+      seen.length = 0;
+      for (const value of range(20)) await jobs.submit(value);
+      return seen[0].query.wait;
+    });
+    assert.ok(seen.filter(({ query }) => query.wait).length <= 2);
+    await until("no open response", () => open.size === 0);
+  });
+
+  test("behind a buffering proxy, submits stop waiting, and a slow job holds up no other", async (t) => {
+    const { url, seen } = await proxy(t, node, ({ hold }) => hold());
+    await client.queue("buffered").configure({});
+    const [jobs, stop] = [new Client(url).jobs("buffered"), new AbortController()];
+    await followingSubmit(jobs, seen);
+    seen.length = 0;
+    const [slow, quick] = await Promise.all([jobs.submit(1), jobs.submit(2)]);
+    const waits = [ended(jobs, slow, stop.signal).catch(() => {}), ended(jobs, quick)];
+    await client.jobs("buffered").cancel(quick);
+    assert.equal((await waits[1]).state, "cancelled");
+    stop.abort();
+    assert.deepEqual(seen.slice(0, 2).map(({ query }) => query.wait), [undefined, "1000ms"]);
+  });
+});

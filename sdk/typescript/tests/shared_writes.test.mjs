@@ -1,0 +1,139 @@
+import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
+import { before, describe, test } from "node:test";
+import { Client, InvalidError } from "pilgrimage-client";
+import { asOldNode, proxy, refuse } from "./proxy.mjs";
+import { collect, http, range, sorted, start, stopNodesAfterwards, until, values } from "./support.mjs";
+
+const outcomes = async (calls) => (await Promise.allSettled(calls)).map(({ reason }) => reason?.code ?? reason ?? "stored");
+const sizes = (seen) => seen.map(({ body }) => (body.records ?? body.jobs).length);
+
+describe("shared writes", { concurrency: 4 }, () => {
+  let node, client;
+  before(async () => (client = new Client((node = await start(["--partitions", "3"])).url)));
+  stopNodesAfterwards();
+
+  test("concurrent calls share bounded requests, and each gets its own position", async (t) => {
+    const { url, seen } = await proxy(t, node);
+    await client.topics.create("many");
+    const own = new Client(url);
+    const positions = await Promise.all(range(2500).map((value) => own.publish("many", value, { key: `${value % 7}` })));
+    assert.deepEqual(sizes(seen), [1000, 1000, 500]);
+    const stored = (await collect(client.read("many"))).sort((a, b) => a.value - b.value);
+    assert.deepEqual(positions, stored.map(({ partition, offset, timestamp }) => ({ partition, offset, timestamp })));
+    seen.length = 0;
+    await Promise.all(range(10).map(() => own.publish("many", "x".repeat(30_000))));
+    assert.deepEqual(sorted(sizes(seen)), [2, 8]);
+  });
+
+  test("a call with its own key, an expected offset or a large record goes alone", async (t) => {
+    const { url, seen } = await proxy(t, node);
+    await client.topics.create("alone");
+    const own = new Client(url);
+    const calls = [[1, { idempotencyKey: "mine", partition: 0 }], [2, { expectedOffset: 0, partition: 1 }], ["x".repeat(40_000), { partition: 0 }], [3, { partition: 0 }], [4, { partition: 0 }]];
+    await Promise.all(calls.map(([value, options]) => own.publish("alone", value, options)));
+    assert.deepEqual([sorted(sizes(seen)), seen.filter(({ headers }) => headers["idempotency-key"] === "mine").length], [[1, 1, 1, 2], 1]);
+  });
+
+  for (const kind of ["publish", "submit"]) {
+    const writer = (url, topic, options) => {
+      const own = new Client(url, options);
+      return (value, options) => (kind === "publish" ? own.publish(topic, value, options) : own.jobs(topic).submit(value, options));
+    };
+
+    test(`a bad record fails alone, with the error of a lone call: ${kind}`, async () => {
+      await client.topics.create(`bad-${kind}`, { maxRecordBytes: 2000 });
+      const write = writer(node.url, `bad-${kind}`);
+      const bad = [["x".repeat(3000)], [1, { partition: 9 }], [1, { headers: { "deliver-after": "soon" } }]];
+      const described = (call) => call.then(() => "stored", ({ name, message, outcome, problem }) => [name, message, outcome, problem.record]);
+      const alone = [];
+      for (const call of bad) alone.push(await described(write(...call)));
+      const together = await Promise.all([[0], bad[0], [1], [2], bad[1], bad[2], [3]].map((call) => described(write(...call))));
+      assert.deepEqual([alone.includes("stored"), together], [false, ["stored", alone[0], "stored", "stored", alone[1], alone[2], "stored"]]);
+      assert.deepEqual(sorted(await values(client, `bad-${kind}`)), range(4));
+    });
+
+    test(`a batch whose response is lost is sent again unchanged, and stored once: ${kind}`, async (t) => {
+      await client.topics.create(`lost-${kind}`);
+      const { url, seen } = await proxy(t, node, ({ ask, forward, response }) => (seen.length > 1 ? forward() : ask().then(() => response.destroy())));
+      const write = writer(url, `lost-${kind}`);
+      await Promise.all(range(20).map((value) => write(value, { key: `${value}` })));
+      assert.deepEqual([seen.length, seen[1]], [2, seen[0]]);
+      assert.deepEqual(sorted(await values(client, `lost-${kind}`)), range(20));
+    });
+
+    test(`the calls that a failed request has stored succeed, and later ones avoid its partition: ${kind}`, async (t) => {
+      const stored = [{ record: 1, partition: 2, offset: 7, timestamp: 9 }];
+      const { url, seen } = await proxy(t, node, ({ response }) => refuse(response, 503, "not_ready", { outcome: "unknown", stored: seen.length === 1 ? stored : [] }));
+      const write = writer(url, "partly", { retryFor: 0 });
+      const calls = [write(0, { key: "a" }), write(1, { key: "b" })];
+      assert.deepEqual(await outcomes(calls), ["not_ready", "stored"]);
+      assert.deepEqual(await calls[1], kind === "publish" ? { partition: 2, offset: 7, timestamp: 9 } : "partly:2:7:9");
+      await outcomes(["a", "b", "a"].map((key) => write(0, { key })));
+      assert.deepEqual(sorted(sizes(seen.slice(1))), [1, 2]);
+    });
+  }
+
+  test("a partition that refuses or hangs holds up no other call", async (t) => {
+    await client.topics.create("stuck");
+    const { url, seen } = await proxy(t, node, ({ body, response, forward }) => {
+      if (body.records.some(({ partition }) => partition === 1)) return refuse(response, 503, "not_ready");
+      return body.records[0].partition === 2 || forward();
+    });
+    const own = new Client(url, { retryFor: 0, timeout: Infinity });
+    own.publish("stuck", "hangs", { partition: 2 }).catch(() => {});
+    await until("the first request", () => seen.length === 1);
+    assert.deepEqual(await outcomes([0, 1, 0].map((partition) => own.publish("stuck", "a", { partition }))), ["stored", "not_ready", "stored"]);
+  });
+
+  test("a batch that may be stored is never regrouped, and only the bad record is called invalid", async (t) => {
+    const { url, seen } = await proxy(t, node, ({ response }) => (seen.length === 1 ? response.destroy() : refuse(response, 400, "invalid_record", { record: 1 })));
+    const own = new Client(url);
+    const errors = await Promise.all(range(2).map((value) => own.publish("unknown", value).catch((error) => error)));
+    assert.deepEqual([sizes(seen), errors.map((error) => [error instanceof InvalidError, error.outcome])], [[2, 2], [[false, "unknown"], [true, "unknown"]]]);
+  });
+
+  test("callers with different tokens share no request", async () => {
+    const password = "password of admin";
+    const secured = await start(["--auth"], { PILGRIMAGE_ADMIN_PASSWORD: password });
+    await http(secured, "PUT", "/v1/users/reader", { password, roles: ["consumer"] }, { authorization: `Basic ${btoa(`admin:${password}`)}` });
+    const [admin, reader] = await Promise.all(["admin", "reader"].map(async (username) => (await http(secured, "POST", "/v1/login", { username, password })).token));
+    const user = new AsyncLocalStorage();
+    const own = new Client(secured.url, { token: () => user.getStore() });
+    const calls = [admin, reader, admin, reader].map((token, value) => user.run(token, () => own.publish("rights", value)));
+    assert.deepEqual(await outcomes(calls), ["stored", "forbidden", "stored", "forbidden"]);
+  });
+
+  test("a topic that the queue does not read is refused", async () => {
+    await client.queue("picky").configure({ topics: ["picky.now"] });
+    const jobs = client.jobs("picky");
+    assert.deepEqual(await outcomes([jobs.submit(1), jobs.submit(2), jobs.submit(3, { topic: "picky.now" })]), ["invalid_request", "invalid_request", "stored"]);
+  });
+
+  test("a submit that a new node may have stored is not stored again by an old one", async (t) => {
+    await client.topics.create("rolling");
+    const { url, seen } = await proxy(t, node, (request) => (seen.length > 1 ? asOldNode(request) : request.ask().then(() => request.response.destroy())));
+    const jobs = new Client(url).jobs("rolling");
+    await Promise.all(range(3).map((value) => jobs.submit(value)));
+    await jobs.submit(3);
+    assert.deepEqual([seen.map(({ route }) => route), sorted(await values(client, "rolling"))], [["jobs", "jobs", "records", "records"], range(4)]);
+  });
+
+  const position = { partition: 0, offset: 1, timestamp: 2 };
+  for (const [name, unknown] of Object.entries({
+    "gives every request the same response": () => Response.json({ records: [position] }),
+    "refuses other routes": () => new Response("<html>", { status: 403 }),
+    "throws for other routes": () => assert.fail("unexpected request"),
+    "passes other routes on to no node": () => Promise.reject(new TypeError("fetch failed", { cause: { code: "ECONNREFUSED" } })),
+  })) {
+    test(`a mock of the older routes still serves concurrent calls if it ${name}`, async () => {
+      const fetch = async (url, { method }) => {
+        if (method === "GET") return Response.json({ state: "done", result: 7 });
+        return url.endsWith("/records") ? Response.json({ records: [position] }) : unknown();
+      };
+      const jobs = new Client(node.url, { fetch }).jobs("q");
+      assert.deepEqual(await Promise.all([jobs.submit(1), jobs.submit(2)]), ["q:0:1:2", "q:0:1:2"]);
+      assert.equal((await new Client(node.url, { fetch }).jobs("q").get("q:0:1:2", { wait: "1m" })).result, 7);
+    });
+  }
+});
