@@ -4,6 +4,7 @@ import httpx
 import pytest
 from pilgrimage import Client
 from pilgrimage.testing import Node
+from relay import relaying
 from support import TIMEOUT
 
 
@@ -23,6 +24,12 @@ def client(node):
 def http(node):
     with httpx.Client(base_url=node.url, timeout=TIMEOUT) as http:
         yield http
+
+
+@pytest.fixture
+def relay(node):
+    with relaying(node.url) as relay:
+        yield relay
 
 
 @pytest.fixture

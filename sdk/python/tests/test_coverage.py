@@ -45,12 +45,13 @@ def parts_of(operation):
     return {name, *(f"{name}?{parameter}" for parameter in parameters), *(f"{name}.{field}" for field in fields)}
 
 
-def use_every_option(client, name):
+def use_every_option(client, name, monkeypatch):
     client.topics.create(name, partitions=1, cleanup="compact")
     queue, stop = client.queue(name), threading.Event()
     queue.configure(topics=[name], start="earliest", lock="1m", max_deliveries=5, backoff=1, max_backoff=9, dead_letter=f"{name}-dead", max_in_flight=99)
     queue.configure(keep_unfinished=True, key_ordered=False, latest_per_key=False, fair=True, key_concurrency=0, key_rate="none", concurrency=0, rate="none", urgent=[])
-    with trace.use_span(trace.NonRecordingSpan(trace.SpanContext(1, 1, False, trace_state=trace.TraceState([("a", "b")])))):
+    span = trace.NonRecordingSpan(trace.SpanContext(1, 1, False, trace_state=trace.TraceState([("a", "b")])))
+    with trace.use_span(span):
         for offset in range(6):
             client.publish(name, offset, key="k", expected_offset=offset, encode=True)
     for partition in (None, 0):
@@ -75,13 +76,17 @@ def use_every_option(client, name):
     stop.clear()
     client.group(f"{name}-group", name).process(lambda _, transaction: (transaction.send(name, 1, key="k"), stop.set()), encode=True, stop=stop)
     jobs = client.jobs(f"{name}-jobs")
-    ids = [jobs.submit(number) for number in range(3)]
-    stop.clear()
-    jobs.work(lambda job: (job.progress(1), stop.set()) and None, stop=stop)
+    with trace.use_span(span):
+        ids = [jobs.submit(number, encode=True) for number in range(4)]
+    for result in (None, "x" * 300_000):
+        stop.clear()
+        jobs.work(lambda job, result=result: (job.progress(1), stop.set()) and result, stop=stop)
     wait_until(lambda: client.queue(f"{name}-jobs").acquire(limit=2) == [])
     jobs.list()
-    jobs.cancel(ids[1])
-    jobs.get(ids[1], wait=30)
+    jobs.cancel(ids[2])
+    jobs.get(ids[2], wait=30)
+    monkeypatch.setattr("pilgrimage._job_feeds._MAX_DIRECT", 0)
+    jobs.get(ids[2], wait=30)
 
 
 def test_every_operation_and_parameter_is_offered_or_left_out_on_purpose(http, name, monkeypatch):
@@ -99,7 +104,7 @@ def test_every_operation_and_parameter_is_offered_or_left_out_on_purpose(http, n
         return response.status_code, {name: value for name, value in response.headers.items() if name.startswith("pilgrimage-")}, response.content
 
     with serving(record) as url, Client(url) as client:
-        use_every_option(client, name)
+        use_every_option(client, name, monkeypatch)
     unused = set()
     for _, _, operation in OPERATIONS:
         unused |= parts_of(operation) - used if operation["operationId"] in used else {operation["operationId"]}

@@ -291,7 +291,7 @@ def test_a_lock_that_its_own_result_has_ended_stops_nothing(node, client, name, 
     def holds(path, body):
         if path.endswith("/acknowledge"):
             renewed.release()
-        elif path.endswith("/result"):
+        elif b'"complete"' in body:
             while renewed.acquire(blocking=False):
                 pass
             # The result is stored, so the next renewal is lost.
@@ -299,7 +299,7 @@ def test_a_lock_that_its_own_result_has_ended_stops_nothing(node, client, name, 
         return False
 
     id = client.jobs(name).submit("job")
-    with proxy(node.url, holds) as url, Client(url) as slow, running(slow.jobs(name).work, seen.append, lock="3s"):
+    with proxy(node.url, holds) as url, Client(url) as slow, running(slow.jobs(name).work, seen.append, lock="1m"):
         assert ended(client.jobs(name), id) == ("done", 1, None)
     assert ([job.stopping for job in seen], [record.message for record in caplog.records]) == ([False], [])
 
@@ -363,6 +363,9 @@ def test_a_later_refusal_that_every_job_would_meet_ends_the_worker(http, client,
     def respond(method, target, headers, body):
         if target.endswith("/result"):
             return problem(status, code)
+        if results := json.loads(body or "{}").get("acknowledge", {}).get("complete"):
+            refused = [{"token": result["token"], "problem": json.loads(problem(status, code)[2])} for result in results]
+            return 200, {}, json.dumps({"messages": [], "lost": [], "refused": refused}).encode()
         response = http.request(method, target, content=body, headers={"content-type": "application/json"})
         return response.status_code, {}, response.content
 

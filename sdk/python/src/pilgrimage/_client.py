@@ -12,15 +12,16 @@ from ._http import AsyncHttp, BlockingHttp, client_options
 from ._jobs import AsyncJobs
 from ._lifetime import CLOSE_TIMEOUT, Lifetime
 from ._message_traces import Trace, trace
-from ._producer import AsyncProducer, Producers, publish
+from ._producer import AsyncProducer, Producers
 from ._queue import AsyncQueue
-from ._records import Position, Record, RecordOptions
+from ._records import Draft, Position, Record, RecordOptions
 from ._schedules import AsyncSchedules
 from ._sources import AsyncSources
 from ._subscription import AsyncSubscription, AsyncSubscriptions
 from ._time import Duration, Start, duration_text
 from ._tokens import Key, create_token
 from ._transport import Transport, cluster_of, path
+from ._writes import publish
 
 
 def _topic_body(settings: _wire.TopicPatch) -> dict[str, object]:
@@ -78,7 +79,7 @@ class AsyncRecordCalls:
 
         With `expected_offset`, it raises `ConflictError` unless the record's partition ends exactly there.
         """
-        return await publish(self._transport, topic, value, encode, idempotency_key, expected_offset, options)
+        return await publish(self._transport, topic, Draft(value, options, encode), encode, idempotency_key, expected_offset)
 
     async def lookup(self, topic: str, key: str | bytes, *, partition: int | None = None, decode: bool = False) -> Record | None:
         """The latest record of a key in a compacted topic, unless there is none or it is a tombstone.

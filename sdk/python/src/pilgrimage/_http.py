@@ -9,7 +9,7 @@ import ssl
 import time
 import weakref
 from collections import deque
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
@@ -17,6 +17,8 @@ from typing import Any, NamedTuple, Protocol
 
 import httpx
 
+from ._scopes import Scope, TaskSignal, ThreadScopes
+from ._streams import AsyncStream, BlockingStream, Stream, WholeStream
 from ._threads import PerProcess, finish, in_thread
 
 # The first request would import these. If a producer's thread did so during a fork, the child would wait for it for ever.
@@ -48,6 +50,11 @@ class Http(Protocol):
 
     async def send(self, request: Request) -> httpx.Response: ...
 
+    async def open(self, request: Request) -> Stream: ...
+
+    async def enter(self) -> Scope:
+        """Begins a call that may share a request. It must `leave` the scope."""
+
     async def sleep(self, seconds: float) -> None: ...
 
     def blocking(self) -> "BlockingHttp": ...
@@ -76,30 +83,69 @@ def client_options(urls: list[str], token: str | None, user: str | None, passwor
     )
 
 
+class _Connections:
+    """The blocking connections of one process."""
+
+    def __init__(self) -> None:
+        self.idle: deque[httpx.Client] = deque()
+        self.scopes = ThreadScopes()
+        self.keep = _MAX_IDLE
+
+    def take(self, options: dict[str, Any]) -> httpx.Client:
+        with suppress(IndexError):
+            return self.idle.pop()
+        return httpx.Client(**options)
+
+    def release(self, client: httpx.Client) -> None:
+        self.idle.append(client)
+        self._trim()
+
+    def _trim(self) -> None:
+        with suppress(IndexError):
+            while len(self.idle) > self.keep:
+                self.idle.popleft().close()
+
+    def close(self) -> None:
+        self.keep = 0
+        finish(self.scopes.close())
+        self._trim()
+
+
 class BlockingHttp:
     """Blocks the calling thread, and never suspends. Its connections are closed when it becomes garbage."""
 
     def __init__(self, options: PerProcess[dict[str, Any]]) -> None:
         self.options = options
-        self._idle: PerProcess[deque[httpx.Client]] = PerProcess(deque)
-        self._closed = False
-        weakref.finalize(self, _close_all, self._idle).atexit = False
+        self._connections = PerProcess(_Connections)
+        weakref.finalize(self, lambda connections: connections.get().close(), self._connections).atexit = False
 
     async def send(self, request: Request) -> httpx.Response:
-        idle = self._idle.get()
-        try:
-            client = idle.pop()
-        except IndexError:
-            client = None
-        client = client or httpx.Client(**self.options.get())
+        connections = self._connections.get()
+        client = connections.take(self.options.get())
         try:
             response = client.request(**request.arguments())
         except BaseException:
             client.close()
             raise
-        idle.append(client)
-        _close_all(self._idle, keep=0 if self._closed else _MAX_IDLE)
+        connections.release(client)
         return response
+
+    async def open(self, request: Request) -> Stream:
+        connections = self._connections.get()
+        client = connections.take(self.options.get())
+        try:
+            response = client.send(client.build_request(**request.arguments()), stream=True)
+            if response.is_success:
+                return BlockingStream(response, client, connections.release)
+            response.read()
+        except BaseException:
+            client.close()
+            raise
+        connections.release(client)
+        return WholeStream(response)
+
+    async def enter(self) -> Scope:
+        return self._connections.get().scopes.enter()
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
@@ -108,15 +154,7 @@ class BlockingHttp:
         return self
 
     def close(self) -> None:
-        self._closed = True
-        _close_all(self._idle)
-
-
-def _close_all(clients: PerProcess[deque[httpx.Client]], keep: int = 0) -> None:
-    idle = clients.get()
-    with suppress(IndexError):
-        while len(idle) > keep:
-            idle.popleft().close()
+        self._connections.get().close()
 
 
 class _LoopConnections:
@@ -125,9 +163,14 @@ class _LoopConnections:
     def __init__(self) -> None:
         self.idle: deque[httpx.AsyncClient] = deque()
         self.turns = asyncio.Semaphore(_MAX_QUEUED_REQUESTS)
+        self.scope = Scope(TaskSignal)
         self.keep = _MAX_IDLE
 
-    async def trim(self) -> None:
+    async def release(self, client: httpx.AsyncClient) -> None:
+        self.idle.append(client)
+        await self._trim()
+
+    async def _trim(self) -> None:
         while len(self.idle) > self.keep:
             await self.idle.popleft().aclose()
 
@@ -137,9 +180,23 @@ class _LoopConnections:
             yield
         finally:
             self.keep = 0
-            await self.trim()
+            await self.scope.close()
+            await self._trim()
 
 
+async def _send(_: _LoopConnections, client: httpx.AsyncClient, request: Request) -> Stream:
+    return WholeStream(await client.request(**request.arguments()))
+
+
+async def _open(connections: _LoopConnections, client: httpx.AsyncClient, request: Request) -> Stream:
+    response = await client.send(client.build_request(**request.arguments()), stream=True)
+    if response.is_success:
+        return AsyncStream(response, client, connections.release)
+    await response.aread()
+    return WholeStream(response)
+
+
+_Exchange = Callable[[_LoopConnections, httpx.AsyncClient, Request], Awaitable[Stream]]
 _Loops = dict[asyncio.AbstractEventLoop, tuple[_LoopConnections, AsyncGenerator[None, None]]]
 
 
@@ -165,35 +222,44 @@ class AsyncHttp:
         await anext(lifetime)
         return connections
 
+    async def enter(self) -> Scope:
+        return (await self._connections()).scope
+
     async def send(self, request: Request) -> httpx.Response:
+        return (await self._in_turn(request, _send)).response
+
+    async def open(self, request: Request) -> Stream:
+        return await self._in_turn(request, _open)
+
+    async def _in_turn(self, request: Request, exchange: _Exchange) -> Stream:
         connections = await self._connections()
         if not request.queued:
-            return await self._send(connections, request)
+            return await self._exchange(connections, request, exchange)
         try:
             async with asyncio.timeout(request.timeout):
                 await connections.turns.acquire()
         except TimeoutError:
             raise httpx.PoolTimeout("too many requests are in flight") from None
         try:
-            return await self._send(connections, request)
+            return await self._exchange(connections, request, exchange)
         finally:
             connections.turns.release()
 
-    async def _send(self, connections: _LoopConnections, request: Request) -> httpx.Response:
+    async def _exchange(self, connections: _LoopConnections, request: Request, exchange: _Exchange) -> Stream:
         client = connections.idle.pop() if connections.idle else httpx.AsyncClient(**self._blocking.options.get())
         try:
-            response = await client.request(**request.arguments())
+            stream = await exchange(connections, client, request)
         except GeneratorExit:
             raise
         except BaseException as error:
             await client.aclose()
             # asyncio resolves host names in a thread pool, which Python shuts down when the main thread ends.
             if isinstance(error, RuntimeError) and "shutdown" in str(error):
-                return await asyncio.wrap_future(in_thread(partial(self._send_blocking, request), "pilgrimage-request"))
+                return WholeStream(await asyncio.wrap_future(in_thread(partial(self._send_blocking, request), "pilgrimage-request")))
             raise
-        connections.idle.append(client)
-        await connections.trim()
-        return response
+        if isinstance(stream, WholeStream):
+            await connections.release(client)
+        return stream
 
     def _send_blocking(self, request: Request) -> httpx.Response:
         return finish(self._blocking.send(request))

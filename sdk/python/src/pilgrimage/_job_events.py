@@ -26,28 +26,34 @@ class JobEvent(NamedTuple):
 class EventReader:
     """Reconnects after the last event that it has read, so it neither skips nor repeats one."""
 
-    def __init__(self, transport: Transport, route: str, stream: Stream) -> None:
-        self._transport, self._route, self.stream = transport, route, stream
-        self._headers, self._pending = {"accept": "text/event-stream", "accept-encoding": "identity"}, b""
-        self._is_open = self.ended = False
+    def __init__(self, transport: Transport, route: str) -> None:
+        self._transport, self._route = transport, route
+        self._headers, self._pending = {"accept": "text/event-stream"}, b""
+        self._stream: Stream | None = None
+        self.ended = False
 
     async def _open(self, request: Request) -> httpx.Response:
-        return await self.stream.open(request._replace(headers=request.headers | self._headers))
+        stream = await self._transport.open(request._replace(headers=request.headers | self._headers))
+        self._stream, self._pending = stream if stream.response.is_success else None, b""
+        return stream.response
+
+    async def close(self) -> None:
+        if self._stream is not None:
+            await self._stream.close()
 
     async def read(self) -> list[JobEvent]:
         transport = self._transport
         transport.check_open()
-        if not self._is_open:
+        while self._stream is None:
             await transport.request("GET", self._route, timeout=_HEARTBEAT_INTERVAL + transport.timeout, until=lambda: False, send=self._open)
-            self._is_open, self._pending = True, b""
         while b"\n\n" not in self._pending:
             try:
-                chunk = await self.stream.read()
+                chunk = await self._stream.read()
             except (httpx.RequestError, ssl.SSLError) as error:
                 log.info("GET %s: %r; reconnecting", self._route, error)
                 chunk = b""
             if not chunk:
-                self._is_open = False
+                self._stream = None
                 await transport.sleep(_RECONNECT_BACKOFF)
                 return []
             self._pending += chunk

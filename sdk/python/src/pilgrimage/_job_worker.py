@@ -21,6 +21,7 @@ from ._handlers import (
 )
 from ._job_check import check_jobs
 from ._job_info import job_id
+from ._locks import MAX_RESULT_BYTES, Result
 from ._outcomes import Outcome, Reject, Retry, Snooze, is_failure, outcome_of
 from ._records import Message, json_list, to_json
 from ._running_job import Attempt, RunningJob
@@ -67,7 +68,10 @@ def _keep(attempt: Attempt, result: object) -> object:
 
 
 class JobWorker(Worker):
-    """A job keeps its lock until its output is stored. Further threads send that output, and watch the time limits."""
+    """A job keeps its lock until its output is stored. Further threads send its progress, and watch the time limits.
+
+    A result is a verdict. If that is large, fails or is refused, the job's own route takes it, and retries or says why.
+    """
 
     # A renewal is how a worker learns of a cancellation.
     _MAX_RENEWAL_INTERVAL = 2.0
@@ -84,7 +88,7 @@ class JobWorker(Worker):
         self._attempts: dict[str, Attempt] = {}
         # The tokens of the handlers that still run, but have lost their places. `_mutex` guards it.
         self._replaced: set[str] = set()
-        self._is_acquiring = True
+        self._is_watching = True
 
     def _acquire_all(self) -> None:
         self._senders = Threads(min(self._concurrency, _MAX_SENDERS), "pilgrimage-job-output")
@@ -93,7 +97,7 @@ class JobWorker(Worker):
         super()._acquire_all()
 
     def _wait_for_handlers(self) -> None:
-        self._is_acquiring = False
+        self._is_watching = False
         self._until(lambda: not self._attempts)
 
     def _is_too_late(self, has_waited: bool) -> bool:
@@ -103,6 +107,7 @@ class JobWorker(Worker):
         with self._mutex:
             for message in messages:
                 self._locks.handled(message["token"], Snooze())
+        self._has_verdicts()
         return []
 
     def _start(self, message: Message) -> None:
@@ -132,23 +137,25 @@ class JobWorker(Worker):
         if attempt.stop(why, outcome):
             log.warning("stopping job %s: %s", attempt.id, why)
 
-    def _settle(self, attempt: Attempt, outcome: Outcome | None) -> None:
-        """Only the first call counts. Without an `outcome`, a stored result has accepted the job."""
+    def _settle(self, attempt: Attempt, outcome: Outcome | None, frees_place: bool = False) -> None:
+        """Only the first outcome counts. Without one, a stored result has accepted the job."""
         with self._mutex:
-            if self._attempts.pop(attempt.token, None) is None:
-                return
-            if outcome is None:
+            is_first = self._attempts.pop(attempt.token, None) is not None
+            if is_first and outcome is None:
                 self._locks.forget(attempt.token)
-            else:
+            elif is_first:
                 self._locks.handled(attempt.token, outcome)
-        if outcome is None:
+            if frees_place and attempt.token in self._replaced:
+                self._replaced.remove(attempt.token)
+            elif frees_place:
+                self._places.running -= 1
+        if is_first and outcome is None:
             self._standby.drop([attempt.token])
-        self._to_acknowledge.set()
-        self._to_acquire.set()
+        self._has_verdicts()
 
     def _watch(self) -> None:
         grace_end = math.inf
-        while self._is_acquiring or self._attempts:
+        while self._is_watching or self._attempts:
             now = time.monotonic()
             if grace_end == math.inf and self._runner.stopping():
                 self._runner.stop()
@@ -181,11 +188,17 @@ class JobWorker(Worker):
         with self._mutex:
             if not attempt.has_ended and len(self._replaced) < self._SPARE_THREADS:
                 self._replaced.add(attempt.token)
-                self._running -= 1
+                self._places.running -= 1
         self._to_acquire.set()
 
     def _send_soon(self, attempt: Attempt) -> None:
-        self._senders.submit(partial(self._stop_on_error, partial(self._send, attempt)))
+        if attempt.has_ended and not attempt.has_progress:
+            self._finish(attempt)
+        else:
+            self._in_sender(self._send, attempt)
+
+    def _in_sender(self, send: Callable[[Attempt], None], attempt: Attempt) -> None:
+        self._senders.submit(partial(self._stop_on_error, partial(send, attempt)))
 
     def _send(self, attempt: Attempt) -> None:
         """Sends one request, so that the jobs take turns. Values that arrive meanwhile share the next one."""
@@ -198,14 +211,36 @@ class JobWorker(Worker):
             attempt.sent(batch)
             self._send_soon(attempt)
             return
-        self._settle(attempt, attempt.outcome or self._store(attempt, "result", b'"value":%b' % attempt.result, None))
+        self._finish(attempt)
+
+    def _finish(self, attempt: Attempt) -> None:
+        """The handler has ended, and its progress is stored. This may run on its event loop, so it does no I/O."""
+        if attempt.outcome is not None:
+            self._settle(attempt, attempt.outcome, frees_place=True)
+            return
         with self._mutex:
-            if attempt.token in self._replaced:
-                self._replaced.remove(attempt.token)
-            else:
-                self._running -= 1
-            self._handled_since_acquire = True
+            is_verdict = attempt.token in self._attempts and len(attempt.result) <= MAX_RESULT_BYTES and self._completes_from <= time.monotonic()
+            if is_verdict:
+                self._locks.handled(attempt.token, Result(attempt.id, attempt.result, attempt.has_progress))
+                self._places.running -= 1
+        if is_verdict:
+            self._has_verdicts()
+        else:
+            self._in_sender(self._store_result, attempt)
+
+    def _results_ended(self, settled: list[str], unstored: list[str]) -> None:
+        with self._mutex:
+            for token in settled:
+                self._attempts.pop(token, None)
+                self._locks.forget(token)
+            attempts = [self._attempts[token] for token in unstored if token in self._attempts]
+            self._places.running += len(attempts)
+        for attempt in attempts:
+            self._in_sender(self._store_result, attempt)
         self._to_acquire.set()
+
+    def _store_result(self, attempt: Attempt) -> None:
+        self._settle(attempt, self._store(attempt, "result", b'"value":%b' % attempt.result, None), frees_place=True)
 
     def _store(self, attempt: Attempt, what: str, field: bytes, key: str | None) -> Outcome | None:
         """Retries until the attempt is settled. Returns how to settle it if its progress or result was not stored."""

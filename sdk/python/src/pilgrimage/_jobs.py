@@ -1,27 +1,24 @@
 """Jobs: the messages of a queue, with an id, progress and a result."""
 
-import time
 from collections.abc import AsyncIterator, Callable
 from typing import Unpack
 from urllib.parse import urlencode
 
 from . import _wire
-from ._errors import ConflictError, UnavailableError
+from ._errors import ConflictError
 from ._handlers import Stop, TaskRunner
 from ._job_events import EventReader, JobEvent
-from ._job_info import Job, checked_id, decode_job, job_id, job_route
+from ._job_info import Job, checked_id, decode_job, job_route
+from ._job_submits import submit
+from ._job_waits import Wait
 from ._job_worker import GRACE, JobWorker, adapted
-from ._producer import publish
-from ._records import RecordOptions
+from ._records import Draft, RecordOptions
 from ._running_job import RunningJob
-from ._streams import AsyncStream
-from ._time import Duration, duration_text, seconds
+from ._time import Duration, seconds
 from ._tokens import create_token
-from ._transport import STOP_CHECK_INTERVAL, Query, Transport, path
+from ._transport import Transport, path
 from ._transport import base_url as checked_url
 
-# A node waits for up to a minute, but many proxies end a request sooner.
-_MAX_WAIT = 25.0
 _PAGE_MAX = 1000
 
 
@@ -36,28 +33,19 @@ class AsyncJobCalls:
     ) -> str:
         """Stores a job, and returns its id. `topic` is one of the queue's topics, by default that of the queue's name."""
         topic = self._queue if topic is None else topic
-        return job_id(topic, *await publish(self._transport, topic, value, encode, idempotency_key, None, options))
+        return await submit(self._transport, self._route, topic, Draft(value, options, encode), encode, idempotency_key)
 
     async def get(self, id: str, *, wait: Duration = 0) -> Job:
         """Waits up to `wait` for a job to end, also through an outage, and returns it as it is then."""
-        transport, route, deadline = self._transport, job_route(self._route, id), time.monotonic() + seconds(wait)
-
-        def left() -> float:
-            return min(max(deadline - time.monotonic(), 0), _MAX_WAIT)
-
-        def query() -> Query:
-            return {"wait": duration_text(left())}
-
-        while left():
+        id = checked_id(id)
+        if limit := seconds(wait):
+            scope = await self._transport.enter()
             try:
-                job = decode_job(await transport.json("GET", route, query=query, timeout=left() + transport.timeout, until=lambda: not left()))
-            except UnavailableError:
-                break
-            if job.ended or not left():
-                return job
-            # A node that shuts down responds at once.
-            await transport.sleep(min(left(), STOP_CHECK_INTERVAL))
-        return decode_job(await transport.json("GET", route))
+                if job := await Wait(self._transport, scope, self._route, id, limit).run():
+                    return job
+            finally:
+                scope.leave()
+        return decode_job(await self._transport.json("GET", job_route(self._route, id)))
 
     async def cancel(self, id: str) -> Job:
         """Cancels a job, and returns it. One that has ended keeps its state and its result."""
@@ -91,13 +79,13 @@ class AsyncJobs(AsyncJobCalls):
 
     async def events(self, id: str) -> AsyncIterator[JobEvent]:
         """Yields the events of a job, stored ones first, until it ends. Each comes once, through any outage."""
-        reader = EventReader(self._transport, job_route(self._route, id), AsyncStream(self._transport.options()))
+        reader = EventReader(self._transport, job_route(self._route, id))
         try:
             while not reader.ended:
                 for event in await reader.read():
                     yield event
         finally:
-            await reader.stream.close()
+            await reader.close()
 
     async def work(
         self,

@@ -3,20 +3,34 @@
 import math
 from dataclasses import dataclass
 from itertools import islice
+from typing import NamedTuple
 
 from . import _wire
 from ._outcomes import Outcome, Reject, Retry, Snooze, shortened
+from ._records import json_list, to_json
 from ._time import Duration, duration_text
 
 MAX_ACKNOWLEDGEMENTS = 1_000
+MAX_RESULT_BYTES = 2**18
 # Keeps a request below the node's limit of 1 MiB, even if JSON must escape every byte of its reasons.
-_MAX_REASONS = 128
+_MAX_BYTES = 3 * 2**18
+_REASON_BYTES = 6 * 1024
 
 
-def finished(request: _wire.AcknowledgeRequest) -> list[str]:
-    """The tokens whose locks a request ends."""
-    others: list[_wire.Release | _wire.Reject | _wire.Snooze] = [*request.get("release", ()), *request.get("reject", ()), *request.get("snooze", ())]
-    return [*request.get("accept", ()), *(entry["token"] for entry in others)]
+class Result(NamedTuple):
+    """Accepts a job, and stores `value`, which is JSON."""
+
+    id: str
+    value: bytes
+    has_progress: bool
+
+
+Verdicts = dict[str, Outcome | Result | None]
+"""By token. `None` accepts a message."""
+
+
+def results_in(verdicts: Verdicts) -> dict[str, Result]:
+    return {token: verdict for token, verdict in verdicts.items() if isinstance(verdict, Result)}
 
 
 def renewal(token: str, duration: Duration) -> _wire.Renew:
@@ -34,6 +48,39 @@ def snooze(token: str, outcome: Snooze) -> _wire.Snooze:
     return {"token": token, "delay": duration_text(outcome.delay), "whole_key": outcome.whole_key}
 
 
+def _completion(token: str, result: Result) -> bytes:
+    return b'{"token":%b,"id":%b,"has_progress":%b,"value":%b}' % (to_json(token), to_json(result.id), b"true" if result.has_progress else b"false", result.value)
+
+
+def acknowledgement(verdicts: Verdicts, renewals: list[_wire.Renew]) -> bytes:
+    """The body of a request. Older nodes refuse `snooze` and `complete` even when they are empty."""
+    request: _wire.AcknowledgeRequest = {"accept": [], "release": [], "reject": [], "renew": renewals}
+    completions = []
+    for token, verdict in verdicts.items():
+        if verdict is None:
+            request["accept"].append(token)
+        elif isinstance(verdict, Result):
+            completions.append(_completion(token, verdict))
+        elif isinstance(verdict, Retry):
+            request["release"].append(release(token, verdict))
+        elif isinstance(verdict, Snooze):
+            request.setdefault("snooze", []).append(snooze(token, verdict))
+        else:
+            request["reject"].append({"token": token, "reason": shortened(verdict)})
+    return with_field(to_json(request), b"complete", json_list(completions)) if completions else to_json(request)
+
+
+def with_field(body: bytes, name: bytes, value: bytes) -> bytes:
+    """Adds JSON to an object that is not empty."""
+    return b'%b,"%b":%b}' % (body[:-1], name, value)
+
+
+def _size(verdict: Outcome | Result | None) -> int:
+    if isinstance(verdict, Result):
+        return len(verdict.id) + len(verdict.value)
+    return _REASON_BYTES if isinstance(verdict, Reject) or (isinstance(verdict, Retry) and verdict.reason) else 0
+
+
 @dataclass
 class _Lock:
     duration: float
@@ -42,13 +89,12 @@ class _Lock:
 
 
 class Locks:
-    """By token: the locks of running handlers, and the results that the node has not confirmed."""
+    """By token: the locks of running handlers, and the verdicts that no request has taken."""
 
     def __init__(self, max_renewal_interval: float = math.inf) -> None:
         self._max_interval = max_renewal_interval
         self._held: dict[str, _Lock] = {}
-        self.results: dict[str, Outcome | None] = {}
-        self._carried: dict[str, Outcome | None] = {}
+        self.verdicts: Verdicts = {}
 
     def acquired(self, token: str, duration: float, now: float) -> None:
         interval = min(duration / 3, self._max_interval)
@@ -58,60 +104,38 @@ class Locks:
         """Ends the renewals of a message that needs no acknowledgement."""
         self._held.pop(token, None)
 
-    def handled(self, token: str, result: Outcome | None) -> None:
-        self._held.pop(token, None)
-        self.results[token] = result
+    def handled(self, token: str, verdict: Outcome | Result | None) -> None:
+        """A result may need many attempts, so its lock is renewed until it is stored."""
+        if not isinstance(verdict, Result):
+            self._held.pop(token, None)
+        self.verdicts[token] = verdict
 
-    def wait(self, now: float) -> float | None:
-        """The time until a request is due, if one will be."""
-        return 0 if self.results else min((max(lock.renew_at - now, 0) for lock in self._held.values()), default=None)
+    def next_renewal(self, now: float) -> float | None:
+        """The time until one is due, if one will be."""
+        return min((max(lock.renew_at - now, 0) for lock in self._held.values()), default=None)
 
     def timeout(self, longest: float) -> float:
         """A node that hangs must be given up while the locks still hold."""
         return min([longest, *(max(lock.duration / 3, 1) for lock in self._held.values())])
 
-    def request(self, now: float) -> _wire.AcknowledgeRequest:
-        request = self._request_for_results()
-        # Locks that are nearly due go along, so that renewals share requests.
-        due = ((token, lock) for token, lock in self._held.items() if lock.renew_at <= now + lock.interval / 2)
+    def renewals(self, now: float, beside: Verdicts) -> list[_wire.Renew]:
+        """Locks that are nearly due go along, so that renewals share requests."""
+        due = ((token, lock) for token, lock in self._held.items() if lock.renew_at <= now + lock.interval / 2 and token not in beside)
+        renewals = []
         for token, lock in islice(due, MAX_ACKNOWLEDGEMENTS):
-            request["renew"].append(renewal(token, lock.duration))
+            renewals.append(renewal(token, lock.duration))
             lock.renew_at = now + lock.interval
-        return request
+        return renewals
 
-    def carry(self) -> _wire.AcknowledgeRequest:
-        """Sets results aside for an acquire, so that no other request sends them."""
-        request = self._request_for_results()
-        self._carried = {token: self.results.pop(token) for token in finished(request)}
-        return request
-
-    def carried(self, is_confirmed: bool) -> None:
-        """That acquire has ended. Results that it has not confirmed are due again."""
-        if not is_confirmed:
-            self.results = self._carried | self.results
-        self._carried = {}
-
-    def _request_for_results(self) -> _wire.AcknowledgeRequest:
-        request: _wire.AcknowledgeRequest = {"accept": [], "release": [], "reject": [], "renew": []}
-        reasons = 0
-        for token, result in islice(self.results.items(), MAX_ACKNOWLEDGEMENTS):
-            reasons += isinstance(result, Reject) or (isinstance(result, Retry) and bool(result.reason))
-            if reasons > _MAX_REASONS:
+    def take(self) -> Verdicts:
+        """The verdicts for one request."""
+        tokens, size = [], 0
+        for token, verdict in islice(self.verdicts.items(), MAX_ACKNOWLEDGEMENTS):
+            if (size := size + _size(verdict)) > _MAX_BYTES:
                 break
-            if result is None:
-                request["accept"].append(token)
-            elif isinstance(result, Retry):
-                request["release"].append(release(token, result))
-            elif isinstance(result, Snooze):
-                # Older nodes refuse the field even when it is empty.
-                request.setdefault("snooze", []).append(snooze(token, result))
-            else:
-                request["reject"].append({"token": token, "reason": shortened(result)})
-        return request
+            tokens.append(token)
+        return {token: self.verdicts.pop(token) for token in tokens}
 
-    def sent(self, request: _wire.AcknowledgeRequest, lost: list[str]) -> None:
-        """Forgets the results of a request that has ended, and the locks that were lost."""
-        for token in finished(request):
-            self.results.pop(token, None)
-        for token in lost:
-            self._held.pop(token, None)
+    def restore(self, verdicts: Verdicts) -> None:
+        """Their request has failed."""
+        self.verdicts = verdicts | self.verdicts

@@ -1,32 +1,20 @@
-"""Writing records: one at a time, or through a batching producer."""
+"""The batching producers."""
 
 import asyncio
-import uuid
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from typing import Self, Unpack
 
 from ._batching import MAX_BATCH_BYTES
-from ._records import Position, RecordOptions, decode_position, encode_record
-from ._sender import Delivery, Flush, Sender, append
+from ._records import RecordOptions, encode_record
+from ._sender import Delivery, Flush, Sender
 from ._threads import PerProcess
 from ._time import Duration, seconds
-from ._trace import current_trace
 from ._transport import Transport, path
 
 # A loop that awaits only `send` lets other tasks run after this many records.
 _YIELD_EVERY = 1024
-
-
-async def publish(transport: Transport, topic: str, value: object, encode: bool, key: str | None, expected_offset: int | None, options: RecordOptions) -> Position:
-    key = uuid.uuid4().hex if key is None else key
-    if not (key and key.isascii() and key.isprintable() and key == key.strip()):
-        raise ValueError("an idempotency key must be printable ASCII, without white space around it")
-    # In the request's headers, the trace context may differ when the call is repeated under the same key.
-    records = [encode_record(value, options, encode, traced=False)]
-    [position] = await append(transport, path("topics", topic), records, encode, key, expected_offset=expected_offset, trace=current_trace())
-    return decode_position(position)
 
 
 @contextmanager

@@ -99,8 +99,26 @@ def from_json(text: bytes) -> Any:
         return json.loads(text, parse_int=lambda digits: int(Decimal(digits)))
 
 
-def encode_record(value: object, options: RecordOptions, encode: bool, traced: bool = True) -> bytes:
-    """Serialises a record once, so that every retry sends the same bytes. If `traced`, it gets the current trace context."""
+def encode_record(value: object, options: RecordOptions, encode: bool) -> bytes:
+    """Serialises a record once, so that every retry sends the same bytes. It gets the current trace context."""
+    return _joined(*_parts(value, options, encode), current_trace())
+
+
+class Draft:
+    """A serialised record that can still get a trace context. One that `is_bound` has a key, or names its partition."""
+
+    __slots__ = ("_fields", "_plain", "is_bound", "rest", "size")
+
+    def __init__(self, value: object, options: RecordOptions, encode: bool) -> None:
+        self._fields, self.rest = _parts(value, options, encode)
+        self._plain = _joined(self._fields, self.rest, None)
+        self.size, self.is_bound = len(self._plain), options.get("key") is not None or "partition" in self.rest
+
+    def encoded(self, trace: dict[str, str] | None) -> bytes:
+        return _joined(self._fields, self.rest, trace) if trace else self._plain
+
+
+def _parts(value: object, options: RecordOptions, encode: bool) -> tuple[bytes, _wire.NewRecord]:
     # Joined from pieces, because each use of the JSON encoder on a dict costs as much as the rest of a `send`.
     if isinstance(value, _BINARY):
         fields = b'"value_base64":"%b"' % b2a_base64(value, newline=False)
@@ -119,10 +137,12 @@ def encode_record(value: object, options: RecordOptions, encode: bool, traced: b
     rest: _wire.NewRecord = {}
     if len(options) > ("key" in options):
         _add_options(rest, options)
-    if traced and (trace := current_trace()):
-        headers = rest.setdefault("headers", [])
-        if all(name.lower() not in ("traceparent", "tracestate") for name, _ in headers):
-            headers += map(list, trace.items())
+    return fields, rest
+
+
+def _joined(fields: bytes, rest: _wire.NewRecord, trace: dict[str, str] | None) -> bytes:
+    if trace and all(str(name).lower() not in ("traceparent", "tracestate") for name, _ in rest.get("headers", ())):
+        rest = {**rest, "headers": [*rest.get("headers", ()), *map(list, trace.items())]}
     return b"{%b,%b" % (fields, to_json(rest)[1:]) if rest else b"{%b}" % fields
 
 

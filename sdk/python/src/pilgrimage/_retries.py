@@ -1,6 +1,6 @@
 """The rules of retries and failover. No I/O: times and random numbers come in as values."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ._errors import PilgrimageError
 
@@ -13,6 +13,14 @@ _MAX_FREEZES = 3
 
 
 @dataclass
+class Findings:
+    """What responses have shown about the nodes and the proxies before them, and the monotonic times until which it holds."""
+
+    no_job_route_until: float = 0
+    buffered_until: float = 0
+
+
+@dataclass
 class Cluster:
     """The nodes of a client, its limits, and the node at which requests begin."""
 
@@ -21,6 +29,7 @@ class Cluster:
     retry_for: float
     current: int = 0
     compress: bool = False
+    findings: Findings = field(default_factory=Findings)
 
 
 class Attempts:

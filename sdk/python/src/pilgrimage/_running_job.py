@@ -36,7 +36,7 @@ class Attempt:
         self.id, self.token, self._on_output = id, token, on_output
         self.began: float | None = None
         self.stopped: Stopped | None = None
-        self.has_ended = False
+        self.has_ended = self.has_progress = False
         # What the handler has returned, as JSON, or else what it has raised.
         self.result = b"null"
         self.outcome: Outcome | None = None
@@ -78,6 +78,7 @@ class Attempt:
             if self.has_ended:
                 raise JobStopped(f"the handler of job {self.id} has ended")
             self._values.append(value)
+            self.has_progress = True
             self._bytes += len(value)
         self._announce()
 

@@ -4,7 +4,7 @@ import uuid
 from typing import Unpack
 
 from . import _wire
-from ._records import Position, RecordOptions, decode_position, encode_record, to_json
+from ._records import Draft, Position, RecordOptions, decode_position, to_json
 from ._time import Duration, duration_text
 from ._transport import Transport, path
 
@@ -32,7 +32,7 @@ class AsyncSchedules:
         interval = None if every is None else duration_text(every)
         settings = to_json({"topic": topic, "cron": cron, "timezone": timezone, "every": interval, "missed": missed, "encode": encode})
         # With the caller's trace context, every future record would join that one trace.
-        body = b'{"record":' + encode_record(value, options, encode, traced=False) + b"," + settings[1:]
+        body = b'{"record":' + Draft(value, options, encode).encoded(None) + b"," + settings[1:]
         schedule: _wire.Schedule = await self._transport.json("PUT", path("schedules", name), body)
         return schedule
 

@@ -1,64 +1,83 @@
-"""Responses that are read while they arrive. Each stream has a connection to itself."""
+"""Responses that are read while they arrive. One that is read to its end leaves its connection for the next request."""
 
-from collections.abc import AsyncIterator, Iterator
-from typing import Any, Protocol
+from collections.abc import Awaitable, Callable
+from typing import Protocol
 
 import httpx
 
-from ._http import Request
-
 
 class Stream(Protocol):
-    async def open(self, request: Request) -> httpx.Response:
-        """Ends the previous response. The body of a refusal is read at once."""
+    response: httpx.Response
 
     async def read(self) -> bytes:
-        """The next bytes, or none at the end."""
+        """The next bytes, or none at the end. An error or an interruption closes the stream."""
 
     async def close(self) -> None: ...
+
+
+class WholeStream:
+    """A response that has been read at once, as every refusal is."""
+
+    def __init__(self, response: httpx.Response) -> None:
+        self.response, self._rest = response, response.content
+
+    async def read(self) -> bytes:
+        rest, self._rest = self._rest, b""
+        return rest
+
+    async def close(self) -> None:
+        pass
 
 
 class BlockingStream:
     """Blocks the calling thread, and never suspends."""
 
-    def __init__(self, options: dict[str, Any]) -> None:
-        self._client = httpx.Client(**options)
-        self._response: httpx.Response | None = None
-
-    async def open(self, request: Request) -> httpx.Response:
-        if self._response is not None:
-            self._response.close()
-        self._response = self._client.send(self._client.build_request(**request.arguments()), stream=True)
-        if not self._response.is_success:
-            self._response.read()
-        self._chunks: Iterator[bytes] = self._response.iter_bytes()
-        return self._response
+    def __init__(self, response: httpx.Response, client: httpx.Client, release: Callable[[httpx.Client], None]) -> None:
+        self.response, self._chunks, self._release = response, response.iter_bytes(), release
+        self._client: httpx.Client | None = client
 
     async def read(self) -> bytes:
-        return next(self._chunks, b"")
+        if (client := self._client) is None:
+            return b""
+        try:
+            chunk = next(self._chunks, b"")
+        except BaseException:
+            await self.close()
+            raise
+        if not chunk and self._client is not None:
+            self._client = None
+            self._release(client)
+        return chunk
 
     async def close(self) -> None:
-        self._client.close()
+        client, self._client = self._client, None
+        if client is not None:
+            client.close()
 
 
 class AsyncStream:
     """Belongs to one event loop."""
 
-    def __init__(self, options: dict[str, Any]) -> None:
-        self._client = httpx.AsyncClient(**options)
-        self._response: httpx.Response | None = None
-
-    async def open(self, request: Request) -> httpx.Response:
-        if self._response is not None:
-            await self._response.aclose()
-        self._response = await self._client.send(self._client.build_request(**request.arguments()), stream=True)
-        if not self._response.is_success:
-            await self._response.aread()
-        self._chunks: AsyncIterator[bytes] = self._response.aiter_bytes()
-        return self._response
+    def __init__(self, response: httpx.Response, client: httpx.AsyncClient, release: Callable[[httpx.AsyncClient], Awaitable[None]]) -> None:
+        self.response, self._chunks, self._release = response, response.aiter_bytes(), release
+        self._client: httpx.AsyncClient | None = client
 
     async def read(self) -> bytes:
-        return await anext(self._chunks, b"")
+        if (client := self._client) is None:
+            return b""
+        try:
+            chunk = await anext(self._chunks, b"")
+        except GeneratorExit:
+            raise
+        except BaseException:
+            await self.close()
+            raise
+        if not chunk and self._client is not None:
+            self._client = None
+            await self._release(client)
+        return chunk
 
     async def close(self) -> None:
-        await self._client.aclose()
+        client, self._client = self._client, None
+        if client is not None:
+            await client.aclose()

@@ -32,7 +32,6 @@ from ._records import Message, Record
 from ._running_job import RunningJob
 from ._schedules import AsyncSchedules
 from ._sources import AsyncSources
-from ._streams import BlockingStream
 from ._subscription import AsyncSubscription, AsyncSubscriptions
 from ._threads import finish
 from ._time import Duration, Start
@@ -60,13 +59,12 @@ class Jobs(JobCalls):
 
     def events(self, id: str) -> Iterator[JobEvent]:
         """Yields the events of a job, stored ones first, until it ends. Each comes once, through any outage."""
-        transport = self._twin._transport
-        reader = EventReader(transport, job_route(self._twin._route, id), BlockingStream(transport.options()))
+        reader = EventReader(self._twin._transport, job_route(self._twin._route, id))
         try:
             while not reader.ended:
                 yield from finish(reader.read())
         finally:
-            finish(reader.stream.close())
+            finish(reader.close())
 
     def work(
         self,

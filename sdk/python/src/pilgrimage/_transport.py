@@ -24,6 +24,7 @@ from ._http import Http, Request
 from ._lifetime import Lifetime
 from ._records import from_json, to_json
 from ._retries import Attempts, Cluster
+from ._streams import Stream
 from ._time import Duration, seconds
 
 log = logging.getLogger("pilgrimage")
@@ -104,7 +105,8 @@ class Transport:
     """Sends requests over blocking or asyncio connections. All code above it is shared by both clients."""
 
     def __init__(self, cluster: Cluster, http: Http, lifetime: Lifetime | None = None) -> None:
-        self._cluster, self._http, self.sleep = cluster, http, http.sleep
+        self._cluster, self._http, self.findings = cluster, http, cluster.findings
+        self.sleep, self.enter = http.sleep, http.enter
         self.urls, self.timeout, self.retry_for = cluster.urls, cluster.timeout, cluster.retry_for
         self.lifetime = lifetime or Lifetime()
 
@@ -133,6 +135,10 @@ class Transport:
     def options(self) -> dict[str, Any]:
         """The credentials and TLS settings, as httpx takes them."""
         return self._http.blocking().options.get()
+
+    async def open(self, request: Request) -> Stream:
+        """One attempt whose response is read while it arrives. Compression would hold back its parts."""
+        return await self._http.open(request._replace(headers=request.headers | {"accept-encoding": "identity"}))
 
     async def json(self, method: str, route: str, body: object = None, **options: Any) -> Any:
         return parse(await self.request(method, route, body, **options))
@@ -169,13 +175,17 @@ class Transport:
         timeout: float | None = None,
         retry_for: float | None = None,
         until: Callable[[], bool] | None = None,
+        gives_up: Callable[[PilgrimageError], object] | None = None,
+        admitted: bool = False,
+        uncertain: bool = False,
         send: Callable[[Request], Awaitable[httpx.Response]] | None = None,
     ) -> httpx.Response:
         """Sends a request until it succeeds. With `until`, retries end when that is true instead of after `retry_for`.
 
         A `movable` write that a node has refused gets a new idempotency key, and with it another partition.
         A body that `has_records` may be compressed. A `query` that is a function is called for each attempt.
-        `send` replaces the pooled connections.
+        `gives_up` sees each failure, and can end the retries. An `admitted` call began before any `close`, and still gets one attempt.
+        An `uncertain` request may have had its effect already. `send` makes an attempt in another way.
         """
         content = body if body is None or isinstance(body, bytes) else to_json(body)
         headers = {} if content is None else {"content-type": "application/json"}
@@ -187,9 +197,12 @@ class Transport:
         if idempotency_key is not None:
             headers["idempotency-key"] = idempotency_key
         attempts = Attempts(self._cluster, writes=method != "GET", idempotent=idempotent, timeout=timeout, retry_for=retry_for, endless=until is not None)
+        attempts.uncertain = uncertain
         while True:
             halt_if_inherited()
-            self.check_open()
+            if not admitted:
+                self.check_open()
+            admitted = False
             url, began, retry_after = self._cluster.urls[attempts.node], time.monotonic(), ""
             target = _target(route, query() if callable(query) else query)
             try:
@@ -205,7 +218,7 @@ class Transport:
                     return response
                 error, retry_after = _from_response(f"{method} {url}{route}", response), response.headers.get("retry-after", "")
             pause = attempts.failed(error, time.monotonic() - began, float(retry_after) if retry_after.isdecimal() else 0, random.random())
-            if pause is None:
+            if (gives_up is not None and gives_up(error)) or pause is None:
                 raise error
             if movable and error.code in _PARTITION_REFUSES and not attempts.uncertain:
                 headers["idempotency-key"] = uuid.uuid4().hex

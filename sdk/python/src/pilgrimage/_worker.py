@@ -15,22 +15,34 @@ from functools import partial
 from typing import Any
 
 from . import _wire
-from ._errors import PilgrimageError
+from ._errors import InvalidError, PilgrimageError
 from ._forks import halt_if_inherited
 from ._handlers import LAST_TIMEOUT, POLL_WAIT, Runner
-from ._locks import MAX_ACKNOWLEDGEMENTS, Locks, finished, renewal, snooze
+from ._locks import (
+    MAX_ACKNOWLEDGEMENTS,
+    Locks,
+    Verdicts,
+    acknowledgement,
+    renewal,
+    results_in,
+    snooze,
+    with_field,
+)
 from ._outcomes import Outcome, Retry, Snooze, is_failure, outcome_of
-from ._records import Message, decode_message
+from ._places import MAX_ACQUIRES, Acquire, Places
+from ._records import Message, decode_message, to_json
 from ._standby import Standby
-from ._threads import PerProcess, finish, in_thread
+from ._threads import PerProcess, Threads, finish, in_thread
 from ._time import Duration, duration_text, seconds
 from ._transport import STOP_CHECK_INTERVAL, log
 
 _MAX_CONCURRENCY = 10_000
-# An acquire carries results only if their locks leave time to send them to another node when it hangs.
+# An acquire carries verdicts only if their locks leave time to send them to another node when it hangs.
 _MIN_CARRIED_LOCK = 10.0
-# How long results are sent separately after such an acquire has failed. Older nodes refuse all of them.
+# How long verdicts, or the results of jobs, are sent separately after a failure. Older nodes refuse to carry them.
 _CARRY_BACKOFF = 60.0
+# After a full acquire, one that returns this soon has found a backlog, and has not waited.
+_PROMPT = 0.1
 # For the last acquire of an abandoned worker, and for giving its messages back.
 _ABANDON_TIMEOUT = POLL_WAIT + LAST_TIMEOUT
 
@@ -38,7 +50,7 @@ _ABANDON_TIMEOUT = POLL_WAIT + LAST_TIMEOUT
 class Worker:
     """Acquires only as many messages as it can start at once.
 
-    Results go with the next acquire. While one is under way, they are sent separately, as renewals are.
+    Verdicts go with an acquire. Those that none can carry are sent separately, as renewals are.
     """
 
     _MAX_RENEWAL_INTERVAL = math.inf
@@ -50,14 +62,17 @@ class Worker:
         self._transport, self._route, self._runner = runner.transport.blocking(), route, runner
         self._concurrency, self._decode, self._lock = concurrency, decode, None if lock is None else duration_text(lock)
         self._standby = Standby(self._transport, f"{route}/acknowledge")
-        # Guards `_running` and `_locks`.
+        # Guards `_locks`, `_places`, `_is_separate` and `_pauses`.
         self._mutex = threading.Lock()
-        self._running, self._locks = 0, Locks(self._MAX_RENEWAL_INTERVAL)
+        self._locks = Locks(self._MAX_RENEWAL_INTERVAL)
+        self._places = Places(concurrency, self._locks)
         self._to_acknowledge, self._to_acquire = threading.Event(), threading.Event()
-        # Whether the next acquire is yet to be sent, and can carry results.
-        self._will_carry = False
-        self._carries_from, self._shortest_lock = 0.0, 0.0
-        self._is_acknowledging = self._handled_since_acquire = self._drained = False
+        # Whether no acquire will carry the verdicts that there are.
+        self._is_separate = False
+        # Nothing is acquired while a thread waits for a sign that handlers can start.
+        self._pauses = 0
+        self._carries_from = self._completes_from = self._shortest_lock = 0.0
+        self._is_acquiring, self._was_full, self._drained = True, False, False
         self._failure: BaseException | None = None
         self._deadline = math.inf
 
@@ -87,8 +102,9 @@ class Worker:
     def _serve(self) -> None:
         acknowledger = in_thread(partial(self._stop_on_error, self._acknowledge_all), "pilgrimage-acknowledge")
         self._stop_on_error(self._acquire_all)
-        self._will_carry = False
+        self._is_acquiring = False
         self._to_acknowledge.set()
+        self._until(lambda: not self._places.acquires)
         self._stop_on_error(self._wait_for_handlers)
         self._drained = True
         self._to_acknowledge.set()
@@ -97,7 +113,7 @@ class Worker:
         self._runner.drained()
 
     def _wait_for_handlers(self) -> None:
-        self._until(lambda: not self._running or self._runner.has_dropped_handlers())
+        self._until(lambda: not self._places.running or self._runner.has_dropped_handlers())
         self._put_back([message.token for message in self._runner.withdraw() if isinstance(message, Message)])
 
     def _stop_on_error(self, loop: Callable[[], None]) -> None:
@@ -116,31 +132,55 @@ class Worker:
             self._to_acquire.wait(STOP_CHECK_INTERVAL)
             self._to_acquire.clear()
 
-    def _has_room(self) -> bool:
-        return self._running < self._concurrency and len(self._locks.results) <= 2 * self._concurrency
-
     def _acquire_all(self) -> None:
-        # In a backlog, an acquire does not wait. Its messages count as begun, so that a shutdown uses up none of their deliveries.
-        wait = 0.0
-        while True:
-            self._until(lambda: self._has_room() or self._runner.stopping())
-            if self._runner.stopping():
-                return
-            wanted, began = self._concurrency - self._running, time.monotonic()
-            messages = self._hold(self._acquire(wanted, wait), began)
-            if messages and self._is_too_late(has_waited=wait > 0):
-                messages = self._give_back(messages)
-            with self._mutex:
-                self._handled_since_acquire = False
-                self._will_carry = bool(messages) and self._shortest_lock >= _MIN_CARRIED_LOCK and self._carries_from <= time.monotonic()
-            for message in map(decode_message, messages):
+        # The messages of the first acquire count as begun, even if the worker stops at once.
+        wait, acquirers = 0.0, Threads(MAX_ACQUIRES, "pilgrimage-acquire")
+        try:
+            while True:
                 with self._mutex:
-                    self._running += 1
+                    if self._runner.stopping():
+                        return
+                    now = time.monotonic()
+                    step = None if self._pauses else self._places.next(self._shortest_lock >= _MIN_CARRIED_LOCK and self._carries_from <= now, now)
+                    self._is_separate = step is None and bool(self._locks.verdicts)
+                if isinstance(step, Acquire):
+                    acquirers.submit(partial(self._stop_on_error, partial(self._fill, step, wait)))
+                    wait = POLL_WAIT
+                    continue
+                if self._is_separate:
+                    self._to_acknowledge.set()
+                self._to_acquire.wait(step or STOP_CHECK_INTERVAL)
+                self._to_acquire.clear()
+        finally:
+            acquirers.close()
+
+    def _fill(self, acquire: Acquire, wait: float) -> None:
+        """Sends one acquire, and starts the handlers of its messages."""
+        began, follows_full, started = time.monotonic(), self._was_full, 0
+        try:
+            found = self._hold(self._acquire(acquire, wait), began)
+            self._was_full = len(found) == acquire.wanted
+            if found and self._is_too_late(has_waited=wait > 0 and not (follows_full and time.monotonic() < began + _PROMPT)):
+                found = self._give_back(found)
+            for message in map(decode_message, found):
                 self._start(message)
-            self._to_acknowledge.set()
-            wait = 0.0 if len(messages) == wanted else POLL_WAIT
-            if not messages:
-                self._runner.wait_until_responsive()
+                started += 1
+        except BaseException as error:
+            halt_if_inherited()
+            self._fail(error)
+        # A handler that has already ended has made `running` too small until now, while this acquire still covered its place.
+        with self._mutex:
+            self._places.filled(acquire, started)
+            self._pauses += not started
+        self._to_acquire.set()
+        if not started:
+            self._resume_when_responsive()
+
+    def _resume_when_responsive(self) -> None:
+        self._runner.wait_until_responsive()
+        with self._mutex:
+            self._pauses -= 1
+        self._to_acquire.set()
 
     def _is_too_late(self, has_waited: bool) -> bool:
         """Whether the messages of the acquire that has just returned must be given back."""
@@ -149,17 +189,12 @@ class Worker:
     def _start(self, message: Message) -> None:
         self._runner.start(message, partial(self._handled, message))
 
-    def _acquire(self, wanted: int, wait: float) -> list[_wire.Message]:
-        request: _wire.AcquireRequest = {"max": wanted, "wait": duration_text(wait)}
+    def _acquire(self, acquire: Acquire, wait: float) -> list[_wire.Message]:
+        request: _wire.AcquireRequest = {"max": acquire.wanted, "wait": duration_text(wait)}
         if self._lock is not None:
             request["lock"] = self._lock
-        with self._mutex:
-            if self._will_carry and self._locks.results and not self._is_acknowledging:
-                request["acknowledge"] = self._locks.carry()
-            self._will_carry = False
-        self._to_acknowledge.set()
-        if "acknowledge" in request:
-            return self._exchange(request)
+        if acquire.verdicts:
+            return self._exchange(request, acquire.verdicts)
         try:
             return self._post_acquire(request, self._transport.timeout, until=self._runner.stopping)["messages"]
         except PilgrimageError as error:
@@ -168,38 +203,60 @@ class Worker:
                 return []
             raise
 
-    def _post_acquire(self, request: _wire.AcquireRequest, timeout: float, **options: Any) -> _wire.Acquired:
+    def _post_acquire(self, request: _wire.AcquireRequest | bytes, timeout: float, **options: Any) -> _wire.Acquired:
         acquired: _wire.Acquired = finish(
             self._transport.json("POST", f"{self._route}/acquire", request, query={"decode": self._decode}, timeout=POLL_WAIT + timeout, **options)
         )
         return acquired
 
-    def _exchange(self, request: _wire.AcquireRequest) -> list[_wire.Message]:
+    def _exchange(self, request: _wire.AcquireRequest, verdicts: Verdicts) -> list[_wire.Message]:
         """Makes one attempt. After an error, the separate requests retry and report it."""
-        acquired = None
+        body = with_field(to_json(request), b"acknowledge", acknowledgement(verdicts, []))
         try:
-            acquired = self._post_acquire(request, min(self._transport.timeout, self._shortest_lock / 3), retry_for=0)
+            acquired = self._post_acquire(body, min(self._transport.timeout, self._shortest_lock / 3), retry_for=0)
         except PilgrimageError as error:
             log.info("acknowledging separately for a while: %s", error)
-            self._carries_from = time.monotonic() + _CARRY_BACKOFF
-            return []
-        finally:
+            if not (isinstance(error, InvalidError) and results_in(verdicts)):
+                self._carries_from = time.monotonic() + _CARRY_BACKOFF
+            others = self._without_results(verdicts, error)
             with self._mutex:
-                self._locks.carried(acquired is not None)
-        self._standby.drop(finished(request["acknowledge"]))
-        self._lost(acquired["lost"])
+                self._locks.restore(others)
+            self._to_acknowledge.set()
+            return []
+        self._confirmed(verdicts, acquired)
         return acquired["messages"]
+
+    def _without_results(self, verdicts: Verdicts, error: PilgrimageError) -> Verdicts:
+        """After a failed request, each result goes to its job's own route, which all nodes have."""
+        if results := results_in(verdicts):
+            if isinstance(error, InvalidError):
+                self._completes_from = time.monotonic() + _CARRY_BACKOFF
+            self._results_ended([], list(results))
+        return {token: verdict for token, verdict in verdicts.items() if token not in results}
+
+    def _confirmed(self, verdicts: Verdicts, response: _wire.Acquired | _wire.Acknowledged) -> None:
+        refused, lost = {entry["token"] for entry in response.get("refused") or ()}, response["lost"]
+        with self._mutex:
+            for token in lost:
+                self._locks.forget(token)
+        self._standby.drop([*(token for token in verdicts if token not in refused), *lost])
+        if results := results_in(verdicts):
+            self._results_ended([token for token in results if token not in refused], list(refused))
+        self._lost(lost)
+
+    def _results_ended(self, settled: list[str], unstored: list[str]) -> None:
+        """Only the workers of jobs have results. Those that are `settled` are stored, or their locks are lost."""
 
     def _hold(self, messages: list[_wire.Message], since: float) -> list[_wire.Message]:
         """Begins to renew locks that are no older than `since`, and returns the messages that are still this worker's."""
         durations = {message["token"]: message["lock_ms"] / 1000 for message in messages}
-        self._shortest_lock = min(durations.values(), default=self._shortest_lock)
+        shortest = self._shortest_lock = min(durations.values(), default=self._shortest_lock)
         self._standby.hold(durations, since)
-        if (now := time.monotonic()) - since > self._shortest_lock / 2:
+        if (now := time.monotonic()) - since > shortest / 2:
             # The response was slow, or was read late, so another worker may have these messages by now.
             since, renewals = now, [renewal(*lock) for lock in durations.items()]
             for first in range(0, len(renewals), MAX_ACKNOWLEDGEMENTS):
-                for token in self._acknowledge({"renew": renewals[first : first + MAX_ACKNOWLEDGEMENTS]}, max(self._shortest_lock / 3, 1)):
+                for token in self._acknowledge({}, renewals[first : first + MAX_ACKNOWLEDGEMENTS], max(shortest / 3, 1)):
                     del durations[token]
         with self._mutex:
             for token, duration in durations.items():
@@ -231,6 +288,12 @@ class Worker:
                 with self._mutex:
                     for token in batch:
                         self._locks.handled(token, Snooze() if error.retryable else Retry(0))
+                self._has_verdicts()
+
+    def _has_verdicts(self) -> None:
+        self._to_acquire.set()
+        if not self._is_acquiring:
+            self._to_acknowledge.set()
 
     def _handled(self, message: Message, error: Exception | None) -> None:
         """Runs in the handler's thread. The message is settled even if the exception's own code, or a logging handler, fails."""
@@ -242,50 +305,47 @@ class Worker:
         finally:
             with self._mutex:
                 self._locks.handled(message.token, outcome)
-                self._running -= 1
-                self._handled_since_acquire = True
-            self._to_acknowledge.set()
-            self._to_acquire.set()
-
-    def _is_about_to_carry(self) -> bool:
-        """A handler that has ended frees a place, so the next acquire follows at once."""
-        return self._will_carry and self._handled_since_acquire and len(self._locks.results) <= 2 * self._concurrency
+                self._places.running -= 1
+            self._has_verdicts()
 
     def _acknowledge_all(self) -> None:
-        """Sends one request at a time. Results that arrive meanwhile share the next one."""
-        while not self._drained or self._locks.results:
+        """Sends one request at a time. Verdicts that arrive meanwhile share the next one."""
+        while not self._drained or self._locks.verdicts:
             with self._mutex:
                 now = time.monotonic()
-                wait, timeout = self._locks.wait(now), self._locks.timeout(self._transport.timeout)
-                if self._is_about_to_carry():
-                    wait = None
-                request = self._locks.request(now) if wait == 0 else None
-                self._is_acknowledging = request is not None
-            if request is None:
+                verdicts = self._locks.take() if self._is_separate or not self._is_acquiring else {}
+                wait = 0 if verdicts else self._locks.next_renewal(now)
+                if wait == 0:
+                    renewals, timeout = self._locks.renewals(now, verdicts), self._locks.timeout(self._transport.timeout)
+                    self._places.separate, self._is_separate = verdicts, False
+            if wait != 0:
                 self._to_acknowledge.wait(wait)
                 self._to_acknowledge.clear()
                 continue
-            lost = self._acknowledge(request, timeout)
+            self._acknowledge(verdicts, renewals, timeout)
             with self._mutex:
-                self._locks.sent(request, lost)
-                self._is_acknowledging = False
+                self._places.separate = {}
             self._to_acquire.set()
 
-    def _acknowledge(self, request: _wire.AcknowledgeRequest, timeout: float) -> list[str]:
-        """Returns the tokens whose locks were lost."""
-        began, lost = time.monotonic(), []
+    def _acknowledge(self, verdicts: Verdicts, renewals: list[_wire.Renew], timeout: float) -> list[str]:
+        """Returns the tokens whose locks were lost. A request with results makes one attempt."""
+        began, has_results = time.monotonic(), bool(results_in(verdicts))
         try:
-            response: _wire.Acknowledged = finish(self._transport.json("POST", f"{self._route}/acknowledge", request, timeout=timeout))
+            response: _wire.Acknowledged = finish(
+                self._transport.json("POST", f"{self._route}/acknowledge", acknowledgement(verdicts, renewals), timeout=timeout, retry_for=0 if has_results else None)
+            )
         except PilgrimageError as error:
+            if has_results:
+                others = self._without_results(verdicts, error)
+                return self._acknowledge(others, renewals, timeout) if others or renewals else []
             log.warning("messages may be delivered again, because they could not be acknowledged: %s", error)
             if not error.retryable or self._runner.stopping():
                 self._fail(error)
-        else:
-            lost = response["lost"]
-            self._standby.hold({entry["token"]: seconds(entry["lock"]) for entry in request["renew"]}, began)
-        self._standby.drop(finished(request) + lost)
-        self._lost(lost)
-        return lost
+            self._standby.drop(verdicts)
+            return []
+        self._standby.hold({entry["token"]: seconds(entry["lock"]) for entry in renewals}, began)
+        self._confirmed(verdicts, response)
+        return response["lost"]
 
     def _lost(self, tokens: list[str]) -> None:
         for token in tokens:

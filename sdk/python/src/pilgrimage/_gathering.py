@@ -1,0 +1,175 @@
+"""The rules by which single writes share requests. No I/O: the time comes in as a value.
+
+While a topic's request is in flight, further calls gather in a batch. One of them leads it: it sends the request and settles the others.
+"""
+
+import copy
+import math
+import uuid
+from collections.abc import Sequence
+from typing import Any, Final
+
+from ._errors import PilgrimageError
+from ._records import Draft
+from ._scopes import Signal
+
+# A node names the stored records of a failed write only up to this count.
+_MAX_RECORDS = 1000
+_MAX_BYTES = 2**19
+_MAX_RECORD_BYTES = 2**15
+# A batch leaves this long after the one before it at the latest, so that neither a slow partition nor a long link holds it up.
+_PATIENCE = 0.01
+# After a failure, and beside a request that takes this long, a record that is bound to a partition goes alone.
+_TROUBLE = 5.0
+_STUCK_AFTER = 1.0
+# A batch is sent again without each bad record, until it has met so many.
+_MAX_BAD_RECORDS = 4
+# A node cuts a larger context, or leaves it out, but only if it comes in a request's headers.
+_MAX_TRACED_HEADERS = 32
+_MAX_TRACESTATE = 512
+
+ALONE: Final = object()
+"""The result of a call that has surely stored nothing, and must send a request of its own."""
+
+
+class Call:
+    """One write. Its `result` is what the node returned for its record, an error, or `ALONE`."""
+
+    __slots__ = ("draft", "result", "signal", "trace")
+
+    def __init__(self, draft: Draft, trace: dict[str, str], signal: Signal) -> None:
+        self.draft, self.trace, self.signal = draft, trace, signal
+        self.result: Any = None
+
+
+class Batch:
+    """Calls that share a request. Once it has left, its records change only if one of them is refused."""
+
+    def __init__(self) -> None:
+        # The calls that wait for a result.
+        self.calls: dict[Call, None] = {}
+        self.leader: Call | None = None
+        self.key, self.size = uuid.uuid4().hex, 0
+        self.began: float | None = None
+        self.records: list[bytes] = []
+        self.trace: dict[str, str] = {}
+        self.uncertain = False
+        self._sent: list[Call] = []
+        self._is_lone, self._bad_records = False, 0
+
+    def seal(self, now: float) -> None:
+        self.began, self._sent, self._is_lone = now, list(self.calls), len(self.calls) == 1
+        self.trace = self._sent[0].trace if self._is_lone else {}
+        self.records = [call.draft.encoded(None if self._is_lone else call.trace) for call in self._sent]
+
+    def stored(self, results: Sequence[object]) -> None:
+        for call, result in zip(self._sent, results, strict=True):
+            self._settle(call, result)
+
+    def fail(self, error: PilgrimageError) -> None:
+        for call in list(self.calls):
+            self._settle(call, error if call is self.leader else copy.copy(error))
+
+    def attempt_failed(self, error: PilgrimageError) -> bool:
+        """Returns whether the leader must end its retries, because it is settled or the request has changed."""
+        if self._is_lone:
+            return False
+        self.uncertain = self.uncertain or error.outcome != "refused"
+        if error.problem is not None:
+            for position in error.problem.get("stored") or ():
+                self._settle(self._sent[position["record"]], position)
+            bad = error.problem.get("record")
+            if bad is not None and not error.retryable and (self.uncertain or self._bad_records < _MAX_BAD_RECORDS):
+                self._drop(bad, error)
+                return True
+        if not self.uncertain and (not error.retryable or _may_concern_a_partition(error)):
+            for call in list(self.calls):
+                self._settle(call, ALONE)
+        return self.leader not in self.calls and (error.retryable or not self.calls)
+
+    def _drop(self, bad: int, error: PilgrimageError) -> None:
+        call, own = self._sent.pop(bad), copy.copy(error)
+        self.records = self.records[:bad] + self.records[bad + 1 :]
+        self._bad_records += 1
+        own.problem = error.problem and {**error.problem, "record": 0}
+        # If an earlier attempt is stored, the node appends no record twice under the same key.
+        self._settle(call, own if self.uncertain else ALONE)
+        self.key = self.key if self.uncertain else uuid.uuid4().hex
+
+    def _settle(self, call: Call, result: object) -> None:
+        if call in self.calls:
+            del self.calls[call]
+            call.result = result
+            call.signal.set()
+
+
+def _may_concern_a_partition(error: PilgrimageError) -> bool:
+    return error.retryable and error.problem is not None and error.status != 429 and error.code != "not_ready"
+
+
+def _can_share(call: Call) -> bool:
+    if call.trace and (len(call.draft.rest.get("headers", ())) > _MAX_TRACED_HEADERS or len(call.trace.get("tracestate", "")) > _MAX_TRACESTATE):
+        return False
+    return call.draft.size <= _MAX_RECORD_BYTES
+
+
+class Lane:
+    """The batches of one topic and route."""
+
+    def __init__(self) -> None:
+        self._gathering: Batch | None = None
+        self._latest: Batch | None = None
+        # When each has left, oldest first.
+        self._in_flight: dict[Batch, float] = {}
+        self._failed_at = -math.inf
+
+    def join(self, call: Call, now: float) -> Batch | None:
+        """Returns `None` if the call must go alone."""
+        if not _can_share(call) or (call.draft.is_bound and self._is_troubled(now)):
+            return None
+        batch = self._gathering = self._gathering or Batch()
+        batch.calls[call], batch.leader = None, batch.leader or call
+        batch.size += call.draft.size
+        if len(batch.calls) >= _MAX_RECORDS or batch.size >= _MAX_BYTES:
+            self._gathering = None
+            batch.leader.signal.set()
+        return batch
+
+    def _is_troubled(self, now: float) -> bool:
+        return now < self._failed_at + _TROUBLE or next(iter(self._in_flight.values()), now) + _STUCK_AFTER < now
+
+    def turn(self, batch: Batch, call: Call, now: float) -> float | None:
+        """How long a call waits before it asks again, or `None` until it is woken. With 0, it must send the batch."""
+        if batch.leader is not call:
+            return None
+        if batch is self._gathering:
+            if self._latest in self._in_flight and (pause := self._in_flight[self._latest] + _PATIENCE - now) > 0:
+                return pause
+            self._gathering = None
+        if batch.began is None:
+            batch.seal(now)
+            self._latest, self._in_flight[batch] = batch, now
+        return 0
+
+    def attempt_failed(self, error: PilgrimageError, now: float) -> None:
+        if _may_concern_a_partition(error):
+            self._failed_at = now
+
+    def leave(self, batch: Batch, call: Call) -> None:
+        """The call has its result, or was interrupted. Its record is left out unless the batch has left."""
+        batch.calls.pop(call, None)
+        if not batch.calls:
+            self._finish(batch)
+        elif batch.leader is call:
+            batch.uncertain = batch.uncertain or (call.result is None and batch.began is not None)
+            batch.leader = next(reversed(batch.calls))
+            batch.leader.signal.set()
+
+    def _finish(self, batch: Batch) -> None:
+        self._in_flight.pop(batch, None)
+        if batch is self._gathering:
+            self._gathering = None
+        elif batch is self._latest:
+            self._latest = None
+            if self._gathering is not None and self._gathering.leader is not None:
+                self._gathering.leader.signal.set()

@@ -1,0 +1,94 @@
+"""The route that submits jobs and streams their endings: its lines, and what a client learns about the path to it."""
+
+import ssl
+import time
+from typing import Any
+
+import httpx
+
+from ._errors import PilgrimageError, from_status
+from ._http import Request
+from ._records import from_json
+from ._streams import Stream
+from ._transport import Transport
+
+# A cluster is upgraded node by node, and a proxy may be replaced, so both findings expire.
+_MISSING_FOR = 60.0
+_BUFFERED_FOR = 300.0
+_LATE = 0.1
+
+
+def has_route(transport: Transport) -> bool:
+    return transport.findings.no_job_route_until <= time.monotonic()
+
+
+def is_buffered(transport: Transport) -> bool:
+    """Whether a proxy seems to hold back each response until it is complete."""
+    return time.monotonic() < transport.findings.buffered_until
+
+
+def note_missing_route(transport: Transport, error: PilgrimageError) -> bool:
+    """Returns whether the error comes from an older node, or from a gateway that does not know the route."""
+    is_missing = error.status in (403, 404, 405, 501) if error.problem is None else error.code in ("method_not_allowed", "route_not_found")
+    if is_missing:
+        transport.findings.no_job_route_until = time.monotonic() + _MISSING_FOR
+    return is_missing
+
+
+def first_ids(response: httpx.Response, line: bytes) -> list[str]:
+    try:
+        ids: list[str] = from_json(line)["ids"]
+    except (ValueError, KeyError, TypeError):
+        raise from_status(f"POST {response.url}", response.status_code, line.decode(errors="replace")) from None
+    return ids
+
+
+class JobLines:
+    """One response that waits."""
+
+    def __init__(self) -> None:
+        self.first = b""
+        self._stream: Stream | None = None
+        self._lines: list[bytes] = []
+        self._partial: list[bytes] = []
+
+    async def open(self, transport: Transport, wait: float, request: Request) -> httpx.Response:
+        """One attempt, up to the first line. The request asks the node to `wait`."""
+        began, self._lines, self._partial = time.monotonic(), [], []
+        stream = self._stream = await transport.open(request)
+        if not stream.response.is_success:
+            return stream.response
+        if not await self._fill(stream):
+            raise httpx.RemoteProtocolError("the response has no complete line")
+        self.first, now = self._lines.pop(0), time.monotonic()
+        is_alone = not self._lines and not self._partial and "content-length" not in stream.response.headers
+        if now - began >= max(wait if is_alone else 0, _LATE):
+            transport.findings.buffered_until = now + _BUFFERED_FOR
+        elif is_alone:
+            transport.findings.buffered_until = 0
+        return stream.response
+
+    async def _fill(self, stream: Stream) -> bool:
+        while not self._lines:
+            if not (chunk := await stream.read()):
+                return False
+            *lines, rest = chunk.split(b"\n")
+            if lines:
+                lines[0], self._partial = b"".join([*self._partial, lines[0]]), []
+            self._lines += filter(None, lines)
+            self._partial += [rest] if rest else []
+        return True
+
+    async def read(self) -> list[tuple[Any, int]]:
+        """The next lines with their sizes, or none once the response has ended or is broken."""
+        try:
+            if self._stream is None or not await self._fill(self._stream):
+                return []
+            lines, self._lines = self._lines, []
+            return [(from_json(line), len(line)) for line in lines]
+        except (httpx.RequestError, ssl.SSLError, ValueError):
+            return []
+
+    async def close(self) -> None:
+        if self._stream is not None:
+            await self._stream.close()

@@ -1,0 +1,158 @@
+"""Waiting for a job: on the response to its submission, with a request of its own, or in a round with many others."""
+
+import re
+import time
+from collections.abc import Awaitable
+
+import httpx
+
+from ._errors import PilgrimageError, UnavailableError
+from ._http import Request
+from ._job_feeds import SHORT_WAIT, Feed, Feeds, Listener, Next, until_merge
+from ._job_info import Job, decode_job, job_route
+from ._job_lines import first_ids, has_route, is_buffered, note_missing_route
+from ._scopes import Scope
+from ._time import duration_text
+from ._transport import STOP_CHECK_INTERVAL, Query, Transport
+
+# A node waits for up to a minute, but many proxies end a request sooner.
+_MAX_WAIT = 25.0
+_MAX_BACKOFF = 2.0
+# An id as a node writes it. Another would not be recognised in a line, or would have its whole round refused.
+_PLAIN_ID = re.compile(r"[^:]{1,249}:(0|[1-9]\d{0,8})(:(0|[1-9]\d{0,17})){2}")
+
+
+class Wait:
+    """One call of `get` that waits."""
+
+    def __init__(self, transport: Transport, scope: Scope, route: str, id: str, wait: float) -> None:
+        self._transport, self._route, self._mutex, self._feeds = transport, route, scope.mutex, scope.part(Feeds)
+        self._listener = Listener(id, time.monotonic() + wait, scope.signal())
+        # A shorter wait could not read a submission's response.
+        if wait >= SHORT_WAIT:
+            with self._mutex:
+                self._feeds.note_wait(route)
+
+    def _left(self) -> float:
+        return max(self._listener.deadline - time.monotonic(), 0)
+
+    async def run(self) -> Job | None:
+        """Returns `None` if the time is over, and the job's state is unknown."""
+        listener, backoff, may_gather = self._listener, STOP_CHECK_INTERVAL, bool(_PLAIN_ID.fullmatch(self._listener.id))
+        while self._left():
+            self._transport.check_open()
+            with self._mutex:
+                feed = self._feeds.join(self._route, listener, may_gather and has_route(self._transport), time.monotonic())
+            if feed is None:
+                try:
+                    job = await self._ask_alone()
+                except UnavailableError:
+                    break
+                if job.ended or not self._left():
+                    return job
+                # A node that shuts down responds at once.
+                await self._transport.sleep(min(self._left(), STOP_CHECK_INTERVAL))
+                continue
+            await self._listen(feed)
+            if isinstance(listener.news, dict):
+                return decode_job(listener.news)
+            may_gather = may_gather and listener.news is not Next.GO_ALONE
+            if listener.news is Next.BACK_OFF:
+                await self._transport.sleep(min(self._left(), backoff))
+                backoff = min(2 * backoff, _MAX_BACKOFF)
+        return None
+
+    async def _ask_alone(self) -> Job:
+        def query() -> Query:
+            return {"wait": duration_text(min(self._left(), _MAX_WAIT))}
+
+        try:
+            route, timeout = job_route(self._route, self._listener.id), min(self._left(), _MAX_WAIT) + self._transport.timeout
+            return decode_job(await self._transport.json("GET", route, query=query, timeout=timeout, until=lambda: not self._left()))
+        finally:
+            with self._mutex:
+                self._feeds.direct -= 1
+
+    async def _listen(self, feed: Feed) -> None:
+        """Returns once the listener has news, or at its deadline."""
+        listener, can_wait = self._listener, True
+        try:
+            while left := self._left():
+                with self._mutex:
+                    must_read = listener.news is None and feed.claim(listener)
+                if must_read and feed.due is not None:
+                    await self._gather(feed, feed.due)
+                    continue
+                if must_read:
+                    await self._read(feed)
+                if listener.news is not None:
+                    return
+                await listener.signal.wait(left)
+        except GeneratorExit:
+            can_wait = False
+            raise
+        finally:
+            with self._mutex:
+                unused = self._feeds.leave(feed, listener)
+            if unused and can_wait:
+                await feed.lines.close()
+
+    async def _gather(self, feed: Feed, due: float) -> None:
+        await self._listener.signal.tick()
+        if (pause := due - time.monotonic()) > 0:
+            await self._transport.sleep(pause)
+        with self._mutex:
+            self._feeds.seal(feed, time.monotonic())
+
+    async def _read(self, feed: Feed) -> None:
+        """Reads for all listeners until this one has news."""
+        try:
+            if feed.ends is None:
+                await self._send_round(feed)
+            while self._listener.news is None:
+                lines = await feed.lines.read()
+                with self._mutex:
+                    for line, size in lines:
+                        feed.tell(line, size)
+                    if not lines:
+                        feed.end_of_response(time.monotonic())
+            if not feed.pending:
+                # The end of the response frees its connection.
+                await feed.lines.read()
+        except BaseException:
+            with self._mutex:
+                feed.end(Next.ASK_AGAIN)
+            raise
+
+    async def _send_round(self, feed: Feed) -> None:
+        transport, wait = self._transport, 0.0
+        with self._mutex:
+            is_short = feed.depart(time.monotonic()) or is_buffered(transport)
+            body = {"ids": list(feed.pending)}
+
+        def query() -> Query:
+            nonlocal wait
+            now = time.monotonic()
+            wait = min(self._left(), until_merge(now) if is_short else _MAX_WAIT)
+            feed.ends = now + wait
+            return {"wait": duration_text(wait)}
+
+        def send(request: Request) -> Awaitable[httpx.Response]:
+            return feed.lines.open(transport, wait, request._replace(timeout=wait + transport.timeout))
+
+        try:
+            response = await transport.request(
+                "POST",
+                f"{self._route}/jobs",
+                body,
+                query=query,
+                timeout=transport.timeout,
+                until=lambda: not self._left(),
+                gives_up=lambda error: note_missing_route(transport, error),
+                send=send,
+            )
+            first_ids(response, feed.lines.first)
+        except PilgrimageError as error:
+            with self._mutex:
+                feed.end(Next.ASK_AGAIN if error.retryable else Next.GO_ALONE)
+            await feed.lines.close()

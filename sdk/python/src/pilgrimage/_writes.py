@@ -1,0 +1,112 @@
+"""Single writes, which share requests when they are concurrent."""
+
+import time
+import uuid
+from collections.abc import Awaitable, Callable, Hashable
+from functools import partial
+from typing import Any
+
+from ._errors import PilgrimageError
+from ._gathering import ALONE, Batch, Call, Lane
+from ._records import Draft, Position, decode_position
+from ._scopes import Scope
+from ._sender import append
+from ._trace import current_trace
+from ._transport import Transport, path
+
+_MAX_LANES = 1024
+
+Append = Callable[..., Awaitable[list[Any]]]
+"""Takes records, their idempotency `key` and the options of `Transport.request`, and returns a result for each record."""
+
+
+class _Lanes:
+    def __init__(self, _: Scope) -> None:
+        self._lanes: dict[Hashable, Lane] = {}
+
+    def get(self, name: Hashable) -> Lane:
+        if name not in self._lanes:
+            if len(self._lanes) >= _MAX_LANES:
+                # Its calls keep it until they end.
+                del self._lanes[next(iter(self._lanes))]
+            self._lanes[name] = Lane()
+        return self._lanes[name]
+
+    async def close(self) -> None:
+        pass
+
+
+async def publish(transport: Transport, topic: str, draft: Draft, encode: bool, key: str | None, expected_offset: int | None) -> Position:
+    route = path("topics", topic)
+    send = partial(append, transport, route, encode=encode, expected_offset=expected_offset)
+    scope = await transport.enter()
+    try:
+        return decode_position(await write(transport, scope, (route, encode) if expected_offset is None else None, send, draft, key))
+    finally:
+        scope.leave()
+
+
+async def write(transport: Transport, scope: Scope, name: Hashable | None, send: Append, draft: Draft, key: str | None) -> Any:
+    """Returns what `send` returns for the record, or else its position. Calls with the same `name` and no `key` can share a request."""
+    # In the request's headers, the trace context may differ when the call is repeated under the same key.
+    call = Call(draft, current_trace(), scope.signal())
+    if key is not None and not (key and key.isascii() and key.isprintable() and key == key.strip()):
+        raise ValueError("an idempotency key must be printable ASCII, without white space around it")
+    transport.check_open()
+    if key is not None or name is None:
+        return await _send_alone(send, call, key)
+    with scope.mutex:
+        lane = scope.part(_Lanes).get(name)
+        batch = lane.join(call, time.monotonic())
+    if batch is not None:
+        await _take_part(transport, scope, lane, batch, call, send)
+    if batch is None or call.result is ALONE:
+        return await _send_alone(send, call, None, gives_up=lambda error: lane.attempt_failed(error, time.monotonic()))
+    if isinstance(call.result, PilgrimageError):
+        raise call.result
+    return call.result
+
+
+async def _send_alone(send: Append, call: Call, key: str | None, **options: Any) -> Any:
+    [result] = await send([call.draft.encoded(None)], key=key or uuid.uuid4().hex, trace=call.trace, admitted=True, **options)
+    return result
+
+
+async def _take_part(transport: Transport, scope: Scope, lane: Lane, batch: Batch, call: Call, send: Append) -> None:
+    try:
+        if batch.leader is call:
+            await call.signal.tick()
+        while True:
+            with scope.mutex:
+                if call.result is not None:
+                    return
+                now, began = time.monotonic(), batch.began
+                pause = lane.turn(batch, call, now)
+            if pause == 0:
+                await _lead(scope, lane, batch, send, None if began is None else max(began + transport.retry_for - now, 0))
+            else:
+                await call.signal.wait(pause)
+    finally:
+        with scope.mutex:
+            lane.leave(batch, call)
+
+
+async def _lead(scope: Scope, lane: Lane, batch: Batch, send: Append, retry_for: float | None) -> None:
+    is_handled = False
+
+    def gives_up(error: PilgrimageError) -> bool:
+        nonlocal is_handled
+        with scope.mutex:
+            lane.attempt_failed(error, time.monotonic())
+            is_handled = batch.attempt_failed(error)
+        return is_handled
+
+    try:
+        results = await send(batch.records, key=batch.key, trace=batch.trace, admitted=True, uncertain=batch.uncertain, retry_for=retry_for, gives_up=gives_up)
+    except PilgrimageError as error:
+        if not is_handled:
+            with scope.mutex:
+                batch.fail(error)
+    else:
+        with scope.mutex:
+            batch.stored(results)

@@ -1,0 +1,264 @@
+"""Concurrent calls of `publish` and `submit` share requests, and each keeps its own fate."""
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from opentelemetry import trace
+from pilgrimage import AsyncClient, Client, InvalidError, Position, UnavailableError
+from relay import LOSE, as_version_7, problem
+from support import TIMEOUT, values, wait_until
+from test_lifecycle import GEVENT, run
+
+
+def together(url, calls, **options):
+    """Makes the calls in one turn of an event loop, and returns their results or errors."""
+
+    async def main():
+        async with AsyncClient(url, **options) as client:
+            return await asyncio.gather(*calls(client), return_exceptions=True)
+
+    return asyncio.run(main())
+
+
+def stored(client, topic):
+    return {record.value: Position(record.partition, record.offset, record.timestamp) for record in client.read(topic)}
+
+
+@pytest.fixture
+def patient(monkeypatch):
+    """Calls gather for as long as a request is in flight."""
+    monkeypatch.setattr("pilgrimage._gathering._PATIENCE", TIMEOUT)
+
+
+def test_tasks_share_requests_of_up_to_a_thousand_records(relay, client, name):
+    client.topics.create(name, partitions=3)
+    positions = together(relay.url, lambda shared: [shared.publish(name, n, key=str(n)) for n in range(1500)])
+    assert stored(client, name) == dict(enumerate(positions)) and len(values(client, name)) == 1500
+    assert sorted(len(request.body["records"]) for request in relay.seen) == [500, 1000]
+
+
+def test_threads_gather_behind_a_request(relay, client, name, patient):
+    has_come, may_go = relay.hold_first("records")
+    with Client(relay.url) as shared, ThreadPoolExecutor(17) as pool:
+        futures = [pool.submit(shared.publish, name, 0)]
+        has_come.wait(TIMEOUT)
+        futures += [pool.submit(shared.publish, name, n) for n in range(1, 17)]
+        wait_until(lambda: all(future.running() for future in futures))
+        may_go.set()
+        assert {n: future.result(TIMEOUT) for n, future in enumerate(futures)} == stored(client, name)
+    assert len(relay.seen) < 9
+
+
+def test_a_slow_request_holds_up_no_other_call(relay, client, name):
+    has_come, may_go = relay.hold_first("records")
+    with Client(relay.url) as shared, ThreadPoolExecutor(2) as pool:
+        slow = pool.submit(shared.publish, name, "slow")
+        has_come.wait(TIMEOUT)
+        assert (pool.submit(shared.publish, name, "quick").result(TIMEOUT).offset, slow.done()) == (0, False)
+        may_go.set()
+    assert values(client, name) == ["quick", "slow"]
+
+
+def test_calls_with_a_condition_an_own_key_or_a_large_record_go_alone(relay, client, name):
+    client.topics.create(name, partitions=2)
+
+    def calls(shared):
+        yield from (shared.publish(name, n, partition=0) for n in range(2))
+        yield shared.publish(name, "own", idempotency_key="own", partition=0)
+        yield shared.publish(name, "first", expected_offset=0, partition=1)
+        yield shared.publish(name, "x" * 100_000, partition=0)
+
+    assert all(isinstance(result, Position) for result in together(relay.url, calls))
+    assert sorted(len(request.body["records"]) for request in relay.seen) == [1, 1, 1, 2]
+
+
+@pytest.mark.parametrize("bad", [{3}, set(range(0, 20, 2))])
+@pytest.mark.parametrize("loses_first", [False, True])
+def test_a_bad_record_fails_alone(relay, client, name, bad, loses_first):
+    client.topics.create(name, max_record_bytes=1000)
+    relay.intercept = lambda _: LOSE if loses_first and len(relay.seen) == 1 else None
+    results = together(relay.url, lambda shared: [shared.publish(name, "x" * 2000 if n in bad else n) for n in range(20)])
+    assert {(type(results[n]), results[n].problem["record"], results[n].outcome) for n in bad} == {(InvalidError, 0, "unknown" if loses_first else "refused")}
+    assert (stored(client, name), len(values(client, name))) == ({n: results[n] for n in range(20) if n not in bad}, 20 - len(bad))
+
+
+def test_a_batch_is_retried_unchanged(relay, client, name):
+    script = [LOSE, problem(503, "no_leader"), None]
+    relay.intercept = lambda _: script.pop(0)
+    positions = together(relay.url, lambda shared: [shared.publish(name, n) for n in range(5)])
+    assert ([position.offset for position in positions], values(client, name)) == (list(range(5)), list(range(5)))
+    assert len({(request.headers["idempotency-key"], str(request.body)) for request in relay.seen}) == 1
+
+
+def test_each_call_gets_an_error_of_its_own(relay, name):
+    relay.intercept = lambda _: (502, b"<html>")
+    errors = together(relay.url, lambda shared: [shared.publish(name, n) for n in range(3)], retry_for=0)
+    assert ({(type(error), error.outcome) for error in errors}, len(set(map(id, errors))), len(relay.seen)) == ({(UnavailableError, "unknown")}, 3, 1)
+
+
+def test_records_that_are_stored_do_not_wait_for_a_partition_that_fails(relay, name):
+    relay.intercept = lambda _: problem(503, "no_leader", "unknown", stored=[{"record": 0, "partition": 0, "offset": 7, "timestamp": 1}])
+
+    async def main():
+        async with AsyncClient(relay.url, retry_for=2 * TIMEOUT) as shared:
+            healthy, stuck = (asyncio.create_task(shared.publish(name, n, partition=n)) for n in range(2))
+            assert await healthy == (0, 7, 1)
+            await asyncio.to_thread(wait_until, lambda: len(relay.seen) > 2)
+            assert len({(request.headers["idempotency-key"], str(request.body)) for request in relay.seen}) == 1
+            relay.intercept = lambda request: problem(403, "forbidden") if len(request.body["records"]) == 1 else problem(503, "no_leader")
+            # Each of these is refused only if it goes alone.
+            later = await asyncio.gather(*(shared.publish(name, n, key="k") for n in range(3)), return_exceptions=True)
+            assert [error.code for error in later] == ["forbidden"] * 3 and all("key" not in request.body["records"][-1] for request in relay.seen if request.body["records"][1:])
+            stuck.cancel()
+
+    asyncio.run(main())
+
+
+def test_a_cancellation_affects_only_its_own_call(relay, client, name):
+    has_come, may_go = relay.hold_first("records")
+
+    async def main():
+        async with AsyncClient(relay.url) as shared:
+            unsent, *sent, kept = (asyncio.create_task(shared.publish(name, n)) for n in range(5))
+            await asyncio.sleep(0)
+            unsent.cancel()
+            await asyncio.to_thread(has_come.wait, TIMEOUT)
+            for task in sent:
+                task.cancel()
+            may_go.set()
+            return await kept
+
+    assert (asyncio.run(main()).offset, values(client, name)) == (3, [1, 2, 3, 4])
+
+
+def test_the_others_go_on_when_the_call_that_sends_for_them_is_cancelled(relay, client, name):
+    has_come, may_go = relay.hold_first("records")
+
+    async def main():
+        async with AsyncClient(relay.url) as shared:
+            sender, *others = (asyncio.create_task(shared.publish(name, n)) for n in range(3))
+            await asyncio.to_thread(has_come.wait, TIMEOUT)
+            sender.cancel()
+            return [position.offset for position in await asyncio.gather(*others)]
+
+    assert asyncio.run(main()) == [1, 2]
+    may_go.set()
+    assert (values(client, name), len({request.headers["idempotency-key"] for request in relay.seen})) == ([0, 1, 2], 1)
+
+
+def test_a_call_that_has_begun_outlasts_close(node, client, name):
+    async def main():
+        async with AsyncClient(node.url) as closing:
+            task = asyncio.create_task(closing.publish(name, "last"))
+            await asyncio.sleep(0)
+        await task
+
+    asyncio.run(main())
+    assert values(client, name) == ["last"]
+
+
+def test_each_call_keeps_its_trace_context_and_none_fails_for_it(relay, client, name):
+    client.topics.create(name, max_record_bytes=1000)
+    own = f"00-{9:032x}-{9:016x}-01"
+
+    async def traced(shared, number, value, **options):
+        with trace.use_span(trace.NonRecordingSpan(trace.SpanContext(number, number, False))):
+            return await shared.publish(name, value, **options)
+
+    def calls(shared):
+        return [traced(shared, 1, "a"), traced(shared, 2, "b", headers={"h": "v"}), traced(shared, 3, "c", headers={"traceparent": own}), shared.publish(name, "d"), traced(shared, 4, "e" * 990)]
+
+    assert all(isinstance(result, Position) for result in together(relay.url, calls))
+    parents = {record.value[0]: record.headers.get("traceparent") for record in client.read(name)}
+    assert parents == {"a": f"00-{1:032x}-{1:016x}-00", "b": f"00-{2:032x}-{2:016x}-00", "c": own, "d": None, "e": None}
+    assert len(relay.seen[0].body["records"]) == 5
+
+
+def test_submit_refuses_a_topic_that_its_queue_does_not_read(node, client, name):
+    client.queue(name).configure(topics=[f"{name}-in"])
+    results = together(node.url, lambda shared: [shared.jobs(name).submit(n, topic=topic) for topic in (None, f"{name}-in") for n in range(2)])
+    assert [type(result) for result in results] == [InvalidError, InvalidError, str, str]
+
+
+@pytest.mark.parametrize("refusal", [problem(405, "method_not_allowed"), problem(404, "route_not_found"), (403, b"<html>"), (501, b"<html>")])
+def test_submit_takes_the_older_route_for_a_while(relay, client, name, refusal):
+    relay.intercept = lambda request: refusal if request.route == "jobs" else None
+    with Client(relay.url) as older:
+        ids = [older.jobs(name).submit(n) for n in range(2)]
+        older._transport.findings.no_job_route_until, relay.intercept = 0, lambda _: None
+        ids.append(older.jobs(name).submit(2))
+    assert [request.route for request in relay.seen] == ["jobs", "records", "records", "jobs"]
+    assert ids == [f"{name}:0:{record.offset}:{record.timestamp}" for record in client.read(name)]
+
+
+def test_a_retry_that_meets_an_older_node_stores_nothing_twice(relay, client, name):
+    relay.intercept = lambda request: LOSE if len(relay.seen) == 1 else as_version_7(request)
+    ids = together(relay.url, lambda shared: [shared.jobs(name).submit(n) for n in range(3)])
+    assert ids == [f"{name}:0:{record.offset}:{record.timestamp}" for record in client.read(name)]
+    assert [request.route for request in relay.seen] == ["jobs", "jobs", "records"]
+
+
+def test_greenlets_share_requests_and_survive_each_others_timeouts(relay, client, name):
+    has_come, may_go = relay.hold_first("records")
+    program = """
+import gevent, pilgrimage._gathering as g
+g._PATIENCE = 600
+client = Client(url)
+first, killed, *others = [gevent.spawn(client.publish, name, n) for n in range(10)]
+gevent.idle()
+killed.kill()
+client.topics.list(name)
+gevent.joinall([first, *others], raise_error=True)
+"""
+    relay.intercept, hold = lambda request: may_go.set() if request.method == "GET" else hold(request), relay.intercept
+    assert run(program, relay.url, name, GEVENT).stderr == ""
+    assert (has_come.is_set(), values(client, name), len(relay.of("records"))) == (True, [0, *range(2, 10)], 2)
+
+
+def test_a_signal_handler_can_write_and_wait_for_other_writers_in_the_middle_of_a_write(node, client, name):
+    program = """
+client, calls = Client(url), 0
+def interrupt(*_):
+    global calls
+    client.publish(name, "handler")
+    (other := threading.Thread(target=client.publish, args=(name, "thread"))).start()
+    other.join()
+    calls += 1
+    signal.setitimer(signal.ITIMER_REAL, 0.001 if calls < 10 else 0)
+signal.signal(signal.SIGALRM, interrupt)
+signal.setitimer(signal.ITIMER_REAL, 0.001)
+while calls < 10:
+    client.publish(name, "main")
+"""
+    run(program, node.url, name)
+    assert [values(client, name).count(writer) for writer in ("handler", "thread")] == [10, 10]
+
+
+def test_a_child_does_not_wait_for_its_parents_request(relay, client, name):
+    has_come, may_go = relay.hold_first("records")
+    program = """
+import pilgrimage._gathering as g
+g._PATIENCE = 600
+client = Client(url)
+def publish(value):
+    (thread := threading.Thread(target=client.publish, args=(name, value))).start()
+    return thread
+parent = publish("parent")
+client.topics.list(name)
+if os.fork() == 0:
+    publish("child").join()
+    os._exit(0)
+os.wait()
+client.topics.describe(name)
+"""
+
+    def intercept(request):
+        if request.method != "GET":
+            return hold(request)
+        has_come.wait(TIMEOUT) if request.route == "topics" else may_go.set()
+        return None
+
+    relay.intercept, hold = intercept, relay.intercept
+    run(program, relay.url, name)
+    assert values(client, name) == ["child", "parent"]
