@@ -3,19 +3,22 @@
 
 In `rate`, 32 callers each submit a job of 100 B and wait for its result, again and again; in `latency`, one does. A worker
 in a second process runs 32 handlers, which return the job's value at once. Each side uses its own client for Node.js. Ours
-runs with its option `nodeHttp`, and with `fetch`, its default. Every turn starts a new server. CPU times are for each job.
+runs with its defaults, and with `fetch`. Every turn starts a new server. CPU times are for each job or call.
 
-In `waiting`, callers wait for one job each on a node with a memory limit, and then all jobs get their results. A caller has
-its own connection with HTTP/1.1, and shares one with 199 others with HTTP/2. It is admitted unless the node refuses it,
-and is not retried. 10,000 callers need a hard limit of 20,000 open files.
+In `publish`, 32 callers in one process each store a record of 100 B, again and again. The peer is `XADD` with ioredis, the
+client that BullMQ uses, on the same Valkey.
+
+In `waiting`, callers wait for one job each on a node with a memory limit, and then all jobs get their results. With `client`,
+they share one client for Node.js in one process. The other sides use raw connections: a caller has its own with HTTP/1.1, and
+shares one with 199 others with HTTP/2. Such a caller is admitted unless the node refuses it, and is not retried. These sides
+run for up to 10,000 callers, who need a hard limit of 20,000 open files.
 """
 
-import argparse
 import json
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -38,10 +41,11 @@ from harness import (
 from peers import valkey
 
 LOAD = REPOSITORY / "benches/job_load"
-CALLERS = {"rate": 32, "latency": 1}
+CALLERS = {"rate": 32, "latency": 1, "publish": 32}
 # The states in which a caller may find its job. Any but `done` means that its wait ran out first.
 ADMITTED = {"done", "in_flight", "not_reached"}
 BATCH = 1000
+RAW_WAITERS_MAX = 10_000
 
 
 @contextmanager
@@ -65,61 +69,74 @@ def line_of(process: subprocess.Popen[str]) -> str:
     return line
 
 
-def round_trips(server: Server, kind: str, project: Path, callers: int, seconds: int) -> Figures:
-    arguments = [kind, project, server.port, callers, seconds]
-    with started("worker", *arguments) as worker, started("callers", *arguments) as calling:
-        processes = {"Server": server.pid, "Callers": calling.pid, "Worker": worker.pid}
+def round_trips(server: Server, kind: str, project: Path, case: str, seconds: int) -> Figures:
+    unit, roles = ("Calls", ["publishers"]) if case == "publish" else ("Jobs", ["worker", "callers"])
+    with ExitStack() as stack:
+        clients = {role: stack.enter_context(started(role, kind, project, server.port, CALLERS[case], seconds)) for role in roles}
+        processes = {"Server": server.pid} | {role.title(): client.pid for role, client in clients.items()}
+        calling = clients[roles[-1]]
         line_of(calling)
         began, before = time.monotonic(), {name: process_cpu_seconds(pid) for name, pid in processes.items()}
-        latencies = json.loads(line_of(calling))
+        line = line_of(calling)
         elapsed = time.monotonic() - began
-        if not latencies:
-            raise SystemExit(f"no job of {kind} has ended")
-        cpu = {f"{name} CPU, µs": 1e6 * (process_cpu_seconds(pid) - before[name]) / len(latencies) for name, pid in processes.items()}
-    return {"Jobs/s": len(latencies) / elapsed, "p50, ms": percentile(latencies, 50), "p99, ms": percentile(latencies, 99)} | cpu
+        used = {name: process_cpu_seconds(pid) - before[name] for name, pid in processes.items()}
+    if not (latencies := json.loads(line)):
+        raise SystemExit(f"no call of {kind} has ended")
+    cpu = {f"{name} CPU, µs": 1e6 * total / len(latencies) for name, total in used.items()}
+    return {f"{unit}/s": len(latencies) / elapsed, "p50, ms": percentile(latencies, 50), "p99, ms": percentile(latencies, 99)} | cpu
 
 
-def our_turn(build: str, kind: str, project: Path, callers: int, seconds: int) -> Figures:
+def our_turn(build: str, kind: str, project: Path, case: str, seconds: int) -> Figures:
     with Node(build) as node:
-        return round_trips(node, kind, project, callers, seconds)
+        return round_trips(node, kind, project, case, seconds)
 
 
-def bullmq_turn(callers: int, seconds: int) -> Figures:
+def bullmq_turn(case: str, seconds: int) -> Figures:
     project = Path(run(REPOSITORY / ".ci/install-tools", LOAD).strip())
     with valkey() as server:
-        return round_trips(server, "bullmq", project, callers, seconds)
+        return round_trips(server, "bullmq", project, case, seconds)
 
 
-def waiting_turn(build: str, protocol: str, args: argparse.Namespace) -> Figures:
-    with Node(build, memory_limit=args.memory_limit) as node:
+def raw_outcomes(node: Node, protocol: str, waiters: int) -> dict[str, int]:
+    batches = ([{"value": VALUE}] * min(BATCH, waiters - first) for first in range(0, waiters, BATCH))
+    jobs = (job for batch in batches for job in node.call("POST", "/v1/topics/jobs/records", batch)["records"])
+    file = node.directory / "paths.json"
+    file.write_text(json.dumps(["/v1/queues/jobs/jobs/jobs:{partition}:{offset}:{timestamp}?wait=60s".format(**job) for job in jobs]))
+    return json.loads(run("node", LOAD / "waiters.mjs", protocol, node.url, file))
+
+
+def waiting_turn(build: str, side: str, project: Path, waiters: int, memory_limit: str) -> Figures:
+    with Node(build, memory_limit=memory_limit) as node:
         node.call("PUT", "/v1/topics/jobs.results", {})
         node.call("PUT", "/v1/queues/jobs", {})
-        batches = ([{"value": VALUE}] * min(BATCH, args.waiters - first) for first in range(0, args.waiters, BATCH))
-        jobs = (job for batch in batches for job in node.call("POST", "/v1/topics/jobs/records", batch)["records"])
-        file = node.directory / "paths.json"
-        file.write_text(json.dumps(["/v1/queues/jobs/jobs/jobs:{partition}:{offset}:{timestamp}?wait=60s".format(**job) for job in jobs]))
-        outcomes: dict[str, int] = json.loads(run("node", LOAD / "waiters.mjs", protocol, node.url, file))
+        if side == "client":
+            found = json.loads(run("node", LOAD / "client_waiters.mjs", project, node.url, waiters))
+            outcomes = found["counts"]
+            more = {"Refusals that outlasted retries": found["retried"], "Time to finish, s": found["seconds"], "Client's peak memory, MiB": found["mebibytes"]}
+        else:
+            outcomes, more = raw_outcomes(node, side, waiters), {}
         for refusal in sorted(outcomes.keys() - ADMITTED):
-            print(f"With {protocol}, {outcomes[refusal]:,} callers got: {refusal}\n")
+            print(f"With {side}, {outcomes[refusal]:,} callers got: {refusal}\n")
         admitted = sum(outcomes.get(state, 0) for state in ADMITTED)
-        return {"Admitted": admitted, "Got their result": outcomes.get("done", 0), "Peak memory, MiB": node.mebibytes("VmHWM")}
+        return {"Admitted": admitted, "Got their result": outcomes.get("done", 0), "Peak memory, MiB": node.mebibytes("VmHWM")} | more
 
 
 def main() -> None:
     parser = Parser(__doc__, seconds=5, cases=[*CALLERS, "waiting"], peers=["bullmq"])
-    parser.add_argument("--waiters", type=positive, default=10_000, help="the callers of `waiting`; default: %(default)s")
+    parser.add_argument("--waiters", type=positive, nargs="+", default=[10_000, 100_000], help="the callers of `waiting`; default: %(default)s")
     parser.add_argument("--memory-limit", default="512MiB", help="the node's in `waiting`; default: %(default)s")
     args = parser.begin()
     with scratch() as project:
-        if CALLERS.keys() & args.cases:
-            run(REPOSITORY / "sdk/typescript/tests/install", project)
+        run(REPOSITORY / "sdk/typescript/tests/install", project)
         for case in args.cases:
             if case == "waiting":
-                sides = each_variant(args.builds, ["HTTP/1.1", "HTTP/2"], waiting_turn, args)
+                for waiters in args.waiters:
+                    variants = ["client", "HTTP/1.1", "HTTP/2"] if waiters <= RAW_WAITERS_MAX else ["client"]
+                    compare(f"{waiters:,} waiting", each_variant(args.builds, variants, waiting_turn, project, waiters, args.memory_limit), args.rounds)
             else:
-                sides = each_variant(args.builds, ["nodeHttp", "fetch"], our_turn, project, CALLERS[case], args.seconds)
-                sides |= {name: partial(bullmq_turn, CALLERS[case], args.seconds) for name in args.beside}
-            compare(case, sides, args.rounds)
+                sides = each_variant(args.builds, ["defaults", "fetch"], our_turn, project, case, args.seconds)
+                sides |= {"ioredis" if case == "publish" else name: partial(bullmq_turn, case, args.seconds) for name in args.beside}
+                compare(case, sides, args.rounds)
 
 
 if __name__ == "__main__":

@@ -1,5 +1,5 @@
-// The callers or the worker of benches/jobs.py, with either system's own client.
-// usage: node round_trips.mjs callers|worker nodeHttp|fetch|bullmq PROJECT PORT CALLERS SECONDS
+// The callers, the worker or the publishers of benches/jobs.py, with either system's own client.
+// usage: node round_trips.mjs callers|worker|publishers defaults|fetch|bullmq PROJECT PORT CALLERS SECONDS
 
 import { createRequire } from "node:module";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -15,16 +15,18 @@ const CONCURRENCY = 32;
 const WARMUP_SECONDS = 3;
 const WAIT = 60_000;
 
-/** @typedef {(value: string) => Promise<unknown>} Call Submits a job, and returns its result. */
-/** @typedef {{ work(): Promise<unknown>, caller(): Promise<Call> }} System */
+/** @typedef {(value: string) => Promise<unknown>} Call Returns the value, once it is stored or has come back as the result of a job. */
+/** @typedef {{ work(): Promise<unknown>, caller(): Promise<Call>, publisher(): Call }} System */
 
 /** @returns {System} */
 function ours() {
   const { Client } = load("pilgrimage-client");
-  const jobs = new Client(`http://${HOST}:${port}`, { nodeHttp: kind === "nodeHttp" }).jobs(QUEUE);
+  const client = new Client(`http://${HOST}:${port}`, kind === "fetch" ? { nodeHttp: false } : {});
+  const jobs = client.jobs(QUEUE);
   return {
     work: () => jobs.work((/** @type {{ value: string }} */ job) => job.value, { concurrency: CONCURRENCY }),
     caller: async () => async (value) => (await jobs.get(await jobs.submit(value), { wait: WAIT })).result,
+    publisher: () => (value) => client.publish(QUEUE, value).then(() => value),
   };
 }
 
@@ -41,11 +43,16 @@ function bullmq() {
       await events.waitUntilReady();
       return async (value) => (await queue.add("job", value)).waitUntilFinished(events, WAIT);
     },
+    publisher() {
+      const { Redis } = load("ioredis");
+      const redis = new Redis(connection);
+      return (value) => redis.xadd(QUEUE, "*", "value", value).then(() => value);
+    },
   };
 }
 
 /**
- * Prints an empty line after the warm-up, and then the latency of each later job in milliseconds.
+ * Prints an empty line after the warm-up, and then the latency of each later call in milliseconds.
  * @param {Call} call
  */
 async function measure(call) {
@@ -69,4 +76,4 @@ async function measure(call) {
 }
 
 const system = kind === "bullmq" ? bullmq() : ours();
-await (role === "worker" ? system.work() : measure(await system.caller()));
+await (role === "worker" ? system.work() : measure(role === "callers" ? await system.caller() : system.publisher()));
