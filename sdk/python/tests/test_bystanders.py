@@ -227,7 +227,10 @@ async def main():
     worker = asyncio.create_task(AsyncClient(url).queue(name).work(say))
     for _ in range(2):
         await asyncio.sleep(0)
-    block(None)
+    say("began")
+    # Python does not notice a signal that comes just before an endless call.
+    while True:
+        time.sleep(0.1)
 asyncio.run(main())
 """
     with started(program, node.url, name) as process:

@@ -1,5 +1,8 @@
 """Verdicts and results travel with acquires."""
 
+import threading
+from datetime import UTC, datetime, timedelta
+
 import pytest
 from pilgrimage import Client
 from pilgrimage._locks import Locks, Result
@@ -113,6 +116,22 @@ def test_the_result_of_a_cancelled_job_frees_its_slot(client, name):
     first, second = jobs.submit("first"), jobs.submit("second")
     with running(jobs.work, lambda job: job.value == "first" and jobs.cancel(first).state):
         assert (jobs.get(second, wait=TIMEOUT).state, jobs.get(first).state, jobs.get(first).has_result) == ("done", "cancelled", False)
+
+
+@pytest.mark.parametrize("is_backlog", [False, True])
+def test_a_shutdown_finishes_a_message_from_a_backlog_and_gives_back_a_later_one(relay, client, name, is_backlog):
+    stop, seen = threading.Event(), []
+    fill(client, name, range(1 + is_backlog))
+
+    def intercept(request):
+        if "acknowledge" in request.body:
+            stop.set()
+            client.publish(name, "late", timestamp=datetime.now(UTC) + timedelta(seconds=1))
+
+    relay.intercept = intercept
+    with Client(relay.url) as observed:
+        observed.queue(name).work(lambda message: seen.append(message.value), stop=stop)
+    assert (seen, [message.value for message in client.queue(name).acquire(wait=30)]) == (list(range(1 + is_backlog)), ["late"])
 
 
 def test_a_worker_holds_no_more_messages_than_it_has_places(client, name):

@@ -41,8 +41,6 @@ _MAX_CONCURRENCY = 10_000
 _MIN_CARRIED_LOCK = 10.0
 # How long verdicts, or the results of jobs, are sent separately after a failure. Older nodes refuse to carry them.
 _CARRY_BACKOFF = 60.0
-# After a full acquire, one that returns this soon has found a backlog, and has not waited.
-_PROMPT = 0.1
 # For the last acquire of an abandoned worker, and for giving its messages back.
 _ABANDON_TIMEOUT = POLL_WAIT + LAST_TIMEOUT
 
@@ -156,11 +154,13 @@ class Worker:
 
     def _fill(self, acquire: Acquire, wait: float) -> None:
         """Sends one acquire, and starts the handlers of its messages."""
-        began, follows_full, started = time.monotonic(), self._was_full, 0
+        began, began_ms, follows_full, started = time.monotonic(), 1000 * time.time(), self._was_full, 0
         try:
             found = self._hold(self._acquire(acquire, wait), began)
             self._was_full = len(found) == acquire.wanted
-            if found and self._is_too_late(has_waited=wait > 0 and not (follows_full and time.monotonic() < began + _PROMPT)):
+            # Messages from a backlog count as begun, so that a shutdown adds no attempt to them. A wrong clock only changes which are given back.
+            is_backlog = follows_full and any(message["timestamp"] <= began_ms for message in found)
+            if found and self._is_too_late(has_waited=wait > 0 and not is_backlog):
                 found = self._give_back(found)
             for message in map(decode_message, found):
                 self._start(message)
