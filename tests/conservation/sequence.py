@@ -90,6 +90,15 @@ LIMITING_JOBS = [
     ("store_results", {}),
     ("limit_queue", {"changes": NO_LIMITS}),
 ]
+# Results travel with other requests, and callers wait for them. All nodes may be killed before they are copied to their topic.
+COMPLETING_JOBS = [
+    ("complete_jobs", {"route": "acquire"}),
+    ("await_jobs", {"kills": False}),
+    ("cancel_job", {"state": "running"}),
+    ("complete_jobs", {"route": "acknowledge", "kills": False}),
+    ("await_jobs", {"kills": True}),
+    ("complete_jobs", {"kills": False}),
+]
 
 
 class Step(NamedTuple):
@@ -139,6 +148,7 @@ def generate(seed: int) -> list[Step]:
     insert(steps, RECEIVING, None, random)
     insert(steps, RUNNING_JOBS, random.choice(QUEUES), random)
     insert(steps, LIMITING_JOBS, random.choice(QUEUES), random, LIMITED_GAPS)
+    insert(steps, COMPLETING_JOBS, random.choice(QUEUES), random)
     return steps
 
 

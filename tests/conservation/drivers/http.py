@@ -2,7 +2,8 @@
 
 import gzip
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Generator, Iterator
+from contextlib import contextmanager
 from itertools import count
 from typing import Any
 
@@ -48,32 +49,54 @@ class Http:
         urls = self.urls()
         return urls[next(self.turns) % len(urls)]
 
-    def once(self, method: str, path: str, body: object = None, key: str | None = None, accept: str = "*/*") -> Any:
+    def prepare(self, body: object, key: str | None, accept: str) -> tuple[bytes | None, dict[str, str]]:
         headers, content = {"accept": accept, "accept-encoding": self.encoding} | ({"idempotency-key": key} if key else {}), None
         headers |= self.credentials
         if body is not None:
             headers |= {"content-type": "application/json", "content-encoding": self.encoding}
             content = COMPRESSORS[self.encoding](json.dumps(body, ensure_ascii=False).encode())
-        return self.exchange(method, path, content, headers)
+        return content, headers
 
-    def exchange(self, method: str, path: str, content: bytes | None, headers: dict[str, str]) -> Any:
+    def once(self, method: str, path: str, body: object = None, key: str | None = None, accept: str = "*/*") -> Any:
+        return self.exchange(method, path, *self.prepare(body, key, accept))
+
+    @contextmanager
+    def transport(self, request: str) -> Iterator[None]:
         try:
-            response = self.pool.request(method, self.url() + path, content, headers=headers)
+            yield
         except urllib3.exceptions.DecodeError as error:
-            raise Violation("a response cannot be decompressed", f"{method} {path}: {error}") from None
+            raise Violation("a response cannot be decompressed", f"{request}: {error}") from None
         except urllib3.exceptions.HTTPError as error:
             self.unknown_outcomes += 1
-            raise NotYet("a node does not respond", f"{method} {path}: {error}") from None
+            raise NotYet("a node does not respond", f"{request}: {error}") from None
+
+    def failure(self, request: str, problem: Any) -> Violation:
+        self.unknown_outcomes += problem.get("outcome") != "refused"
+        if problem.get("retryable", True):
+            return NotYet(f"a request keeps failing with {problem.get('code')}", f"{request}: {problem}")
+        return Refused(problem["code"], f"{request}: {problem['detail']}")
+
+    def exchange(self, method: str, path: str, content: bytes | None, headers: dict[str, str]) -> Any:
+        with self.transport(f"{method} {path}"):
+            response = self.pool.request(method, self.url() + path, content, headers=headers)
         if response.status < 300 and headers.get("accept") == batches.MEDIA_TYPE:
             return response.data
         text = response.data.decode()
         result = json.loads(text) if text and "json" in response.headers.get("content-type", "") else text
         if response.status < 300:
             return result
-        self.unknown_outcomes += result.get("outcome") != "refused"
-        if result.get("retryable", True):
-            raise NotYet(f"a request keeps failing with {result.get('code')}", f"{method} {path}: {text}")
-        raise Refused(result["code"], f"{method} {path}: {result['detail']}")
+        raise self.failure(f"{method} {path}", result)
+
+    def lines(self, path: str, body: object, key: str | None = None) -> Generator[Any, None, None]:
+        """Posts once, and yields each line of the response as soon as it has arrived."""
+        content, headers = self.prepare(body, key, "*/*")
+        with self.transport(f"POST {path}"), self.pool.request("POST", self.url() + path, content, headers=headers, preload_content=False) as response:
+            if response.status >= 300:
+                raise self.failure(f"POST {path}", response.json())
+            rest = b""
+            for chunk in response.stream(None, decode_content=True):
+                *whole, rest = (rest + chunk).split(b"\n")
+                yield from map(json.loads, whole)
 
     def call(self, method: str, path: str, body: object = None, key: str | None = None) -> Any:
         """Retries until the request succeeds or is refused."""

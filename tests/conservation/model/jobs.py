@@ -20,6 +20,7 @@ class Report:
     kind: str
     value: str
     outcome: Outcome = Outcome.UNKNOWN
+    is_told: bool = False
 
     @property
     def key(self) -> str:
@@ -32,8 +33,8 @@ class Jobs:
         # The records whose jobs the end of the run looks up.
         self.followed: set[Record] = set()
 
-    def report(self, lease: Lease, kind: str) -> Report:
-        value = f"{kind} {len(self.reports)} of é{lease.record.id}"
+    def report(self, lease: Lease, kind: str, padding: int = 0) -> Report:
+        value = f"{kind} {len(self.reports)} of é{lease.record.id}{'.' * padding}"
         self.reports[value] = Report(lease, kind, value)
         return self.reports[value]
 
@@ -41,14 +42,14 @@ class Jobs:
         return [it for it in self.reports.values() if it.kind == kind and it.outcome is Outcome.COMMITTED]
 
     def observe(self, read: list[Seen]) -> list[Report]:
-        """Takes in the whole topic of results. Returns the acknowledged reports that it lacks."""
+        """Takes in the whole topic of results. Returns the reports that it lacks, although a worker or a caller was told of them."""
         counts = Counter(it.value for it in read)
         for seen in read:
             report = self.reports.get(seen.value)
             require(report and report.key == seen.key, "a job has a value that its worker has not sent", seen, seen.value)
             require(report.outcome is not Outcome.REFUSED, "a refused value of a job was stored", report)
             require(counts[seen.value] == 1, "a value of a job was stored twice", report)
-        return [it for it in self.reports.values() if it.outcome is Outcome.COMMITTED and it.value not in counts]
+        return [it for it in self.reports.values() if (it.is_told or it.outcome is Outcome.COMMITTED) and it.value not in counts]
 
     def check(self, queue: Queue, record: Record, job: Any) -> None:
         """Compares the job of a record that was never redriven with the model. `job` is None if it was not found."""
@@ -63,6 +64,8 @@ class Jobs:
             report = self.reports.get(job["result"])
             is_own = report and report.kind == RESULT and report.lease.record is record and report.outcome is not Outcome.REFUSED
             require(is_own and job["state"] == "done", "a job has a result that was not stored for it", queue.name, record, job)
+            # What a caller was told must be in the topic, even if its worker got no response.
+            report.is_told = True
         else:
             require(allows(queue, record, job | {"detail": ""}), "a job has a wrong state", queue.name, record, job)
         # A queue forgets how its oldest messages ended.

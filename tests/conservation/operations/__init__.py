@@ -1,6 +1,7 @@
 """What users and operators do. Importing a module registers its operations."""
 
 from operations import (  # noqa: F401
+    completions,
     draining,
     fairness,
     groups,

@@ -2,7 +2,6 @@
 
 import time
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 
 from drivers.http import Http, Refused
 from drivers.waiting import eventually, expect
@@ -55,18 +54,23 @@ def check_job(world: World, queue: Queue, record: Record) -> None:
         world.jobs[queue.name].check(queue, record, world.http.find("GET", f"{world.path(queue.name)}/{job_path(record)}{wait}"))
 
 
-def check_jobs(world: World) -> None:
-    """Accounts for every value in the topics of results, and looks up every job that a step has looked up."""
+def check_results(world: World, queue: str) -> None:
+    """Accounts for every value in a queue's topic of results."""
 
-    def compare(name: str) -> None:
-        topic = f"{name}.results"
+    def compare() -> None:
+        topic = f"{queue}.results"
         partitions = world.http.partitions(topic) if world.http.find("GET", f"/v1/topics/{topic}") else []
-        missing = world.jobs[name].observe([seen for it in partitions for seen in world.http.read(topic, it["partition"])])
-        expect(not missing, "acknowledged results or progress are lost", name, missing)
+        missing = world.jobs[queue].observe([seen for it in partitions for seen in world.http.read(topic, it["partition"])])
+        expect(not missing, "acknowledged results or progress are lost", queue, missing)
 
+    eventually(compare)
+
+
+def check_jobs(world: World) -> None:
+    """Accounts for all results, and looks up every job that a step has looked up."""
     for name, jobs in world.jobs.items():
         if jobs.reports:
-            eventually(partial(compare, name))
+            check_results(world, name)
         for record in sorted(jobs.followed, key=lambda it: it.id):
             check_job(world, world.queues[name], record)
 

@@ -7,7 +7,7 @@ from drivers import sqs
 from drivers.http import Refused, from_json
 from drivers.waiting import NotYet, eventually
 from model.queue import Lease, Queue
-from model.records import Record
+from model.records import Record, Seen
 from world import PERCENTS, QUEUES, SUBSCRIPTIONS, Skip, World, pick
 
 from operations.queues import alter_queue
@@ -21,6 +21,9 @@ LOCK, SHORT_LOCK = 15, 1
 FULL = 70
 # In seconds. A retry is parked only while it has more than a second to wait.
 RETRY_DELAY = 3
+
+# A message, its attempt and its token.
+Delivery = tuple[Seen, int, str]
 
 
 @operation(14, queue=QUEUES, protocol=["http", "http", "http", "sqs"], count=[1, 5, 40, 200], action=[*ACTIONS, "hold", "abandon"])
@@ -59,15 +62,22 @@ def acquire(world: World, queue: Queue, protocol: str, count: int, lock: int) ->
     world.await_markers()
     asked_at, unknown = time.time(), world.http.unknown_outcomes
     if protocol == "http":
-        response = world.http.call("POST", f"{world.path(queue.name)}/acquire", {"max": count, "lock": f"{lock}s"})
-        found = [(from_json(it["topic"], it), it["attempt"], it["token"]) for it in response["messages"]]
+        found = deliveries(world.http.call("POST", f"{world.path(queue.name)}/acquire", {"max": count, "lock": f"{lock}s"}))
     else:
         everything = {"MessageAttributeNames": ["All"], "MessageSystemAttributeNames": ["All"]}
         response = world.sqs.call("receive_message", queue.name, MaxNumberOfMessages=min(count, sqs.BATCH), VisibilityTimeout=lock, **everything)
         messages = response.get("Messages", [])
         found = [(sqs.from_message(queue.name, it), int(it["Attributes"]["ApproximateReceiveCount"]), it["ReceiptHandle"]) for it in messages]
     queue.lost_acquires += world.http.unknown_outcomes - unknown
-    leases = [queue.lease(*it, protocol, lock, asked_at, time.time()) for it in found]
+    return take_leases(world, queue, found, protocol, lock, asked_at, time.time())
+
+
+def deliveries(response: Any) -> list[Delivery]:
+    return [(from_json(it["topic"], it), it["attempt"], it["token"]) for it in response["messages"]]
+
+
+def take_leases(world: World, queue: Queue, found: list[Delivery], protocol: str, lock: int, asked_at: float, received_at: float) -> list[Lease]:
+    leases = [queue.lease(*it, protocol, lock, asked_at, received_at) for it in found]
     for lease in leases:
         world.letters[queue.name].origins.setdefault(lease.record, set()).add(lease.position)
     return leases
