@@ -11,6 +11,7 @@ mod messages;
 mod parked;
 mod redrive;
 mod restarts;
+mod results;
 mod settings;
 mod sparse_reads;
 pub mod timers;

@@ -6,6 +6,7 @@ pub mod caller;
 pub mod cluster;
 pub mod drill_topic;
 pub mod fake_clock;
+pub mod jobs;
 pub mod kafka;
 pub mod kafka_transactional;
 pub mod receiver;

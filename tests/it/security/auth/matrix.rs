@@ -128,6 +128,8 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
 
     // What a page's token and `last_error` need is tested in `jobs`.
     ("GET /v1/queues/{group}/jobs", &["describe group", "read topic"], OK),
+    // The rights to follow jobs are tested in `job_requests`.
+    ("POST /v1/queues/{group}/jobs", &["write topic"], OK),
     ("GET /v1/queues/{group}/jobs/{id}", &["describe group", "read topic"], 404),
     ("POST /v1/queues/{group}/jobs/{id}/cancel", &["alter group", "read topic"], 404),
     ("POST /v1/queues/{group}/jobs/{id}/progress", &["read group", "read topic", "write topic"], 400),
@@ -336,6 +338,7 @@ fn request(route: &str, status: u16, user: &str, guid: &str) -> (Method, String,
         _ => "billing",
     };
     let query = match route {
+        "POST /v1/queues/{group}/jobs" => "?topic=orders",
         "GET /v1/groups/{group}/events" | "GET /v1/groups/{group}/lag" => "?topics=orders",
         "DELETE /v1/topics/{topic}/partitions/{partition}/records" => "?before=0",
         "GET /v1/topics/{topic}/keys" | "GET /v1/topics/{topic}/trace" => "?key=k",
@@ -376,6 +379,7 @@ fn body(route: &str) -> Value {
         }
         (_, "replay") => json!({"since": "earliest"}),
         (_, "records") => json!({"records": records}),
+        (_, "jobs") => json!({"jobs": records}),
         (_, "transactions") => json!({"records": {"orders": records}}),
         (_, "schema") => json!({"value": {"subject": "missing"}}),
         (_, "send") => json!({"id": NODE_ID, "topic": "orders", "message": "x"}),

@@ -6,6 +6,7 @@ pub mod browser_tokens;
 mod cluster;
 mod idempotency;
 mod input;
+mod job_requests;
 mod jobs;
 mod limits;
 mod loopholes;
