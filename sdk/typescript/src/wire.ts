@@ -2,6 +2,7 @@
 
 export type AcknowledgeRequest = {
   accept?: Array<string>;
+  complete?: Array<JobCompletion>;
   reject?: Array<Reject>;
   release?: Array<Release>;
   renew?: Array<Renew>;
@@ -11,7 +12,7 @@ export type AcknowledgeRequest = {
 export type Acknowledged = {
   acknowledged: number;
   lost: Array<string>;
-  refused?: Array<{ token: string }>;
+  refused?: Array<RefusedResult>;
 };
 
 export type AcquireRequest = {
@@ -26,8 +27,8 @@ export type Acquired = {
   acknowledged?: number;
   acquire_error?: string;
   lost?: Array<string>;
-  refused?: Array<{ token: string }>;
   messages: Array<Message>;
+  refused?: Array<RefusedResult>;
 };
 
 export type CommitRequest = {
@@ -86,7 +87,12 @@ export type Problem = {
   retryable: boolean;
   start_offset?: number | null;
   status: number;
-  stored?: Array<Position & { record: number }>;
+  stored?: Array<{
+  offset: number;
+  partition: number;
+  record: number;
+  timestamp: number;
+}>;
   title: string;
   topic?: string | null;
   type: string;
@@ -390,6 +396,13 @@ export type JobList = {
   next_page_token?: string | null;
 };
 
+export type JobCompletion = {
+  has_progress?: boolean;
+  id: string;
+  token: string;
+  value: unknown;
+};
+
 export type Reject = {
   reason?: string;
   token: string;
@@ -410,6 +423,11 @@ export type Snooze = {
   delay?: string | null;
   token: string;
   whole_key?: boolean;
+};
+
+export type RefusedResult = {
+  problem: Problem;
+  token: string;
 };
 
 export type Message = Record & {
