@@ -57,7 +57,9 @@ class Wire:
     def module(self) -> str:
         for name in BODIES + SETTINGS:
             self._named(name)
-        return "\n\n\n".join([WIRE_HEADER, *self._definitions.values()]) + "\n"
+        body = "\n\n\n".join(self._definitions.values())
+        # Ruff wants two blank lines after the imports only before a class.
+        return WIRE_HEADER + ("\n\n\n" if body.startswith("class") else "\n\n") + body + "\n"
 
     def _named(self, name: str) -> str:
         schema = self._schemas[name]

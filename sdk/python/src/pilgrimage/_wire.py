@@ -5,12 +5,52 @@ from typing import Any, Literal, NotRequired, TypedDict
 
 from ._time import Duration, Start
 
+Outcome = Literal["refused", "unknown", "applied"]
+
+
+class Problem(TypedDict):
+    """The body of every error response: a problem document (RFC 9457)."""
+
+    acknowledged: NotRequired[int | None]
+    code: str
+    detail: str
+    end_offset: NotRequired[int | None]
+    line: NotRequired[int | None]
+    missing: NotRequired[str | None]
+    outcome: Outcome
+    partition: NotRequired[int | None]
+    record: NotRequired[int | None]
+    retryable: bool
+    start_offset: NotRequired[int | None]
+    status: int
+    stored: NotRequired[list[dict[str, Any]]]
+    title: NotRequired[str]
+    topic: NotRequired[str | None]
+    type: NotRequired[str]
+
+
+class RefusedResult(TypedDict):
+    """A result that is not stored. Its job is still locked."""
+
+    problem: Problem
+    token: str
+
 
 class Acknowledged(TypedDict):
     """The result of an acknowledgement."""
 
     acknowledged: int
     lost: list[str]
+    refused: NotRequired[list[RefusedResult]]
+
+
+class JobCompletion(TypedDict):
+    """The result with which an acknowledgement finishes a job."""
+
+    has_progress: NotRequired[bool]
+    id: str
+    token: str
+    value: Any
 
 
 class Reject(TypedDict):
@@ -47,6 +87,7 @@ class AcknowledgeRequest(TypedDict, total=False):
     """Acknowledgements for acquired messages."""
 
     accept: list[str]
+    complete: list[JobCompletion]
     reject: list[Reject]
     release: list[Release]
     renew: list[Renew]
@@ -92,6 +133,7 @@ class Acquired(TypedDict):
     acquire_error: NotRequired[str]
     lost: NotRequired[list[str]]
     messages: list[Message]
+    refused: NotRequired[list[RefusedResult]]
 
 
 class ApiKey(TypedDict):
@@ -271,29 +313,6 @@ class Polled(Membership):
     """Records for one member of a group."""
 
     records: list[GroupRecord]
-
-
-Outcome = Literal["refused", "unknown", "applied"]
-
-
-class Problem(TypedDict):
-    """The body of every error response: a problem document (RFC 9457)."""
-
-    acknowledged: NotRequired[int | None]
-    code: str
-    detail: str
-    end_offset: NotRequired[int | None]
-    line: NotRequired[int | None]
-    missing: NotRequired[str | None]
-    outcome: Outcome
-    partition: NotRequired[int | None]
-    record: NotRequired[int | None]
-    retryable: bool
-    start_offset: NotRequired[int | None]
-    status: int
-    title: NotRequired[str]
-    topic: NotRequired[str | None]
-    type: NotRequired[str]
 
 
 Ack = Literal["fsync", "replicated", "leader", "none"]
