@@ -67,8 +67,12 @@ async fn only_pages_get_positions_with_data_and_refusals_as_streams() {
         while !text.contains("one") {
             text += &String::from_utf8_lossy(&response.chunk().await.unwrap().unwrap());
         }
-        // A page that may be a plain `fetch` gets no position that its request has given.
-        let fields = if *fields == POSITION { "" } else { fields };
+        // A page that may be a plain `fetch` gets no data for a position that its request has given.
+        let fields = if *fields == POSITION {
+            "event: position\n"
+        } else {
+            fields
+        };
         let from = if query.is_empty() { "earliest" } else { "0:0" };
         let start = format!("retry: 1000\nid: {from}\n{fields}\nid: 0:1@1\ndata: {{");
         assert!(text.starts_with(&start), "{query} {headers:?}: {text:?}");

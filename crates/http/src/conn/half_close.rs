@@ -23,7 +23,7 @@ const HEAD_PROBES: &[u8] = b"HTTP/1.1 ";
 /// Leading zeros of the next chunk's size. Some clients read at most 16 digits.
 const CHUNK_PROBES: &[u8] = b"00000000";
 /// A client that half-closes does so right after its request. One that closes later has given up.
-const CLOSE_DELAY_MAX: Duration = Duration::from_millis(500);
+const CLOSE_DELAY_MAX: Duration = Duration::from_millis(100);
 /// Most reads are answered within this time, and so in one piece.
 const READ_DELAY: Duration = Duration::from_millis(250);
 

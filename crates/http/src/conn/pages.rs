@@ -60,7 +60,8 @@ impl Audience {
     pub(crate) fn position_event(self, position: &str, is_news: bool) -> String {
         let fields = match self {
             Self::Script => "",
-            Self::Page if !is_news => "",
+            // Some libraries also pass on an event without data, and their users skip it by its name.
+            Self::Page if !is_news => "event: position\n",
             // A field without a colon has an empty value.
             Self::Page | Self::UncachedPage => "event: position\ndata\n",
             // The `LiveStream` of 0.5.0 takes all data for records. Unlike the standard, it ends no line at a carriage return.
