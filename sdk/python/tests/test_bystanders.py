@@ -1,6 +1,7 @@
 """A worker leaves its program alone: its children, its descriptors, its output and its end."""
 
 import json
+import os
 import signal
 import subprocess
 import sys
@@ -27,7 +28,8 @@ from test_workers import (
 
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="it needs Linux")
 SUBREAPER = "import ctypes; assert ctypes.CDLL(None).prctl(36, 1, 0, 0, 0) == 0"
-WITHOUT_CLONE = "import pilgrimage._detached as d; d._run_in_clone = lambda *_: False"
+WITHOUT_CLONE = "import pilgrimage._standby_keeper as k; k.run = lambda *_: False"
+WITH_PSUTIL = "import sys, types; sys.modules['psutil'] = types.ModuleType('psutil')"
 AS_FIRST_PROCESS = ["unshare", "--map-root-user", "--pid", "--kill-child", "--mount-proc"]
 
 
@@ -49,7 +51,7 @@ Client(url).queue(name).work(handle, stop=stop)
 """
 
 
-@pytest.mark.parametrize("before", ["", WITHOUT_CLONE, WITHOUT_STANDBY, pytest.param(SUBREAPER, marks=on_linux)])
+@pytest.mark.parametrize("before", ["", WITHOUT_CLONE, WITHOUT_STANDBY, WITH_PSUTIL, pytest.param(SUBREAPER, marks=on_linux)])
 def test_a_handler_can_wait_for_all_its_children(node, client, name, before):
     one_job(client, name)
     assert run(WAIT_FOR_ALL, node.url, name, before) == (0, ["True"], "")
@@ -70,7 +72,8 @@ def test_the_first_process_of_a_container_waits_for_its_children_and_keeps_its_l
 
 @on_linux
 def test_locks_are_renewed_however_the_standby_process_was_started(node, client, name):
-    hosts = {"subreaper": SUBREAPER, "gevent": f"{GEVENT}; {SUBREAPER}", "plain": WITHOUT_CLONE, "ignoring": "import signal; signal.signal(signal.SIGCHLD, signal.SIG_IGN)"}
+    hosts = {"subreaper": SUBREAPER, "gevent": f"{GEVENT}; {SUBREAPER}", "plain": WITHOUT_CLONE, "psutil": WITH_PSUTIL}
+    hosts |= {"child": f"{WITHOUT_CLONE}; {SUBREAPER}", "ignoring": "import signal; signal.signal(signal.SIGCHLD, signal.SIG_IGN)"}
     with ExitStack() as stack:
         queues = {kind: one_job(client, f"{name}-{kind}") for kind in hosts}
         processes = {kind: stack.enter_context(started(HOLD_GIL, node.url, f"{name}-{kind}", before)) for kind, before in hosts.items()}
@@ -79,7 +82,7 @@ def test_locks_are_renewed_however_the_standby_process_was_started(node, client,
 
 
 @on_linux
-@pytest.mark.parametrize("before", ["", SUBREAPER])
+@pytest.mark.parametrize("before", ["", SUBREAPER, WITH_PSUTIL])
 def test_a_worker_causes_no_sigchld_and_holds_no_pipe_open(node, client, name, before):
     program = """
 signal.signal(signal.SIGCHLD, lambda *_: say("SIGCHLD"))
@@ -98,7 +101,7 @@ Client(url).queue(name).work(handle, stop=stop)
 
 
 @on_linux
-def test_a_handler_finds_no_child_that_it_has_not_started(node, client, name):
+def test_a_handler_with_psutil_finds_no_child_that_it_has_not_started(node, client, name):
     program = """
 from pathlib import Path
 def handle(_):
@@ -107,7 +110,63 @@ def handle(_):
 Client(url).queue(name).work(handle, stop=stop)
 """
     one_job(client, name)
-    assert run(program, node.url, name) == (0, ["0"], "")
+    assert run(program, node.url, name, WITH_PSUTIL) == (0, ["0"], "")
+
+
+@on_linux
+@pytest.mark.parametrize("before", ["", SUBREAPER])
+def test_ctrl_c_reaches_a_program_whose_first_message_came_during_os_system(node, client, name, before):
+    program = """
+(began, begin), (ended, end) = os.pipe(), os.pipe()
+for descriptor in (begin, ended):
+    os.set_inheritable(descriptor, True)
+def work():
+    os.read(began, 1)
+    Client(url).queue(name).work(lambda _: os.write(end, b"\\n"))
+threading.Thread(target=work, daemon=True).start()
+os.system(f"echo >/dev/fd/{begin}; read line </dev/fd/{ended}")
+try:
+    signal.raise_signal(signal.SIGINT)
+except KeyboardInterrupt:
+    say("interrupted")
+os._exit(0)
+"""
+    one_job(client, name)
+    assert run(program, node.url, name, before) == (0, ["interrupted"], "")
+
+
+@on_linux
+@pytest.mark.parametrize("before", ["", SUBREAPER])
+def test_a_program_that_replaces_itself_gets_its_file_lock_back(node, client, name, tmp_path, before):
+    take = f"import fcntl; lock = open({str(tmp_path / 'lock')!r}, 'w'); fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)"
+    program = f"""
+{take}
+Client(url).queue(name).work(lambda _: (block(_), os.execv(sys.executable, [sys.executable, "-c", {take!r}])))
+"""
+    one_job(client, name)
+    with started(program, node.url, name, before) as process, ExitStack() as stack:
+        # A standby process that is stopped cannot free the lock by ending.
+        [standby] = wait_until(lambda: standbys(process))
+        os.kill(standby, signal.SIGSTOP)
+        stack.callback(os.kill, standby, signal.SIGKILL)
+        assert finished(process) == 0
+
+
+@on_linux
+@pytest.mark.parametrize("before", ["", SUBREAPER, f"{WITHOUT_CLONE}; {SUBREAPER}"])
+def test_workers_leave_no_process_for_others_to_reap(node, client, name, before):
+    program = """
+for _ in range(3):
+    stop.clear()
+    Client(url).publish(name, "job")
+    Client(url).queue(name).work(lambda _: stop.set(), stop=stop)
+"""
+    parent = f"""
+subprocess.run([sys.executable, "-c", {before + PRELUDE + program!r}, url, name], check=True)
+say(len(open(f"/proc/self/task/{{os.getpid()}}/children").read().split()))
+"""
+    client.queue(name).configure(lock="1h")
+    assert run(parent, node.url, name, f"import subprocess; {SUBREAPER}") == (0, ["0"], "")
 
 
 @on_linux

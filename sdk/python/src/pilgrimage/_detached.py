@@ -1,69 +1,107 @@
-"""Starts a Python program so that this process does not count it among its children.
+"""Starts a Python program so that this process does not wait for it among its children.
 
-A launcher forks and ends, which leaves an orphan. On Linux, the launcher's parent is a clone without an exit signal,
-which `wait` does not see and no SIGCHLD announces. If orphans return to this process, that clone stays as the program's parent.
+It runs under a keeper, which this process reaps. Where there can be none, a launcher forks and ends, which leaves an orphan.
+That is the second choice, since the first process of a container may never reap it.
 """
 
 import os
-import shlex
 import signal
 import socket
 import sys
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from importlib.machinery import BuiltinImporter
 from importlib.util import module_from_spec, spec_from_loader
 from typing import Any
 
 _POLL_INTERVAL = 0.002
-_STACK_BYTES = 2**18
-_CLONE_VM, _CLONE_FILES, _WAIT_FOR_CLONES, _PR_GET_CHILD_SUBREAPER = 0x100, 0x400, 0x40000000, 37
 
 # A terminal or a service manager signals both processes, and an inherited pipe or listening socket would stay open.
 _LAUNCHER = """
 import os, signal, sys
 signal.pthread_sigmask(signal.SIG_SETMASK, (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT))
-for standard in range(3):
-    os.dup2(int(sys.argv[1]), standard)
 os.closerange(3, 2**16)
-if sys.argv[2] == "stay":
-    os.write(1, b".")
-elif os.fork():
+if sys.argv[1] == "fork" and os.fork():
     os._exit(0)
-os.execv(sys.argv[3], sys.argv[3:])
+os.execv(sys.argv[2], sys.argv[2:])
 """
 
 
-def start(python: str, arguments: list[str], ours: socket.socket, theirs: socket.socket, timeout: float) -> None:
-    """The program's only descriptors are its three standard ones, which are all `theirs`."""
-    libc = _libc()
-    stays = _adopts_orphans(libc)
-    command = [python, "-P", "-S", "-c", _LAUNCHER, str(theirs.fileno()), "stay" if stays else "fork", python, "-P", "-S", *arguments]
-    os.set_blocking(theirs.fileno(), True)
-    theirs.set_inheritable(True)
-    posix, errors = _unpatched("posix"), list[OSError | None]()
+class Program:
+    """A Python program whose only descriptors are its three standard ones. A thread starts it, and reaps what it has started."""
 
-    def run() -> None:
-        # The clone shares this memory, so it must run none of this process's signal handlers.
-        signal.pthread_sigmask(signal.SIG_SETMASK, signal.valid_signals())
-        try:
-            if libc is None or not _run_in_clone(libc, posix, command):
-                # The program may reap it first.
-                with suppress(ChildProcessError):
-                    posix.waitpid(posix.posix_spawn(python, command, os.environ), 0)
-        except OSError as error:
-            errors.append(error)
-        finally:
-            errors.append(None)
+    def __init__(self, python: str, arguments: list[str]) -> None:
+        self._python, self._arguments = python, arguments
+        self._posix = _unpatched("posix")
+        self._pid: Callable[[], int] = lambda: 0
+        self._is_orphaned, self._is_reaped = False, False
+        self._error: Exception | None = None
 
-    _unpatched("_thread").start_new_thread(run, ())
-    deadline = time.monotonic() + timeout
-    while not errors and not (stays and available(ours, 1)):
-        if deadline < time.monotonic():
+    def start(self, connection: socket.socket, timeout: float) -> None:
+        os.set_blocking(connection.fileno(), True)
+        # The thread has its own descriptor, since it may still need it after the timeout.
+        _unpatched("_thread").start_new_thread(self._run, (_keeper(), os.dup(connection.fileno())))
+        if not _until(lambda: self._is_reaped or (self._pid() > 0 and not self._is_orphaned), timeout):
             raise TimeoutError("it did not start in time")
+        if self._pid() <= 0:
+            raise self._error or OSError(f"{self._python} could not be started")
+
+    def end(self, timeout: float) -> None:
+        """Leaves no zombie, even if this process ends next. An orphan is out of reach, and must end when its input does."""
+        if not self._is_reaped and (pid := self._pid()) > 0:
+            with suppress(OSError):
+                os.kill(pid, signal.SIGKILL)
+            _until(lambda: self._is_reaped, timeout)
+
+    def _run(self, keeper: Any, descriptor: int) -> None:
+        unclosed = [descriptor]
+
+        def wait(child: int, pid: Callable[[], int], options: int = 0) -> None:
+            self._posix.close(unclosed.pop())
+            self._pid = pid
+            # The program may reap it first.
+            with suppress(ChildProcessError):
+                self._posix.waitpid(child, options)
+
+        try:
+            signal.pthread_sigmask(signal.SIG_SETMASK, signal.valid_signals())
+            # Orphans return to the first process of a container, and to a subreaper.
+            can_orphan = os.getpid() != 1 and not (keeper and keeper.is_subreaper())
+            # psutil lists a keeper among the children, and `wait_procs` would never return.
+            self._is_orphaned = can_orphan and "psutil" in sys.modules
+            if not (keeper and keeper.run(self._command(), descriptor, lambda child, pid: wait(child, pid, keeper.WAIT_FOR_CLONES))):
+                self._is_orphaned = can_orphan
+                actions = [(os.POSIX_SPAWN_DUP2, descriptor, standard) for standard in range(3)]
+                launcher = self._posix.posix_spawn(self._python, self._command(), os.environ, file_actions=actions)
+                wait(launcher, lambda: launcher)
+        except Exception as error:
+            self._error = error
+        finally:
+            self._is_reaped = True
+            if unclosed:
+                self._posix.close(descriptor)
+
+    def _command(self) -> list[str]:
+        python = [self._python, "-P", "-S"]
+        return [*python, "-c", _LAUNCHER, "fork" if self._is_orphaned else "stay", *python, *self._arguments]
+
+
+def _keeper() -> Any:
+    """The keeper's module needs Linux and `ctypes`, which some builds of Python lack."""
+    if sys.platform == "linux":
+        with suppress(ImportError):
+            from . import _standby_keeper
+
+            return _standby_keeper
+    return None
+
+
+def _until(condition: Callable[[], bool], timeout: float) -> bool:
+    deadline = time.monotonic() + timeout
+    while not condition() and time.monotonic() < deadline:
         time.sleep(_POLL_INTERVAL)
-    if errors and errors[0] is not None:
-        raise errors[0]
+    return condition()
 
 
 def available(connection: socket.socket, limit: int) -> bytes:
@@ -85,46 +123,3 @@ def _unpatched(name: str) -> Any:
     module = module_from_spec(spec)
     BuiltinImporter.exec_module(module)
     return module
-
-
-def _libc() -> Any:
-    if sys.platform != "linux":
-        return None
-    try:
-        import ctypes
-
-        libc, pointer = ctypes.CDLL(None), ctypes.c_void_p
-        libc.malloc.argtypes, libc.malloc.restype, libc.free.argtypes = [ctypes.c_size_t], pointer, [pointer]
-        libc.clone.argtypes = [pointer, pointer, ctypes.c_int, ctypes.c_char_p]
-    except (ImportError, OSError, AttributeError):
-        return None
-    return libc
-
-
-def _adopts_orphans(libc: Any) -> bool:
-    """The first process of a container does, and a subreaper."""
-    if libc is not None:
-        import ctypes
-
-        flag = ctypes.c_int()
-        libc.prctl(_PR_GET_CHILD_SUBREAPER, ctypes.byref(flag), 0, 0, 0)
-        return os.getpid() == 1 or bool(flag.value)
-    return os.getpid() == 1
-
-
-def _run_in_clone(libc: Any, posix: Any, command: list[str]) -> bool:
-    """Returns once the command has ended, or `False` if the host allows no such clone.
-
-    The clone calls `system`, since an `exec` of its own would make it an ordinary child. It copies neither memory nor descriptors.
-    It borrows the calling thread's local storage, so that thread must do nothing but wait.
-    """
-    # Unlike a Python object, this stack outlasts the interpreter.
-    if not os.access("/bin/sh", os.X_OK) or not (stack := libc.malloc(_STACK_BYTES)):
-        return False
-    line = os.fsencode(f"exec {shlex.join(command)}")
-    clone: int = libc.clone(libc.system, stack + _STACK_BYTES, _CLONE_VM | _CLONE_FILES, line)
-    if clone > 0:
-        with suppress(ChildProcessError):
-            posix.waitpid(clone, _WAIT_FOR_CLONES)
-    libc.free(stack)
-    return clone > 0

@@ -81,6 +81,7 @@ class _Process:
     def __init__(self) -> None:
         self._mutex = threading.Lock()
         self._input: socket.socket | None = None
+        self._program: _detached.Program | None = None
         self._workers: set[Standby] = set()
         self._restart_at, self._read_at, self._has_warned = 0.0, 0.0, False
         self._python = _interpreter()
@@ -125,11 +126,12 @@ class _Process:
             link, target = f"{os.path.realpath('/proc/self')}/fd/{self._input.fileno()}", ""
             with suppress(OSError):
                 target = os.readlink(link)
-            _detached.start(str(self._python), [str(_PROGRAM), str(os.getpid()), link, target], self._input, theirs, _SEND_TIMEOUT)
+            self._program = _detached.Program(str(self._python), [str(_PROGRAM), str(os.getpid()), link, target])
+            self._program.start(theirs, _SEND_TIMEOUT)
 
     def _log_output(self) -> None:
         self._read_at = time.monotonic() + _OUTPUT_INTERVAL
-        if self._input is not None and (output := _detached.available(self._input, 2**16).strip(b".\n")):
+        if self._input is not None and (output := _detached.available(self._input, 2**16).strip()):
             log.warning("the standby process reports: %s", output.decode(errors="replace"))
 
     def _send(self, worker: Standby, action: str, argument: object) -> None:
@@ -143,7 +145,9 @@ class _Process:
             with suppress(OSError):
                 self._input.shutdown(socket.SHUT_RDWR)
             self._input.close()
-        self._input = None
+        if self._program is not None:
+            self._program.end(_SEND_TIMEOUT)
+        self._input, self._program = None, None
         self._workers.clear()
 
 
