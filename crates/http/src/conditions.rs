@@ -14,7 +14,8 @@ use axum::response::IntoResponse;
 use jiff::fmt::rfc2822::DateTimeParser;
 
 use crate::error::ApiError;
-use pilgrimage_core::types::{Code, Timestamp};
+use pilgrimage_api::v1::HEADER_IDEMPOTENCY_KEY;
+use pilgrimage_core::types::{Code, Outcome, Timestamp};
 
 static NAMES: [HeaderName; 3] = [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE];
 
@@ -45,10 +46,12 @@ fn has_star(members: &[&[u8]]) -> bool {
     members.iter().any(|it| *it == b"*")
 }
 
-/// The header that a handler checks in one step with its change.
+/// The header that a handler checks itself, in one step with any change.
 fn left_to_handler(parts: &Parts) -> Option<HeaderName> {
     let path = parts.uri.path();
     match parts.method {
+        // The console's files have tags.
+        Method::GET | Method::HEAD if !path.starts_with("/v1/") => Some(IF_NONE_MATCH),
         Method::PUT if path.starts_with("/v1/groups/") => Some(IF_MATCH),
         Method::PUT if path.starts_with("/v1/subscriptions/") => {
             let tag = parts.headers.get(IF_NONE_MATCH);
@@ -71,8 +74,9 @@ fn subject<'a>(parts: &'a Parts, conditions: &HeaderMap) -> Option<&'a str> {
     match parts.method {
         _ if !asks_if_it_exists => None,
         Method::PUT => Some(path),
+        Method::POST if path.starts_with("/subjects/") && path.ends_with("/versions") => Some(path),
         // These create the topic, the queue or the group that they belong to.
-        Method::POST => ["/publish", "/records", "/acquire", "/poll"]
+        Method::POST => ["/publish", "/records", "/acquire", "/jobs", "/poll"]
             .iter()
             .find_map(|action| path.strip_suffix(action))
             .filter(|owner| owner.starts_with("/v1/")),
@@ -88,7 +92,7 @@ fn judge(
 ) -> Result<(), ApiError> {
     let refuse = |name: &str, why: &str| {
         Err(ApiError::invalid(format!(
-            "the condition in the header {name} {why}, so nothing was done"
+            "the condition in the header {name} {why}, so this request has done nothing"
         )))
     };
     const HIDDEN: &str = "cannot be checked without the right to describe the resource";
@@ -210,7 +214,14 @@ pub(crate) async fn serve<F: Future<Output = Response<Body>>>(
         };
     }
     if let Err(error) = judge(&conditions, &parts.method, &target, now) {
-        parts.extensions.insert(Unmet(error));
+        // The first attempt under this key may be what has made the condition fail.
+        let may_be_retry = parts.headers.contains_key(HEADER_IDEMPOTENCY_KEY);
+        let outcome = if may_be_retry {
+            Outcome::Unknown
+        } else {
+            Outcome::Refused
+        };
+        parts.extensions.insert(Unmet(error.with_outcome(outcome)));
     }
     dispatch(Request::from_parts(parts, body)).await
 }

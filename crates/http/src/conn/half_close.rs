@@ -24,6 +24,8 @@ const HEAD_PROBES: &[u8] = b"HTTP/1.1 ";
 const CHUNK_PROBES: &[u8] = b"00000000";
 /// A client that half-closes does so right after its request. One that closes later has given up.
 const CLOSE_DELAY_MAX: Duration = Duration::from_millis(100);
+/// A stream that cannot be probed ends after such a pause.
+const UNFRAMED_TIMEOUT: Duration = Duration::from_secs(2);
 /// Most reads are answered within this time, and so in one piece.
 const READ_DELAY: Duration = Duration::from_millis(250);
 
@@ -155,7 +157,7 @@ impl<IO: Io> HalfClosable<IO> {
             Serving::Read => self.probe(HEAD_PROBES, began + READ_DELAY, cx)?,
             Serving::Take => self.probe(HEAD_PROBES, began, cx)?,
             Serving::Chunks => self.probe(CHUNK_PROBES, began, cx)?,
-            Serving::Unframed => return Err(gone()),
+            Serving::Unframed => self.probe(b"", Instant::now() + UNFRAMED_TIMEOUT, cx)?,
         }
         // Otherwise only the next probe would meet a reset.
         match self.io.socket().map(TcpStream::take_error).transpose()? {

@@ -84,6 +84,7 @@ async fn a_star_asks_whether_the_resource_exists() {
             r#"{"topic": "t", "verify": "github", "secrets": ["s"]}"#,
         ),
         ("POST", "/v1/topics/new/publish", "1"),
+        ("POST", "/subjects/s/versions", r#"{"schema": "\"int\""}"#),
     ] {
         assert_eq!(status(&node, write, present).await, 400, "{write:?}");
         let racing = [(); 4].map(|()| status(&node, write, absent));
@@ -96,6 +97,11 @@ async fn a_star_asks_whether_the_resource_exists() {
         assert_eq!(status(&node, write, absent).await, 400, "{write:?}");
         assert_eq!(status(&node, write, present).await, 200, "{write:?}");
     }
+    let keyed = [absent, ("idempotency-key", "k")];
+    let retry = node
+        .ask("POST", "/v1/topics/new/publish", &keyed, b"1")
+        .await;
+    assert_eq!(retry.json()["outcome"], "unknown");
 }
 
 #[tokio::test]

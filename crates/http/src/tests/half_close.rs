@@ -1,7 +1,5 @@
 //! Clients that close their sending side, and clients that have gone.
 
-use std::time::Duration;
-
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -93,9 +91,27 @@ async fn a_stream_goes_on_for_a_half_closed_client() {
     let head = received.windows(4).position(|it| it == b"\r\n\r\n");
     let events = String::from_utf8(unchunk(&received[head.unwrap() + 4..])).unwrap();
     assert!(
-        events.starts_with("retry: 1000\n") && events.contains("\"later\"}\n\n"),
+        events.starts_with("retry: 1000\n") && events.contains(r#""value":"later""#),
         "{events}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_flowing_stream_of_http_1_0_is_whole_for_a_half_closed_client() {
+    let node = Node::start().await;
+    let records = format!(
+        "[{}]",
+        vec![format!(r#"{{"value":"{}"}}"#, "x".repeat(1000)); 300].join(",")
+    );
+    for _ in 0..3 {
+        node.post("/v1/topics/t/records", JSON, &records).await;
+    }
+    let request = format!(
+        "GET /v1/topics/t/records?limit=900 HTTP/1.0\r\nhost: localhost\r\naccept: {SSE}\r\n\r\n"
+    );
+    let (mut stream, mut received) = (send_and_half_close(&node, &request).await, String::new());
+    stream.read_to_string(&mut received).await.unwrap();
+    assert_eq!(received.matches("\ndata: ").count(), 900);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -106,7 +122,7 @@ async fn a_client_that_has_gone_frees_its_long_poll_and_locks_nothing() {
     // Each connection holds the app.
     let idle = async |holders| {
         while holders < std::sync::Arc::strong_count(&node.app) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            tokio::task::yield_now().await;
         }
     };
     let holders = std::sync::Arc::strong_count(&node.app);
