@@ -264,7 +264,11 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     // The compaction state: a run stores it beside the writer, which changes it when old records change.
     ("crates/storage/src/compaction/state.rs", 1),
     // Flushes of a journaled segment: its log and the background flush each wait for the other's outcome.
-    ("crates/storage/src/journal/lease.rs", 2),
+    ("crates/storage/src/journal/lease.rs", 1),
+    // The paths that conditional requests are creating: each adds and removes its own.
+    ("crates/http/src/conditions.rs", 1),
+    // What a connection is serving: its request says so, and its socket reads it.
+    ("crates/http/src/conn/timeouts.rs", 1),
     // The segments of a retired journal file: each flushing thread takes the next one.
     ("crates/storage/src/journal/mod.rs", 1),
 ];
