@@ -286,12 +286,13 @@ async fn a_job_is_cancelled_in_any_state_and_then_takes_no_result() {
         acknowledge(&api, json!({"renew": [{"token": token, "lock": "1h"}]})).await,
         lost
     );
+    // The cancelled job keeps its place until its worker has stopped, which a result shows.
+    assert_eq!(take_all(&api).await, [""; 0]);
     finish(&api.caller, &running, &token, json!(1))
         .await
         .failed(409, "cancelled");
-    assert_eq!(take_all(&api).await, [""; 0]);
-    assert_eq!(acknowledge(&api, json!({"accept": [token]})).await, lost);
     assert_eq!(take_all(&api).await, ["ai next"]);
+    assert_eq!(acknowledge(&api, json!({"accept": [token]})).await, lost);
     assert_eq!(api.get(&running).await["state"], "cancelled");
     let exits = api.get(QUEUE).await["exits"].take();
     assert_eq!(

@@ -118,12 +118,12 @@ async fn only_pages_get_positions_with_data_and_refusals_as_streams() {
 async fn a_page_gets_its_position_and_finds_only_records_in_its_data_lines() {
     let server = Server::start().await;
     server.admin.topic("t", &[]).await;
-    let page = server.admin.with_header(BROWSER.0, BROWSER.1);
+    let asked = server.admin.post("/v1/tokens", json!({"topic": "t"}));
+    let url = format!("{RECORDS}?access_token={}", asked.await.field("token"));
+    let page = server.anonymous().with_header(BROWSER.0, BROWSER.1);
     let uncached = page.with_header("cache-control", "no-cache");
     for (caller, from) in [(&page, "latest"), (&page, "-1ms"), (&uncached, "latest")] {
-        let mut stream = caller
-            .events(&format!("{RECORDS}?limit=1&from={from}"))
-            .await;
+        let mut stream = caller.events(&format!("{url}&limit=1&from={from}")).await;
         stream.receive(POSITION).await;
         server.admin.publish("t", "new").await.success();
         stream.ends().await;

@@ -171,20 +171,16 @@ async fn results_are_copied_once_and_in_order_after_a_kill_during_the_copy() {
         .field("id");
     let segment = format!("topics/{topic}/0/{:020}.log", 0);
     let segment = bed.cluster.seats[HOLDER].storage.join(segment);
-    // A segment has a header, and is extended with zeros.
-    let written = || {
-        std::fs::read(&segment)
-            .unwrap()
-            .iter()
-            .filter(|it| **it != 0)
-            .count()
+    // The first append creates the segment.
+    let has_result = || {
+        let bytes = std::fs::read(&segment).unwrap_or_default();
+        bytes.windows(7).any(|it| it == b"/result")
     };
-    let empty = written();
     bed.stall(&bed.stalled[..3]).await;
     // The topic gets the first result, and the coordinator never hears of that.
     bed.cluster.pause(coordinator);
     bed.cluster.resume(HOLDER);
-    wait_until("the first append", || async { empty < written() }).await;
+    wait_until("the first append", || async { has_result() }).await;
     bed.cluster.kill(&[coordinator]);
     bed.cluster.run(&[coordinator]).await;
     bed.goes_on().await;

@@ -102,7 +102,7 @@ async fn an_acquire_that_is_stopped_returns_the_messages_that_it_has_locked() {
     let deliveries = &broker.features.deliveries;
     for _ in 0..20 {
         let stop = CancellationToken::new();
-        let mut exchanging = deliveries.exchange(&queue, Vec::new(), &acquire, &stop);
+        let mut exchanging = Box::pin(deliveries.exchange(&queue, Vec::new(), &acquire, &stop));
         let mut early = None;
         while early.is_none() && !in_flight(&broker, &queue).await {
             early = (&mut exchanging).now_or_never();
