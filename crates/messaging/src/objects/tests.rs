@@ -55,9 +55,10 @@ fn the_manual_says_what_a_node_of_each_size_holds() {
         row("zstd windows of NDJSON streams", &|plan| {
             mib(plan.limit().unwrap() as usize / 8)
         }),
-        row("Idle transactional ids, per coordinator", &|plan| {
-            about(plan.coordinator_idle_id_bytes() / (cost::IDLE_ID + 64))
-        }),
+        row(
+            "Transactional ids that stay for a week, per coordinator",
+            &|plan| about(plan.coordinator_idle_id_bytes() / (cost::IDLE_ID + 64)),
+        ),
     ];
     let (table, page) = (
         table.concat(),
