@@ -420,7 +420,8 @@ async fn a_transaction_is_brought_to_its_end_in_the_queue_that_was_not_told() {
     let tokens = jobs(&broker, 1, 30_000).await;
     let [group, queue]: [GroupName; 2] = TWO.map(|name| name.parse().unwrap());
     let transaction = Undecided {
-        key: 5,
+        // Keys are hashes, and the smallest ones name the results of jobs.
+        key: u128::MAX - 5,
         fingerprint: 6,
         decider: broker
             .features
