@@ -27,6 +27,7 @@ export interface Destination<T> {
   /** Stores serialised records, and returns a value for each. */
   append(records: string[], call: Call): Promise<T[]>;
   valueAt(position: Position): T;
+  mayBeMocked(): boolean;
 }
 
 export interface WriteOptions extends RecordOptions {
@@ -98,7 +99,9 @@ function byPlacement<T>(entries: Array<Entry<T>>): Array<Array<Entry<T>>> {
 
 /** The batches in which to send one again that is stored nowhere, or none if the refusal concerns every call. */
 function partsAfter<T>(error: PilgrimageError, batch: Array<Entry<T>>): Array<Array<Entry<T>>> {
-  if (batch.length === 1 || error instanceof AuthError || error.code === "topic_not_found") return [];
+  // A 403 that is not the node's may be a gateway's verdict on one record.
+  const isForCaller = error instanceof AuthError && (error.status !== 403 || error.problem !== undefined);
+  if (batch.length === 1 || isForCaller || error.code === "topic_not_found") return [];
   if (error.retryable) {
     const groups = error.status === 503 && error.problem ? byPlacement(batch) : [];
     return groups.length > 1 ? groups : [];
@@ -128,11 +131,16 @@ export class SharedWrites<T> {
   #cancelTimer: (() => void) | undefined;
   #separateUntil = 0;
   #canShare = true;
+  /** A mock expects a request for each call, so nothing is shared until two responses have differed. */
+  #mayBeMocked: boolean;
+  #firstValue: string | undefined;
 
-  constructor(private readonly destination: Destination<T>) {}
+  constructor(private readonly destination: Destination<T>) {
+    this.#mayBeMocked = destination.mayBeMocked();
+  }
 
   add(write: Write): Promise<T> {
-    if (write.sharedText === undefined || !this.#canShare) return this.destination.append([write.text], write.call()).then((values) => values[0]!);
+    if (write.sharedText === undefined || !this.#canShare || this.#mayBeMocked) return this.#sendAlone(write);
     return new Promise((resolve, reject) => {
       const count = this.#gathered.push({ write, resolve, reject });
       if (count >= BATCH_RECORDS || this.#awaited.size < (this.#isSlow ? SLOW_REQUESTS_MAX : 1)) return this.#schedule();
@@ -141,6 +149,12 @@ export class SharedWrites<T> {
         this.#flush();
       });
     });
+  }
+
+  async #sendAlone(write: Write): Promise<T> {
+    const [value] = await this.destination.append([write.text], write.call());
+    if (this.#mayBeMocked) this.#mayBeMocked = JSON.stringify(value) === (this.#firstValue ??= JSON.stringify(value));
+    return value!;
   }
 
   #schedule(): void {
@@ -183,7 +197,7 @@ export class SharedWrites<T> {
       this.#isSlow = performance.now() - request.sentAt > GATHER_MAX;
       if (batch.length === 1 || values.length === batch.length) batch.forEach((entry, index) => entry.resolve(values[index]!));
       else {
-        // No node responds like this, but a mock with a fixed response does.
+        // No node responds like this, but a mock that expects one record does.
         this.#canShare = false;
         for (const entry of batch) void this.#send([entry]);
       }

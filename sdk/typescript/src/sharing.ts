@@ -29,7 +29,7 @@ export class Sharing {
     const path = pathOf("topics", topic);
     return this.#publishes.get(`${path} ${encode} ${token}`, () => {
       const append = (records: string[], call: Call) => this.append(path, records, { ...call, token, query: { encode } });
-      return new SharedWrites({ append, valueAt: (position) => position });
+      return new SharedWrites({ append, valueAt: (position) => position, mayBeMocked: () => this.transport.mayBeMocked() });
     });
   }
 
@@ -48,7 +48,7 @@ export class Sharing {
         waits.onSubmitted(response, sentAt, wait);
         return response.ids;
       };
-      return new SharedWrites({ append, valueAt });
+      return new SharedWrites({ append, valueAt, mayBeMocked: () => this.transport.mayBeMocked() });
     });
   }
 

@@ -119,7 +119,23 @@ describe("shared writes", { concurrency: 4 }, () => {
     assert.deepEqual([seen.map(({ route }) => route), sorted(await values(client, "rolling"))], [["jobs", "jobs", "records", "records"], range(4)]);
   });
 
+  test("a gateway that forbids one record fails only its call", async (t) => {
+    const { url } = await proxy(t, node, ({ body, response, forward }) => (body.records.some(({ value }) => value === "<script>") ? response.writeHead(403).end("blocked") : forward()));
+    const own = new Client(url);
+    const settled = await Promise.allSettled(["a", "<script>", "b", "c"].map((value) => own.publish("gateway", value)));
+    assert.deepEqual([settled.map(({ reason }) => reason?.status), sorted(await values(client, "gateway")).length], [[undefined, 403, undefined, undefined], 3]);
+  });
+
   const position = { partition: 0, offset: 1, timestamp: 2 };
+  test("a mock with a fixed response gets a request for each call, and a wrapper around a node gets shared ones", async () => {
+    for (const [respond, expected] of [[() => Response.json({ records: [position] }), [1, 1, 1, 1, 1, 1]], [fetch, [1, 1, 1, 3]]]) {
+      const counts = [];
+      const own = new Client(node.url, { fetch: async (url, init) => (counts.push(JSON.parse(init.body).records.length), respond(url, init)) });
+      for (const _ of range(2)) await Promise.all(range(3).map((value) => own.publish("wrapped", value)));
+      assert.deepEqual(counts, expected);
+    }
+  });
+
   for (const [name, unknown] of Object.entries({
     "gives every request the same response": () => Response.json({ records: [position] }),
     "refuses other routes": () => new Response("<html>", { status: 403 }),
