@@ -131,7 +131,8 @@ describe("shared writes", { concurrency: 4 }, () => {
     for (const [respond, expected] of [[() => Response.json({ records: [position] }), [1, 1, 1, 1, 1, 1]], [fetch, [1, 1, 1, 3]]]) {
       const counts = [];
       const own = new Client(node.url, { fetch: async (url, init) => (counts.push(JSON.parse(init.body).records.length), respond(url, init)) });
-      for (const _ of range(2)) await Promise.all(range(3).map((value) => own.publish("wrapped", value)));
+      const burst = () => Promise.all(range(3).map((value) => own.publish("wrapped", value)));
+      await burst().then(burst);
       assert.deepEqual(counts, expected);
     }
   });
