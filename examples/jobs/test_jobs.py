@@ -137,5 +137,7 @@ def test_an_answer_and_its_page_outlast_a_killed_node(service: Service) -> None:
 
 def test_the_guide_quotes_this_program() -> None:
     program = "".join((HERE / name).read_text() for name in ("pilgrimage.yaml", "app.py", "worker.py", "index.html"))
-    excerpts = re.findall(r"```(?:python|yaml|js)\n(.*?)```", (HERE / "../../src/docs/jobs.md").read_text(), re.DOTALL)
+    # The guide begins with a smaller program.
+    guide = (HERE / "../../src/docs/jobs.md").read_text().split("## A whole app")[1]
+    excerpts = re.findall(r"```(?:python|yaml|js)\n(.*?)```", guide, re.DOTALL)
     assert excerpts and [code for code in excerpts if code not in program] == []
