@@ -96,7 +96,7 @@ impl Lane {
         Some((call, following))
     }
 
-    /// Reads the first line, and leaves the others to whoever waits for these jobs.
+    /// Reads the first line, and leaves the others to the callers that wait for these jobs.
     async fn read_ids(
         &self,
         what: String,

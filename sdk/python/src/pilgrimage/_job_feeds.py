@@ -123,7 +123,7 @@ class Feed:
 
 
 class Feeds:
-    """The feeds of one scope. Whoever gets feeds from a method must close them."""
+    """The feeds of one scope. The caller must close the feeds that a method returns."""
 
     def __init__(self, scope: Scope) -> None:
         self._mutex, self.direct = scope.mutex, 0
