@@ -101,6 +101,8 @@ pub const HEADER_REDIRECT: &str = "pilgrimage-redirect";
 pub const HEADER_LEADER_EPOCH: &str = "pilgrimage-leader-epoch";
 /// Response header: what the acknowledgement proves (see [`Ack`]).
 pub const HEADER_DURABILITY: &str = "pilgrimage-durability";
+/// Response header of a JSON list of records: the number of the topic's partitions.
+pub const HEADER_PARTITION_COUNT: &str = "pilgrimage-partition-count";
 /// Response header of binary and raw reads: where the next read begins.
 pub const HEADER_NEXT: &str = "pilgrimage-next";
 /// Response header of reads: the end of what readers may see.

@@ -403,7 +403,8 @@ pub(super) fn share_with(headers: &mut HeaderMap, origin: HeaderValue) {
         HeaderValue::from_static(
             "pilgrimage-durability, pilgrimage-next, pilgrimage-high-watermark, pilgrimage-offset, \
              pilgrimage-partition, pilgrimage-timestamp, pilgrimage-key, idempotent-replayed, \
-             pilgrimage-schema-id, pilgrimage-warning, retry-after, x-amzn-query-error, x-amzn-requestid",
+             pilgrimage-schema-id, pilgrimage-warning, retry-after, x-amzn-query-error, x-amzn-requestid, \
+             pilgrimage-partition-count",
         ),
     );
 }

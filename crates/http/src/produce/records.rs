@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use axum::body::Body;
-use axum::http::{HeaderMap, Request};
+use axum::http::{HeaderMap, HeaderName, Request};
 use axum::response::Response;
 use bytes::Bytes;
 use serde::Deserialize;
@@ -27,8 +27,8 @@ use crate::extract::{Params, Topic, not_taken, records_type};
 use crate::redirect::Direct;
 use crate::schemas::{Binary, CloudEvent, CloudEventBatch, ProduceResponse};
 use pilgrimage_api::v1::{
-    Addressed, BATCHES, BatchPosition, CLOUDEVENT, CLOUDEVENT_BATCH, NDJSON, Problem,
-    ProduceRequest, Produced, ProducedBatches, ProducerStamp, StreamAck,
+    Addressed, BATCHES, BatchPosition, CLOUDEVENT, CLOUDEVENT_BATCH, HEADER_PARTITION_COUNT,
+    NDJSON, Problem, ProduceRequest, Produced, ProducedBatches, ProducerStamp, StreamAck,
 };
 use pilgrimage_broker::Appended;
 use pilgrimage_broker::budget::Share;
@@ -68,6 +68,9 @@ pub(crate) struct ProduceParams {
 ///
 /// The headers `Pilgrimage-Header-NAME`, `deliver-after` and `deliver-at` are added to every record. With binary
 /// batches they are refused.
+///
+/// The records of a JSON list that have neither a key nor a partition go to one partition. To spread them, name partitions:
+/// the response's header `Pilgrimage-Partition-Count` says how many there are.
 ///
 /// A retry with the same `Idempotency-Key`, or the same producer and sequence, gets the original response
 /// and appends nothing. A retried NDJSON stream with the same key appends only the lines that were not
@@ -288,6 +291,10 @@ fn answer(
         },
     );
     put_replayed(&mut response, produced.replayed);
+    if let Ok(count) = app.reader.partition_count(topic) {
+        let name = const { HeaderName::from_static(HEADER_PARTITION_COUNT) };
+        response.headers_mut().insert(name, count.into());
+    }
     Ok(response)
 }
 
