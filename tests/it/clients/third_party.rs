@@ -42,6 +42,17 @@ async fn promtool_finds_no_problem_in_the_metrics() {
     assert!(promtool.wait().unwrap().success());
 }
 
+#[test]
+fn the_shipped_alert_rules_notice_faults_but_not_a_restart() {
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/alerts.yaml");
+    let status = Command::new("promtool")
+        .args(["test", "rules"])
+        .arg(tests)
+        .status()
+        .expect("promtool is not installed; .ci/run installs it");
+    assert!(status.success());
+}
+
 #[tokio::test]
 #[ignore = "soak: takes 20 s, and a minute more to install the generators"]
 async fn generated_clients_produce_read_poll_and_acquire() {
