@@ -1,6 +1,7 @@
 """Transactions after an unclean election has set their coordinator or one of their partitions back."""
 
 import shutil
+from pathlib import Path
 
 from drivers import Transactor
 from harness import Cluster, Process, equal, main, wait_for
@@ -15,6 +16,8 @@ def a_successor_commits_only_its_own_records() -> None:
     wait_for("the commit", lambda: not one.get("/v1/kafka/transactions")["transactions"])
     cluster.wait_until_in_sync()
     groups = one.get("/v1/topics/__groups")["id"]
+    # Until then, a node takes a missing directory for an empty replica.
+    wait_for("the nodes to list their replicas", lambda: all(groups in Path(it.name, "copies.json").read_text().replace("-", "") for it in (one, two)))
 
     stale.kill()
     wait_for("the replicas to leave", lambda: all(len(it["isr"]) == 2 for it in one.partitions("__groups")))
