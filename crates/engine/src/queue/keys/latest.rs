@@ -14,7 +14,7 @@ use crate::queue::delivery::acquire::Choice;
 use crate::queue::delivery::read::AT_ONCE;
 use crate::queue::delivery::reserve::{PARTITIONS, turns};
 use crate::queue::parked::{Waiting, overdraft};
-use crate::queue::state::agenda::{Agenda, Look, LookKind};
+use crate::queue::state::agenda::{Look, LookKind};
 use crate::queue::state::partition::{SharePartition, Stage};
 use crate::queue::state::transition::PartitionEditor;
 use crate::queue::{
@@ -170,20 +170,16 @@ impl SharePartition {
         self.first_unscanned() < self.live.end.unwrap_or(u64::MAX)
     }
 
-    /// When the key's latest message is due, if its header or a consumer has delayed it.
-    fn due_time(&mut self, key: Key, agenda: &Agenda) -> Timestamp {
+    /// What the key's latest message waits for, if its header or a consumer has delayed it.
+    fn wait_of(&mut self, key: Key, now: Moment) -> Wait {
         let parked = self.parked.index.first_of(key);
         let offset = parked.map(|it| it.offset);
         let offset = offset.or_else(|| self.latest().get(&key).copied());
         match offset.and_then(|it| self.entry(it)).map(|it| it.stage) {
-            Some(Stage::Kept { at }) => at.max(AT_ONCE),
-            // The wall clock may have been wrong when the pause began.
-            Some(Stage::Paused { until, .. }) if agenda.now < until => {
-                let left = until.since(agenda.now);
-                Timestamp(agenda.wall.0.saturating_add_unsigned(left)).max(AT_ONCE)
-            }
-            Some(_) => AT_ONCE,
-            None => parked.map_or(AT_ONCE, |it| it.due),
+            Some(Stage::Kept { at }) => Wait::Until(at.max(AT_ONCE)),
+            Some(Stage::Paused { until, .. }) if now < until => Wait::Pause(until.since(now)),
+            Some(_) => Wait::Until(AT_ONCE),
+            None => Wait::Until(parked.map_or(AT_ONCE, |it| it.due)),
         }
     }
 
@@ -210,11 +206,21 @@ impl SharePartition {
     }
 }
 
+/// What a message waits for.
+#[derive(Clone, Copy)]
+enum Wait {
+    /// A time of the wall clock.
+    Until(Timestamp),
+    /// So many milliseconds of the monotonic clock. As a time, they would keep any error of the wall clock.
+    Pause(u64),
+}
+
 /// The last record of a key in a scan.
 #[derive(Clone, Copy)]
 struct Newest {
     message: Waiting,
     kind: CandidateKind,
+    wait: Wait,
 }
 
 /// The outcome of a record that a scan does not keep. A tombstone was never a message.
@@ -300,11 +306,15 @@ impl PartitionEditor<'_> {
                 true => candidate.replacing(true),
                 false => *candidate,
             };
-            let due = match (kind, newest.get(&key)) {
-                (CandidateKind::Message(_), _) => candidate.due(),
-                (CandidateKind::Replacing, Some(original)) => original.message.due,
-                (CandidateKind::Replacing, None) => self.share.due_time(key, self.agenda),
-                _ => AT_ONCE,
+            let wait = match (kind, newest.get(&key)) {
+                (CandidateKind::Message(_), _) => Wait::Until(candidate.due()),
+                (CandidateKind::Replacing, Some(original)) => original.wait,
+                (CandidateKind::Replacing, None) => self.share.wait_of(key, self.agenda.now),
+                _ => Wait::Until(AT_ONCE),
+            };
+            let due = match wait {
+                Wait::Until(at) => at,
+                Wait::Pause(_) => AT_ONCE,
             };
             let message = Waiting { offset, key, due };
             // A letter that was cancelled must not act as a tombstone for a newer message.
@@ -315,12 +325,24 @@ impl PartitionEditor<'_> {
                 || is_letter && self.share.outdates_letters(key, newest.get(&key))
             {
                 choice.end(outcome_of(kind), offset);
-            } else if let Some(older) = newest.insert(key, Newest { message, kind }) {
+            } else if let Some(older) = newest.insert(
+                key,
+                Newest {
+                    message,
+                    kind,
+                    wait,
+                },
+            ) {
                 choice.end(outcome_of(older.kind), older.message.offset);
             }
         }
         self.share.expire_unseen(next..found.to.0, choice);
-        for Newest { message, kind } in newest.into_values() {
+        for Newest {
+            message,
+            kind,
+            wait,
+        } in newest.into_values()
+        {
             // A replay does not know the keys of parked messages.
             if let Some(older) = self.share.parked.index.first_of(message.key) {
                 choice.end(Outcome::Replaced, older.offset);
@@ -334,6 +356,10 @@ impl PartitionEditor<'_> {
                     choice.end(Outcome::Excluded, message.offset);
                 }
                 _ => self.keep_or_park(message, kind, choice),
+            }
+            if let Wait::Pause(left) = wait {
+                let at = Timestamp(self.agenda.wall.0.saturating_add_unsigned(left));
+                choice.step_one(Step::Paused(left, at), message.offset);
             }
         }
     }

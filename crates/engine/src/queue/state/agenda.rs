@@ -227,6 +227,16 @@ impl Agenda {
         entry.attempt == 0 && self.is_begun(entry.key) && !self.begun.contains(&(entry.key, slot))
     }
 
+    /// Ends the turns of other partitions with that key. They must not have delivered a message in them.
+    pub(crate) fn take_key_back(&mut self, key: Key, slot: Slot) {
+        let turns = self.begun.range((key, Slot::default())..);
+        for turn in Vec::from_iter(turns.take_while(|it| it.0 == key).copied()) {
+            if turn.1 != slot {
+                self.begun.remove(&turn);
+            }
+        }
+    }
+
     /// The partition's turn with that key is over. The next one that waits has it: one that is never empty must
     /// not keep it.
     pub(crate) fn pass_key_on(&mut self, key: Key, slot: Slot) {

@@ -107,6 +107,12 @@ impl PartitionEditor<'_> {
             } else if self.share.replaced.contains(&offset) {
                 self.end_replaced(offset);
             } else {
+                // A copy that takes over its original's pause also gets the turn back that the original has passed on.
+                let entry = self.share.open.get(&offset);
+                if let (Some(copy), Step::Paused(..)) = (entry.filter(|it| !it.was_leased()), step)
+                {
+                    self.agenda.take_key_back(copy.key, self.slot);
+                }
                 self.change(offset, |it| {
                     (it.stage, it.snoozes) = (stage, it.snoozes.after(step))
                 });

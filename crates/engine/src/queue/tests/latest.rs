@@ -120,15 +120,65 @@ fn a_copy_waits_for_the_rest_of_a_pause_that_began_while_the_clock_was_ahead() {
     bed.say(token, release(Some(5_000))).unwrap();
     bed.wall.0 -= YEAR_MS;
     bed.pass(1_000);
-    let offset = append(&mut bed, 1, 0, false, false);
-    let copy = bed.logs[0].messages.get_mut(&offset).unwrap();
-    *copy = copy.replacing(false);
-    bed.queue.grown(TOPIC, P0, Offset(offset + 1));
+    let offset = append_copy(&mut bed, 1);
     assert_eq!(bed.taken(1), []);
     bed.pass(3_999);
     assert_eq!(bed.taken(1), []);
     bed.pass(1);
     assert_eq!(bed.taken(1), [(offset, 1)]);
+}
+
+/// Appends a copy that replaces the message of its key.
+fn append_copy(bed: &mut Bed, key: u64) -> u64 {
+    let offset = append(bed, key, 0, false, false);
+    let copy = bed.logs[0].messages.get_mut(&offset).unwrap();
+    *copy = copy.replacing(false);
+    bed.queue.grown(TOPIC, P0, Offset(offset + 1));
+    offset
+}
+
+#[test]
+fn a_copy_that_is_scanned_while_the_clock_is_wrong_waits_for_the_rest_of_the_pause() {
+    for (error, copies) in [(YEAR_MS, 1), (-YEAR_MS, 1), (YEAR_MS, 2)] {
+        let mut bed = bed();
+        append(&mut bed, 1, 0, false, false);
+        let token = bed.take(1)[0].token;
+        bed.say(token, release(Some(5_000))).unwrap();
+        bed.pass(1_000);
+        bed.wall.0 += error;
+        let offsets = Vec::from_iter((0..copies).map(|_| append_copy(&mut bed, 1)));
+        assert_eq!(bed.taken(1), []);
+        bed.wall.0 -= error;
+        bed.pass(3_999);
+        assert_eq!(bed.taken(1), []);
+        bed.pass(1);
+        assert_eq!(bed.taken(1), [(offsets[copies - 1], 1)]);
+    }
+}
+
+#[test]
+fn a_copy_of_a_paused_message_keeps_its_key_from_other_partitions() {
+    let ordered = Settings {
+        key_ordered: true,
+        ..settings()
+    };
+    let mut bed = Bed::new(ordered, 2);
+    bed.queue = bed.queue.with_latest_per_key(true);
+    bed.shadow = bed.queue.clone();
+    append(&mut bed, 1, 0, false, false);
+    let token = bed.take(1)[0].token;
+    bed.say(token, release(Some(5_000))).unwrap();
+    bed.logs[1].append(Some(1), None);
+    bed.queue.grown(TOPIC, P1, Offset(1));
+    assert_eq!(bed.taken(9), []);
+    let copy = append_copy(&mut bed, 1);
+    assert_eq!(bed.taken(9), []);
+    bed.pass(5_000);
+    let leases = bed.take(9);
+    let places = Vec::from_iter(leases.iter().map(|it| (it.partition, it.offset.0)));
+    assert_eq!((places, bed.taken(9)), (vec![(P0, copy)], vec![]));
+    bed.say(leases[0].token, Action::Accept).unwrap();
+    assert_eq!(bed.take(9)[0].partition, P1);
 }
 
 #[test]
