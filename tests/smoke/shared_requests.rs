@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
-use axum::http::{HeaderMap, Method, StatusCode, Uri};
+use axum::http::{HeaderMap, HeaderName, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -26,6 +26,8 @@ use crate::support::caller::Caller;
 use crate::support::receiver::Receiver;
 use crate::support::server::Server;
 use crate::support::{Node, PATIENCE, eventually, http, require, shell};
+
+const PARTITION_COUNT: HeaderName = HeaderName::from_static("pilgrimage-partition-count");
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Link {
@@ -94,12 +96,16 @@ impl Relay {
         if self.link == Link::Lossy && line.ends_with("/records") && is_turn(usize::MAX) {
             return StatusCode::BAD_GATEWAY.into_response();
         }
-        let status = response.status();
+        let (status, mut headers) = (response.status(), HeaderMap::new());
+        if !matches!(self.link, Link::Rolling(_)) {
+            let count = response.headers().get(PARTITION_COUNT).cloned();
+            headers.extend(count.map(|it| (PARTITION_COUNT, it)));
+        }
         let body = match self.link {
             Link::Buffering => Body::from(response.bytes().await.unwrap_or_default()),
             _ => Body::from_stream(response.bytes_stream()),
         };
-        (status, body).into_response()
+        (status, headers, body).into_response()
     }
 
     fn client(&self) -> Client {
@@ -157,6 +163,14 @@ async fn call(jobs: &Jobs, number: usize) {
 async fn publish(client: &Client, topic: &str, record: Publish) -> Result<Published, ClientError> {
     let (topic, options) = (topic.parse().unwrap(), ProduceOptions::default());
     client.publish(&topic, &record, &options).await
+}
+
+/// It shares a request although the client does not know the number of partitions yet.
+fn keyed(value: &'static str) -> Publish {
+    Publish {
+        key: Some("k".into()),
+        ..Publish::new(value)
+    }
 }
 
 fn offset(published: Result<Published, ClientError>) -> u64 {
@@ -341,6 +355,9 @@ async fn concurrent_writes_share_a_request_and_store_what_lone_ones_do() {
     let (node, api) = node_with_queue().await;
     let relay = Relay::start(&node, Link::Direct).await;
     let (client, mut lone) = (relay.client(), Vec::new());
+    // The client learns the number of partitions.
+    join_all(["a", "b"].map(|it| publish(&client, "t", keyed(it)))).await;
+    relay.take();
     let records = [vec![Publish::new("first")], varied()].concat();
     let shared = join_all(records.iter().map(|it| publish(&client, "t", it.clone()))).await;
     let mut seen = relay.take();
@@ -404,11 +421,38 @@ async fn a_bad_record_a_cancellation_and_a_missing_right_affect_only_their_own_c
 }
 
 #[tokio::test]
+async fn a_burst_without_keys_is_spread_over_the_partitions() {
+    let (node, api) = node_with_queue().await;
+    for link in [Link::Direct, Link::Rolling(0)] {
+        api.create("wide", json!({"partitions": 4})).await;
+        let relay = Relay::start(&node, link).await;
+        let client = relay.client();
+        let burst = async || {
+            let writes = (0..41).map(|_| publish(&client, "wide", Publish::new("x")));
+            let written = join_all(writes).await.into_iter();
+            BTreeSet::from_iter(written.map(|it| it.unwrap().position.unwrap().partition)).len()
+        };
+        burst().await;
+        relay.take();
+        let (partitions, requests) = (burst().await, relay.take().len());
+        match link {
+            Link::Direct => assert_eq!((partitions, requests), (4, 2)),
+            _ => assert!(1 < partitions && 40 <= requests, "{partitions} {requests}"),
+        }
+        // The next write creates it with fewer partitions.
+        api.delete("/v1/topics/wide").await.success();
+        burst().await;
+        assert_eq!(api.read("wide").await.values().len(), 41);
+        api.delete("/v1/topics/wide").await.success();
+    }
+}
+
+#[tokio::test]
 async fn a_shared_write_whose_response_is_lost_is_stored_once() {
     let (node, api) = node_with_queue().await;
     let relay = Relay::start(&node, Link::Lossy).await;
     let client = relay.client();
-    let writes = ["a", "b", "c"].map(|it| publish(&client, "t", Publish::new(it)));
+    let writes = ["a", "b", "c"].map(|it| publish(&client, "t", keyed(it)));
     let written = join_all(writes).await;
     assert_eq!(relay.take().len(), 3);
     let stored = api.read("t").await.values();
@@ -431,7 +475,7 @@ async fn a_failed_partition_fails_only_its_own_calls() {
         Some((StatusCode::TOO_MANY_REQUESTS, axum::Json(problem)).into_response())
     });
     let client = Client::new(&node.url).unwrap();
-    let write = |value: &'static str| publish(&client, "t", Publish::new(value));
+    let write = |value: &'static str| publish(&client, "t", keyed(value));
     let (first, failed, stored) = tokio::join!(write("first"), write("failed"), write("stored"));
     assert_eq!([first, stored].map(offset), [0, 7]);
     assert_eq!(failed.unwrap_err().outcome(), Outcome::Unknown);

@@ -42,6 +42,7 @@ class Relay:
 
     def __init__(self):
         self.url, self.seen, self.intercept, self.buffers = "", [], lambda _: None, False
+        self.is_old = False
 
     def of(self, *routes):
         return [request for request in self.seen if request.route in routes]
@@ -85,7 +86,7 @@ def relaying(url):
                         response.readline()
                         raise ConnectionError
                     if relay.buffers or not response.chunked:
-                        return self.respond(response.status, response.read())
+                        return self.respond(response.status, response.read(), response.getheader("pilgrimage-partition-count"))
                     self.send_response(response.status)
                     self.send_header("transfer-encoding", "chunked")
                     self.end_headers()
@@ -93,8 +94,10 @@ def relaying(url):
                         self.wfile.write(b"%x\r\n%b\r\n" % (len(chunk), chunk))
                     self.wfile.write(b"0\r\n\r\n")
 
-        def respond(self, status, body):
+        def respond(self, status, body, partition_count=None):
             self.send_response(status)
+            if partition_count and not relay.is_old:
+                self.send_header("pilgrimage-partition-count", partition_count)
             self.send_header("content-length", len(body))
             self.end_headers()
             self.wfile.write(body)

@@ -29,6 +29,7 @@ def stored(client, topic):
 def patient(monkeypatch):
     """Calls gather for as long as a request is in flight."""
     monkeypatch.setattr("pilgrimage._gathering._PATIENCE", TIMEOUT)
+    monkeypatch.setattr("pilgrimage._spread._PATIENCE", TIMEOUT)
 
 
 def test_tasks_share_requests_of_up_to_a_thousand_records(relay, client, name):
@@ -36,6 +37,32 @@ def test_tasks_share_requests_of_up_to_a_thousand_records(relay, client, name):
     positions = together(relay.url, lambda shared: [shared.publish(name, n, key=str(n)) for n in range(1500)])
     assert stored(client, name) == dict(enumerate(positions)) and len(values(client, name)) == 1500
     assert sorted(len(request.body["records"]) for request in relay.seen) == [500, 1000]
+
+
+def test_a_burst_without_keys_is_spread_over_the_partitions(relay, client, name, patient):
+    client.topics.create(name, partitions=3)
+    first, *others = together(relay.url, lambda shared: [shared.publish(name, n) for n in range(31)])
+    assert stored(client, name) == dict(enumerate([first, *others]))
+    assert (sorted(it.partition for it in others), [len(request.body["records"]) for request in relay.seen]) == (sorted([0, 1, 2] * 10), [1, 30])
+
+
+def test_records_without_keys_go_alone_to_a_node_that_does_not_count_partitions(relay, client, name):
+    relay.is_old = True
+    together(relay.url, lambda shared: [shared.publish(name, n) for n in range(5)])
+    assert ([len(request.body["records"]) for request in relay.seen], sorted(values(client, name))) == ([1] * 5, list(range(5)))
+
+
+def test_a_burst_is_stored_after_its_topic_was_deleted(node, client, name):
+    client.topics.create(name, partitions=8)
+
+    async def main():
+        async with AsyncClient(node.url) as shared:
+            await shared.publish(name, "earlier")
+            await shared.topics.delete(name)
+            await asyncio.gather(*(shared.publish(name, n) for n in range(16)))
+
+    asyncio.run(main())
+    assert sorted(values(client, name)) == list(range(16))
 
 
 def test_threads_gather_behind_a_request(relay, client, name, patient):
@@ -78,7 +105,7 @@ def test_calls_with_a_condition_an_own_key_or_a_large_record_go_alone(relay, cli
 def test_a_bad_record_fails_alone(relay, client, name, bad, loses_first):
     client.topics.create(name, max_record_bytes=1000)
     relay.intercept = lambda _: LOSE if loses_first and len(relay.seen) == 1 else None
-    results = together(relay.url, lambda shared: [shared.publish(name, "x" * 2000 if n in bad else n) for n in range(20)])
+    results = together(relay.url, lambda shared: [shared.publish(name, "x" * 2000 if n in bad else n, partition=0) for n in range(20)])
     assert {(type(results[n]), results[n].problem["record"], results[n].outcome) for n in bad} == {(InvalidError, 0, "unknown" if loses_first else "refused")}
     assert (stored(client, name), len(values(client, name))) == ({n: results[n] for n in range(20) if n not in bad}, 20 - len(bad))
 
@@ -86,14 +113,14 @@ def test_a_bad_record_fails_alone(relay, client, name, bad, loses_first):
 def test_a_batch_is_retried_unchanged(relay, client, name):
     script = [LOSE, problem(503, "no_leader"), None]
     relay.intercept = lambda _: script.pop(0)
-    positions = together(relay.url, lambda shared: [shared.publish(name, n) for n in range(5)])
+    positions = together(relay.url, lambda shared: [shared.publish(name, n, partition=0) for n in range(5)])
     assert ([position.offset for position in positions], values(client, name)) == (list(range(5)), list(range(5)))
     assert len({(request.headers["idempotency-key"], str(request.body)) for request in relay.seen}) == 1
 
 
 def test_each_call_gets_an_error_of_its_own(relay, name):
     relay.intercept = lambda _: (502, b"<html>")
-    errors = together(relay.url, lambda shared: [shared.publish(name, n) for n in range(3)], retry_for=0)
+    errors = together(relay.url, lambda shared: [shared.publish(name, n, partition=0) for n in range(3)], retry_for=0)
     assert ({(type(error), error.outcome) for error in errors}, len(set(map(id, errors))), len(relay.seen)) == ({(UnavailableError, "unknown")}, 3, 1)
 
 
@@ -120,7 +147,7 @@ def test_a_cancellation_affects_only_its_own_call(relay, client, name):
 
     async def main():
         async with AsyncClient(relay.url) as shared:
-            unsent, *sent, kept = (asyncio.create_task(shared.publish(name, n)) for n in range(5))
+            unsent, *sent, kept = (asyncio.create_task(shared.publish(name, n, partition=0)) for n in range(5))
             await asyncio.sleep(0)
             unsent.cancel()
             await asyncio.to_thread(has_come.wait, TIMEOUT)
@@ -137,7 +164,7 @@ def test_the_others_go_on_when_the_call_that_sends_for_them_is_cancelled(relay, 
 
     async def main():
         async with AsyncClient(relay.url) as shared:
-            sender, *others = (asyncio.create_task(shared.publish(name, n)) for n in range(3))
+            sender, *others = (asyncio.create_task(shared.publish(name, n, partition=0)) for n in range(3))
             await asyncio.to_thread(has_come.wait, TIMEOUT)
             sender.cancel()
             return [position.offset for position in await asyncio.gather(*others)]
@@ -164,10 +191,10 @@ def test_each_call_keeps_its_trace_context_and_none_fails_for_it(relay, client, 
 
     async def traced(shared, number, value, **options):
         with trace.use_span(trace.NonRecordingSpan(trace.SpanContext(number, number, False))):
-            return await shared.publish(name, value, **options)
+            return await shared.publish(name, value, partition=0, **options)
 
     def calls(shared):
-        return [traced(shared, 1, "a"), traced(shared, 2, "b", headers={"h": "v"}), traced(shared, 3, "c", headers={"traceparent": own}), shared.publish(name, "d"), traced(shared, 4, "e" * 990)]
+        return [traced(shared, 1, "a"), traced(shared, 2, "b", headers={"h": "v"}), traced(shared, 3, "c", headers={"traceparent": own}), shared.publish(name, "d", partition=0), traced(shared, 4, "e" * 990)]
 
     assert all(isinstance(result, Position) for result in together(relay.url, calls))
     parents = {record.value[0]: record.headers.get("traceparent") for record in client.read(name)}
@@ -205,7 +232,7 @@ def test_greenlets_share_requests_and_survive_each_others_timeouts(relay, client
 import gevent, pilgrimage._gathering as g
 g._PATIENCE = 600
 client = Client(url)
-first, killed, *others = [gevent.spawn(client.publish, name, n) for n in range(10)]
+first, killed, *others = [gevent.spawn(client.publish, name, n, partition=0) for n in range(10)]
 gevent.idle()
 killed.kill()
 client.topics.list(name)

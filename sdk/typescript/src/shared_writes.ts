@@ -4,6 +4,7 @@ import { randomId } from "./bytes.js";
 import { AuthError, PilgrimageError, UnavailableError } from "./errors.js";
 import { IN_WORKERD } from "./host.js";
 import { type Position, type RecordOptions, serialise } from "./records.js";
+import type { Spread } from "./spread.js";
 import { after, soon } from "./time.js";
 import { currentScope, currentTrace } from "./trace.js";
 import type { Call } from "./transport.js";
@@ -28,6 +29,8 @@ export interface Destination<T> {
   append(records: string[], call: Call): Promise<T[]>;
   valueAt(position: Position): T;
   mayBeMocked(): boolean;
+  /** Jobs have none, because a queue delivers those of one partition side by side. */
+  spread?: Spread;
 }
 
 export interface WriteOptions extends RecordOptions {
@@ -45,7 +48,7 @@ export class Write {
   readonly text: string;
   /** For a shared request. It is missing if the call must go alone. */
   readonly sharedText: string | undefined;
-  /** Equal for records that go to the same partition, or that leave it to the node. */
+  /** Equal for records that go to the same partition, and missing if any will do. */
   readonly placement: unknown;
 
   constructor(value: unknown, options: WriteOptions) {
@@ -54,7 +57,7 @@ export class Write {
     this.encode = encode;
     this.key = key;
     this.text = serialise(value, options, encode, {});
-    this.placement = options.partition ?? options.key;
+    this.placement = options.partition ?? options.key ?? undefined;
     // In workerd, a request that ends would take the calls of others with it.
     if (key !== undefined || IN_WORKERD || this.text.length > RECORD_LENGTH) return;
     this.sharedText = this.trace.traceparent ? serialise(value, options, encode, this.trace) : this.text;
@@ -68,8 +71,14 @@ export class Write {
 
 interface Entry<T> {
   write: Write;
+  /** Where it goes in a shared request, if its call has left that open. */
+  partition: number | undefined;
   resolve(value: T): void;
   reject(error: unknown): void;
+}
+
+function textOf<T>({ write, partition }: Entry<T>): string {
+  return partition === undefined ? write.sharedText! : `{"partition":${partition},${write.sharedText!.slice(1)}`;
 }
 
 function batchesOf<T>(entries: Array<Entry<T>>): Array<Array<Entry<T>>> {
@@ -90,9 +99,10 @@ function batchesOf<T>(entries: Array<Entry<T>>): Array<Array<Entry<T>>> {
 function byPlacement<T>(entries: Array<Entry<T>>): Array<Array<Entry<T>>> {
   const groups = new Map<unknown, Array<Entry<T>>>();
   for (const entry of entries) {
-    const group = groups.get(entry.write.placement);
+    const placement = entry.partition ?? entry.write.placement;
+    const group = groups.get(placement);
     if (group) group.push(entry);
-    else groups.set(entry.write.placement, [entry]);
+    else groups.set(placement, [entry]);
   }
   return [...groups.values()];
 }
@@ -141,8 +151,10 @@ export class SharedWrites<T> {
 
   add(write: Write): Promise<T> {
     if (write.sharedText === undefined || !this.#canShare || this.#mayBeMocked) return this.#sendAlone(write);
+    const spread = write.placement === undefined ? this.destination.spread : undefined;
+    if (spread && !spread.isKnown) return spread.learn(() => this.#sendAlone(write), () => this.add(write));
     return new Promise((resolve, reject) => {
-      const count = this.#gathered.push({ write, resolve, reject });
+      const count = this.#gathered.push({ write, partition: spread?.choose(), resolve, reject });
       if (count >= BATCH_RECORDS || this.#awaited.size < (this.#isSlow ? SLOW_REQUESTS_MAX : 1)) return this.#schedule();
       this.#cancelTimer ??= after(GATHER_MAX, () => {
         this.#awaited.clear();
@@ -192,7 +204,7 @@ export class SharedWrites<T> {
       return parts.length > 0;
     };
     try {
-      const append = () => this.destination.append(batch.length === 1 ? [write.text] : batch.map((entry) => entry.write.sharedText!), call);
+      const append = () => this.destination.append(batch.length === 1 ? [write.text] : batch.map(textOf), call);
       const values = await (write.scope ? write.scope(append) : append());
       this.#isSlow = performance.now() - request.sentAt > GATHER_MAX;
       if (batch.length === 1 || values.length === batch.length) batch.forEach((entry, index) => entry.resolve(values[index]!));

@@ -8,6 +8,7 @@ import { pathOf } from "./options.js";
 import { Recent } from "./recent.js";
 import type { Position } from "./records.js";
 import { SharedWrites } from "./shared_writes.js";
+import { Spread } from "./spread.js";
 import type { Call, Transport } from "./transport.js";
 import type * as wire from "./wire.js";
 
@@ -28,8 +29,10 @@ export class Sharing {
   publishes(topic: string, encode: boolean, token: Token): SharedWrites<Position> {
     const path = pathOf("topics", topic);
     return this.#publishes.get(`${path} ${encode} ${token}`, () => {
-      const append = (records: string[], call: Call) => this.append(path, records, { ...call, token, query: { encode } });
-      return new SharedWrites({ append, valueAt: (position) => position, mayBeMocked: () => this.transport.mayBeMocked() });
+      const spread = new Spread();
+      const onSuccess: Call["onSuccess"] = (headers) => spread.onResponse(headers.get("pilgrimage-partition-count"));
+      const append = (records: string[], call: Call) => this.append(path, records, { ...call, token, query: { encode }, onSuccess });
+      return new SharedWrites({ append, spread, valueAt: (position) => position, mayBeMocked: () => this.transport.mayBeMocked() });
     });
   }
 

@@ -58,6 +58,7 @@ export interface Call {
   onRefusal?: () => void;
   /** Called after each failed attempt. If it returns true, there is no retry. */
   onFailure?: (error: PilgrimageError) => boolean;
+  onSuccess?: (headers: HttpResponse["headers"]) => void;
   /** Set if an earlier request for the same operation may have had an effect. */
   isUncertain?: boolean;
   /** What `callerToken` has just returned, for the first attempt. */
@@ -240,6 +241,7 @@ export class Transport {
         // Reads are polled, and would repeat their warning.
         const warning = method !== "GET" && reply.headers.get("pilgrimage-warning");
         if (warning) console.warn(`${method} ${path}: ${warning}`);
+        call.onSuccess?.(reply.headers);
         return reply;
       }
 

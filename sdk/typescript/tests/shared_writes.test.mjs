@@ -26,6 +26,26 @@ describe("shared writes", { concurrency: 4 }, () => {
     assert.deepEqual(sorted(sizes(seen)), [2, 8]);
   });
 
+  test("a burst without keys is spread over the partitions, also after its topic was deleted", async (t) => {
+    const { url, seen } = await proxy(t, node);
+    await client.topics.create("spread", { partitions: 6 });
+    const own = new Client(url);
+    const burst = async () => (await Promise.all(range(60).map((value) => own.publish("spread", value)))).map(({ partition }) => partition);
+    assert.ok(new Set(await burst()).size > 1);
+    seen.length = 0;
+    assert.deepEqual([sorted(await burst()), sizes(seen)], [range(60).map((index) => Math.floor(index / 10)), [60]]);
+    await client.topics.delete("spread");
+    await burst();
+    assert.deepEqual(sorted(await values(client, "spread")), range(60));
+  });
+
+  test("records without keys go alone to a node that does not count partitions", async (t) => {
+    const { url, seen } = await proxy(t, node, ({ response }) => response.end(JSON.stringify({ records: [{ partition: 0, offset: seen.length, timestamp: 0 }] })));
+    const own = new Client(url);
+    await Promise.all(range(4).map((value) => own.publish("older", value)));
+    assert.deepEqual(sizes(seen), [1, 1, 1, 1]);
+  });
+
   test("a call with its own key, an expected offset or a large record goes alone", async (t) => {
     const { url, seen } = await proxy(t, node);
     await client.topics.create("alone");
@@ -89,7 +109,7 @@ describe("shared writes", { concurrency: 4 }, () => {
   test("a batch that may be stored is never regrouped, and only the bad record is called invalid", async (t) => {
     const { url, seen } = await proxy(t, node, ({ response }) => (seen.length === 1 ? response.destroy() : refuse(response, 400, "invalid_record", { record: 1 })));
     const own = new Client(url);
-    const errors = await Promise.all(range(2).map((value) => own.publish("unknown", value).catch((error) => error)));
+    const errors = await Promise.all(range(2).map((value) => own.publish("unknown", value, { key: "k" }).catch((error) => error)));
     assert.deepEqual([sizes(seen), errors.map((error) => [error instanceof InvalidError, error.outcome])], [[2, 2], [[false, "unknown"], [true, "unknown"]]]);
   });
 
@@ -122,7 +142,7 @@ describe("shared writes", { concurrency: 4 }, () => {
   test("a gateway that forbids one record fails only its call", async (t) => {
     const { url } = await proxy(t, node, ({ body, response, forward }) => (body.records.some(({ value }) => value === "<script>") ? response.writeHead(403).end("blocked") : forward()));
     const own = new Client(url);
-    const settled = await Promise.allSettled(["a", "<script>", "b", "c"].map((value) => own.publish("gateway", value)));
+    const settled = await Promise.allSettled(["a", "<script>", "b", "c"].map((value) => own.publish("gateway", value, { key: "k" })));
     assert.deepEqual([settled.map(({ reason }) => reason?.status), sorted(await values(client, "gateway")).length], [[undefined, 403, undefined, undefined], 3]);
   });
 

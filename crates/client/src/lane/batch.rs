@@ -104,6 +104,9 @@ impl Lane {
             };
             let error = failed.error;
             self.note_failure(&error);
+            if error.code() == Some(Code::PartitionNotFound) {
+                self.spread.forget();
+            }
             // What stands before a node refuses in words of its own.
             let is_turned_away =
                 error.code().is_none() && matches!(error.status(), Some(300..=499 | 501));
@@ -153,6 +156,7 @@ impl Lane {
         });
         let (what, timeout) = (call.what.clone(), call.timeout);
         let response = call.attempt().await?;
+        self.spread.on_response(response.headers());
         let body = collect(response, ANSWER_BYTES_MAX, &what, client.url(), timeout).await?;
         let produced: Produced = parse(&what, 200, &body)?;
         if produced.records.len() != count {

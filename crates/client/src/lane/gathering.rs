@@ -9,6 +9,7 @@ use tokio::time::timeout;
 
 use super::batch::{Gathered, Reply};
 use super::period::Period;
+use super::spread::Route;
 use super::{HOLD_MAX, Lane, record};
 use crate::{ClientError, Idempotency, LATE, ProduceOptions, Publish};
 use pilgrimage_api::v1::Published;
@@ -57,8 +58,12 @@ impl Lane {
         let is_apart = || self.gathering.trouble.is_running() && Arc::strong_count(self) <= CROWD;
         if turn.is_err()
             && !is_apart()
-            && let Some(record) = record::encode(publish)
+            && let Some(mut record) = record::encode(publish)
+            && let route @ (Route::Shared(_) | Route::First(_)) = self.route(publish).await
         {
+            if let Route::Shared(Some(partition)) = route {
+                record.splice(..1, format!("{{\"partition\":{partition},").into_bytes());
+            }
             let what = || format!("write to topic {}", self.to.topic);
             let reply = self.client.noting_late(LATE, what, self.gather(record));
             match reply.await {
@@ -74,6 +79,14 @@ impl Lane {
         let writing = self.write_alone(publish, Idempotency::Own).boxed();
         let written = self.noting_stall(writing).await;
         written.inspect_err(|error| self.note_failure(error))
+    }
+
+    /// A queue delivers the jobs of one partition side by side, so they need no spreading.
+    async fn route(&self, publish: &Publish) -> Route<'_> {
+        match (&publish.key, self.to.partition, &self.to.queue) {
+            (None, None, None) => self.spread.route().await,
+            _ => Route::Shared(None),
+        }
     }
 
     /// Writes one record in a request of its own.

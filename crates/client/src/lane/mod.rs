@@ -8,6 +8,7 @@ mod lines;
 mod listener;
 mod period;
 mod record;
+mod spread;
 mod submit;
 mod waits;
 
@@ -22,6 +23,7 @@ use tokio::runtime::{self, Handle};
 use self::gathering::Gathering;
 pub(super) use self::listener::Heard;
 use self::period::Period;
+use self::spread::Spread;
 pub(super) use self::waits::REQUEST_WAIT_MAX;
 use self::waits::Waits;
 use super::Client;
@@ -54,7 +56,14 @@ struct Key {
 
 /// The lanes of a client and its clones.
 #[derive(Default)]
-pub(super) struct Lanes(Mutex<HashMap<Key, Arc<Lane>>>);
+pub(super) struct Lanes(Mutex<Table>);
+
+#[derive(Default)]
+struct Table {
+    lanes: HashMap<Key, Arc<Lane>>,
+    /// How many were in use when the idle ones were last removed.
+    used: usize,
+}
 
 impl fmt::Debug for Lanes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -67,6 +76,7 @@ pub(super) struct Lane {
     client: Client,
     to: Destination,
     gathering: Gathering,
+    spread: Spread,
     waits: Waits,
     /// While it runs, the nodes are taken to lack the route for jobs.
     without_route: Period,
@@ -85,13 +95,15 @@ impl Client {
             compresses: self.compresses,
             warn: self.warn.map(|warn| warn as usize),
         };
-        let mut lanes = self.lanes.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.lanes.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let Table { lanes, used } = &mut *table;
         if let Some(lane) = lanes.get(&key) {
             return lane.clone();
         }
-        // Only before the table would grow, which keeps the cost for each new lane constant.
-        if IDLE_LANES <= lanes.len() && lanes.len() == lanes.capacity() {
+        // Only once the table has doubled, which keeps the cost for each new lane constant.
+        if IDLE_LANES + 2 * *used <= lanes.len() {
             lanes.retain(|_, lane| 1 < Arc::strong_count(lane));
+            *used = lanes.len();
         }
         let lane = Arc::new(Lane {
             client: Self {
@@ -100,6 +112,7 @@ impl Client {
             },
             to: key.to.clone(),
             gathering: Gathering::default(),
+            spread: Spread::default(),
             waits: Waits::default(),
             without_route: Period::default(),
             consumed: Period::default(),
@@ -126,6 +139,6 @@ mod tests {
         let used = lane(0);
         (1..10 * IDLE_LANES).for_each(|number| drop(lane(number)));
         assert!(Arc::ptr_eq(&used, &lane(0)));
-        assert!(client.lanes.0.lock().unwrap().len() <= 2 * IDLE_LANES);
+        assert!(client.lanes.0.lock().unwrap().lanes.len() <= 2 * IDLE_LANES);
     }
 }

@@ -12,6 +12,7 @@ from typing import Any, Final
 from ._errors import PilgrimageError
 from ._records import Draft
 from ._scopes import Signal
+from ._spread import Spread
 
 # A node names the stored records of a failed write only up to this count.
 _MAX_RECORDS = 1000
@@ -35,11 +36,17 @@ ALONE: Final = object()
 class Call:
     """One write. Its `result` is what the node returned for its record, an error, or `ALONE`."""
 
-    __slots__ = ("draft", "result", "signal", "trace")
+    __slots__ = ("draft", "partition", "result", "signal", "trace")
 
     def __init__(self, draft: Draft, trace: dict[str, str], signal: Signal) -> None:
         self.draft, self.trace, self.signal = draft, trace, signal
         self.result: Any = None
+        # Where the record goes in a shared request, if its caller has left that open.
+        self.partition: int | None = None
+
+    def shared_record(self) -> bytes:
+        record = self.draft.encoded(self.trace)
+        return record if self.partition is None else b'{"partition":%d,%b' % (self.partition, record[1:])
 
 
 class Batch:
@@ -60,7 +67,7 @@ class Batch:
     def seal(self, now: float) -> None:
         self.began, self._sent, self._is_lone = now, list(self.calls), len(self.calls) == 1
         self.trace = self._sent[0].trace if self._is_lone else {}
-        self.records = [call.draft.encoded(None if self._is_lone else call.trace) for call in self._sent]
+        self.records = [call.draft.encoded(None) if self._is_lone else call.shared_record() for call in self._sent]
 
     def stored(self, results: Sequence[object]) -> None:
         for call, result in zip(self._sent, results, strict=True):
@@ -117,6 +124,7 @@ class Lane:
     """The batches of one topic and route."""
 
     def __init__(self) -> None:
+        self.spread = Spread()
         self._gathering: Batch | None = None
         self._latest: Batch | None = None
         # When each has left, oldest first.
@@ -125,7 +133,7 @@ class Lane:
 
     def join(self, call: Call, now: float) -> Batch | None:
         """Returns `None` if the call must go alone."""
-        if not _can_share(call) or (call.draft.is_bound and self._is_troubled(now)):
+        if not _can_share(call) or ((call.draft.is_bound or call.partition is not None) and self._is_troubled(now)):
             return None
         batch = self._gathering = self._gathering or Batch()
         batch.calls[call], batch.leader = None, batch.leader or call

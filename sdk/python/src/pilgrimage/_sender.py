@@ -26,7 +26,7 @@ from ._forks import halt_if_inherited, new_thread
 from ._records import Position, decode_position, json_list
 from ._threads import PerProcess, finish
 from ._time import Duration, seconds
-from ._transport import Transport, log
+from ._transport import Transport, log, parse
 
 # A node waits up to 2 s for a leader that hangs, when it describes a compacted topic.
 _DESCRIBE_TIMEOUT = 3.0
@@ -49,14 +49,20 @@ def _inside() -> Iterator[None]:
         _INSIDE.reset(token)
 
 
-async def append(
-    transport: Transport, route: str, records: list[bytes], encode: bool, key: str, *, expected_offset: int | None = None, **options: Any
-) -> list[_wire.Position]:
+async def append(transport: Transport, route: str, records: list[bytes], encode: bool, key: str, **options: Any) -> list[_wire.Position]:
+    return (await append_counting(transport, route, records, encode, key, expected_offset=None, **options))[0]
+
+
+async def append_counting(
+    transport: Transport, route: str, records: list[bytes], encode: bool, key: str, *, expected_offset: int | None, **options: Any
+) -> tuple[list[_wire.Position], str]:
+    """Also returns the header that has the number of partitions."""
     body = b'{"records":%b}' % json_list(records)
-    produced: _wire.Produced = await transport.json(
+    response = await transport.request(
         "POST", f"{route}/records", body, query={"encode": encode, "expected_offset": expected_offset}, idempotency_key=key, has_records=True, **options
     )
-    return produced["records"]
+    produced: _wire.Produced = parse(response)
+    return produced["records"], response.headers.get("pilgrimage-partition-count", "")
 
 
 class Delivery(Entry):

@@ -3,14 +3,14 @@
 import time
 import uuid
 from collections.abc import Awaitable, Callable, Hashable
-from functools import partial
 from typing import Any
 
 from ._errors import PilgrimageError
 from ._gathering import ALONE, Batch, Call, Lane
 from ._records import Draft, Position, decode_position
 from ._scopes import Scope
-from ._sender import append
+from ._sender import append_counting
+from ._spread import Spread
 from ._trace import current_trace
 from ._transport import Transport, path
 
@@ -38,16 +38,31 @@ class _Lanes:
 
 async def publish(transport: Transport, topic: str, draft: Draft, encode: bool, key: str | None, expected_offset: int | None) -> Position:
     route = path("topics", topic)
-    send = partial(append, transport, route, encode=encode, expected_offset=expected_offset)
     scope = await transport.enter()
+
+    async def send(records: list[bytes], **options: Any) -> list[Any]:
+        count = ""
+        try:
+            positions, count = await append_counting(transport, route, records, encode, expected_offset=expected_offset, **options)
+            return positions
+        finally:
+            with scope.mutex:
+                spread.on_request_end(count)
+
     try:
-        return decode_position(await write(transport, scope, (route, encode) if expected_offset is None else None, send, draft, key))
+        with scope.mutex:
+            spread = scope.part(_Lanes).get((route, encode)).spread
+        name = (route, encode) if expected_offset is None else None
+        return decode_position(await write(transport, scope, name, send, draft, key, None if draft.is_bound else spread))
     finally:
         scope.leave()
 
 
-async def write(transport: Transport, scope: Scope, name: Hashable | None, send: Append, draft: Draft, key: str | None) -> Any:
-    """Returns what `send` returns for the record, or else its position. Calls with the same `name` and no `key` can share a request."""
+async def write(transport: Transport, scope: Scope, name: Hashable | None, send: Append, draft: Draft, key: str | None, spread: Spread | None = None) -> Any:
+    """Returns what `send` returns for the record, or else its position. Calls with the same `name` and no `key` can share a request.
+
+    Jobs have no `spread`, because a queue delivers those of one partition side by side.
+    """
     # In the request's headers, the trace context may differ when the call is repeated under the same key.
     call = Call(draft, current_trace(), scope.signal())
     if key is not None and not (key and key.isascii() and key.isprintable() and key == key.strip()):
@@ -55,7 +70,15 @@ async def write(transport: Transport, scope: Scope, name: Hashable | None, send:
     transport.check_open()
     if key is not None or name is None:
         return await _send_alone(send, call, key)
+    if spread is not None and not spread.partitions:
+        with scope.mutex:
+            pause = spread.pause(call.signal, time.monotonic())
+        if pause:
+            await call.signal.wait(pause)
+        if not spread.partitions:
+            return await _send_alone(send, call, None)
     with scope.mutex:
+        call.partition = None if spread is None else spread.choose()
         lane = scope.part(_Lanes).get(name)
         batch = lane.join(call, time.monotonic())
     if batch is not None:
