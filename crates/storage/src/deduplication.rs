@@ -10,8 +10,9 @@ use super::disk::Disk;
 use super::key_pages::KeyPages;
 use super::transactions::FirstOpen;
 use pilgrimage_account::{Gauge, Meter};
+use pilgrimage_core::producer::jumps::Jumps;
 use pilgrimage_core::producer::memory::{Capacity, Host, Kind, PAGE_BYTES, Protection, Slot};
-use pilgrimage_core::types::{Partition, Timestamp, TopicId};
+use pilgrimage_core::types::{Offset, Partition, Timestamp, TopicId};
 
 /// A state of a steady size varies by less than this, because its last page is in memory until it is full.
 const SLACK_BYTES: usize = 4 * PAGE_BYTES;
@@ -30,6 +31,7 @@ pub struct DeduplicationMemory {
     pub(super) capacity: Capacity,
     pages: KeyPages,
     clock: AssertUnwindSafe<Box<dyn Fn() -> Timestamp + Send + Sync>>,
+    jumps: AssertUnwindSafe<OnceLock<Box<dyn Fn() -> Jumps + Send + Sync>>>,
     extends_snapshots: AssertUnwindSafe<OnceLock<Box<dyn Fn() -> bool + Send + Sync>>>,
     next_number: AtomicU64,
     counts: Mutex<Counts>,
@@ -80,6 +82,7 @@ impl DeduplicationMemory {
             transactions: Gauge::new(bytes),
             capacity,
             clock: AssertUnwindSafe(Box::new(clock)),
+            jumps: AssertUnwindSafe(OnceLock::new()),
             extends_snapshots: AssertUnwindSafe(OnceLock::new()),
             next_number: AtomicU64::new(0),
             counts: Mutex::default(),
@@ -120,6 +123,21 @@ impl DeduplicationMemory {
     /// The time by which entries count as young.
     pub fn now(&self) -> Timestamp {
         (self.clock.0)()
+    }
+
+    /// Lets logs tell how old their entries are after that time has jumped. Only the first call counts.
+    pub fn follow_jumps(&self, jumps: impl Fn() -> Jumps + Send + Sync + 'static) {
+        self.jumps.0.get_or_init(|| Box::new(jumps));
+    }
+
+    /// What is protected now, in a log whose oldest open transaction starts there.
+    pub(super) fn protection(&self, open_transaction: Option<Offset>) -> Protection {
+        Protection {
+            // In this order, so that the jumps include the one that led to the time.
+            now: self.now(),
+            jumps: self.jumps.0.get().map(|jumps| jumps()).unwrap_or_default(),
+            open_transaction,
+        }
     }
 
     /// Sets how much of the budget the node's objects leave to it.
@@ -264,10 +282,7 @@ impl Host for StateHost {
     }
 
     fn protection(&self) -> Protection {
-        Protection {
-            now: self.memory.now(),
-            open_transaction: self.first_open.get(),
-        }
+        self.memory.protection(self.first_open.get())
     }
 
     /// The node shrinks the largest logs in the background. Only when that is a quarter behind does a large state of a

@@ -12,7 +12,7 @@ use super::disk::{DiskFile, OpenMode, read_full};
 use super::error::{Attempt, StorageError};
 use super::segment::{PRODUCERS, Place, Segment, u32_at, u64_at};
 use pilgrimage_core::producer::Producers;
-use pilgrimage_core::producer::memory::{self, Host, Omitted, Protection};
+use pilgrimage_core::producer::memory::{self, Host, Omitted};
 use pilgrimage_core::types::Offset;
 
 /// The first four bytes of a file: `PLP` and the format version.
@@ -191,10 +191,7 @@ impl Place {
             return Some(false);
         }
         let omitted = Omitted::read(&mut file, memory.capacity)?;
-        Some(omitted.is_needed(Protection {
-            now: memory.now(),
-            open_transaction: self.first_open.get(),
-        }))
+        Some(omitted.is_needed(memory.protection(self.first_open.get())))
     }
 
     pub(super) fn read_state(&self, path: &Path, base: Offset) -> Option<(u32, Producers)> {

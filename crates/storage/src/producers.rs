@@ -26,9 +26,9 @@ use super::reader::{LogReader, Shared};
 use super::segment::{FIRST, PRODUCERS, Place, Segment};
 use super::walk::{Expect, Walk};
 use pilgrimage_core::producer::Producers;
-use pilgrimage_core::producer::memory;
+use pilgrimage_core::producer::memory::{self, Protection};
 use pilgrimage_core::record::{Extension, HEADER_LEN, Header, Mark};
-use pilgrimage_core::types::{Offset, Timestamp};
+use pilgrimage_core::types::Offset;
 
 /// The file with what a log has inherited.
 const INHERITED: &str = "inherited.producers";
@@ -307,8 +307,8 @@ impl LogReader {
 pub(super) struct RememberedBatches {
     /// Those of a snapshot, in order.
     pub(super) offsets: Vec<Offset>,
-    /// If the snapshot is full, also all that are young at this time.
-    young_at: Option<Timestamp>,
+    /// If the snapshot is full, also all that are young.
+    protection: Option<Protection>,
 }
 
 impl RememberedBatches {
@@ -316,8 +316,9 @@ impl RememberedBatches {
         self.offsets.binary_search(&header.base_offset).is_ok()
             || (header.is_marked()
                 && self
-                    .young_at
-                    .is_some_and(|now| memory::is_young(header.append_time, now)))
+                    .protection
+                    .as_ref()
+                    .is_some_and(|it| it.is_young(header.append_time)))
     }
 }
 
@@ -341,10 +342,13 @@ impl Shared {
         let offsets = state.offsets();
         memory::check(&state).attempt("read", &self.place.dir)?;
         let node = self.place.files.deduplication.as_ref();
-        let young_at = node
+        let protection = node
             .filter(|_| memory::fills_snapshot(&state))
-            .map(|it| it.now());
-        Ok(RememberedBatches { offsets, young_at })
+            .map(|it| it.protection(None));
+        Ok(RememberedBatches {
+            offsets,
+            protection,
+        })
     }
 
     /// The fold of the log up to `to`, where a batch begins or the log ends. It is enough for a snapshot.

@@ -4,9 +4,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use pilgrimage::types::TopicPatch;
+use reqwest::Method;
 use serde_json::json;
 
 use super::run::Run;
+use crate::sqs::AccessKey;
+use crate::support::caller::Reply;
 use crate::support::cluster::{Cluster, NAMES, NODES, Seat, loopback, rounds};
 use crate::support::fake_clock::{FakeClock, clock_findings, retention_runs, stamp_error_s};
 use crate::support::{INTERVAL, eventually, require, wait_until};
@@ -162,4 +165,45 @@ async fn a_hold_covers_the_whole_cluster_and_ends_through_any_node() {
         cluster.caller(0).read("t").await.values().is_empty()
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_is_recognised_after_all_clocks_jump_ahead_and_the_leader_fails() {
+    let (mut cluster, key) = (with_topic("+0").await, AccessKey::default());
+    let create = json!({"QueueName": "q.fifo", "Attributes": {"FifoQueue": "true"}});
+    let created = key.call(&cluster.caller(0), "CreateQueue", create).await;
+    created.expect(200);
+    let topic = "q.fifo".parse().unwrap();
+    let leader = cluster.leader(&topic, 0).await;
+    let http = cluster.caller((leader + 1) % NODES);
+    let send = async |id: &str| {
+        let body = json!({"QueueUrl": "q.fifo", "MessageBody": id, "MessageGroupId": "g", "MessageDeduplicationId": id});
+        wait_until("a send", || async {
+            let sent = key.call(&http, "SendMessage", body.clone()).await;
+            sent.is_success()
+        })
+        .await;
+    };
+    send("charge").await;
+    (0..NODES).for_each(|node| set(cluster.dir(), node, "+2h"));
+    for partition in 0..3 {
+        wait_until("cluster time to follow", || async {
+            let record = json!({"partition": partition, "value": "r"});
+            7_000 < stamp_error_s(&http, "t", record).await
+        })
+        .await;
+    }
+    Reply::to(http.request(Method::POST, "/v1/cluster/resume-retention")).await;
+    send("other").await;
+    send("charge").await;
+    cluster.kill(&[leader]);
+    send("charge").await;
+    send("last").await;
+    wait_until("the last message", || async {
+        let read = http.read("q.fifo").await;
+        read.is_success() && read.values().last().is_some_and(|it| it == "last")
+    })
+    .await;
+    let stored = http.read("q.fifo").await.values();
+    assert_eq!(stored, ["charge", "other", "last"]);
 }

@@ -201,6 +201,9 @@ impl<'a> Draft<'a> {
         known
             .or_else(|| self.base.keys.get(hash))
             .or_else(|| self.base.cold_keys.get(hash))
-            .filter(|known| !is_over(self.age, known.at, known.life_ms()))
+            .filter(|known| {
+                !is_over(self.age, known.at, known.life_ms())
+                    || self.base.hosting.spares(known, known.life_ms(), self.now)
+            })
     }
 }

@@ -10,8 +10,9 @@ use std::sync::Arc;
 pub use super::snapshot::{Capacity, Omitted, read, write};
 
 use super::draft::{SEQUENCES, distance};
+use super::jumps::Jumps;
 use super::omission::Omission;
-use super::state::{EXPIRE_KEYS_MS, EXPIRE_PRODUCERS_MS, Place, is_over};
+use super::state::{EXPIRE_KEYS_MS, EXPIRE_PRODUCERS_MS, Keyed, Place};
 use super::{Draft, Producers};
 use crate::record::Mark;
 use crate::types::memory::cost;
@@ -21,6 +22,8 @@ use crate::types::{Offset, Timestamp, limits};
 pub const MINIMUM_MS: i64 = 10 * 60_000;
 /// How far the clock of another leader may be ahead.
 const CLOCK_TOLERANCE_MS: i64 = 60_000;
+/// An append time that is further ahead of the node's time follows a jump of which the node has not heard yet.
+const UNHEARD_JUMP_MS: i64 = 5_000;
 /// Fewer keys are not worth a run on disk.
 const SMALLEST_RUN: usize = 12;
 /// The most bytes of a page.
@@ -63,6 +66,8 @@ impl Kind {
 pub struct Protection {
     /// The node's time.
     pub now: Timestamp,
+    /// How that has jumped.
+    pub jumps: Jumps,
     /// Where the log's oldest open transaction starts.
     pub open_transaction: Option<Offset>,
 }
@@ -72,13 +77,17 @@ impl Protection {
         let may_be_open = self
             .open_transaction
             .is_some_and(|first| first <= place.offset);
-        is_young(place.append_time, self.now) || (kind == Kind::Producers && may_be_open)
+        self.is_young(place.append_time) || (kind == Kind::Producers && may_be_open)
     }
-}
 
-/// Whether an entry of this time is within the minimum. One from a clock that was far ahead counts as old.
-pub fn is_young(time: Timestamp, now: Timestamp) -> bool {
-    (-CLOCK_TOLERANCE_MS..=MINIMUM_MS).contains(&now.0.saturating_sub(time.0))
+    /// Whether an entry of this time is within the minimum. One from a clock that was far ahead counts as old.
+    pub fn is_young(&self, time: Timestamp) -> bool {
+        self.seems_within(time, MINIMUM_MS) || self.jumps.is_recent(time, self.now, MINIMUM_MS)
+    }
+
+    fn seems_within(&self, time: Timestamp, ms: i64) -> bool {
+        (-CLOCK_TOLERANCE_MS..=ms).contains(&self.now.0.saturating_sub(time.0))
+    }
 }
 
 /// Where a host has a page, and its checksum.
@@ -117,6 +126,18 @@ pub(super) struct Hosting {
     pub(super) host: Option<Arc<dyn Host>>,
     pub(super) capacity: Capacity,
     uncharged: u8,
+}
+
+impl Hosting {
+    /// Whether only a jump of the clocks makes a key older than `life_ms`, for a batch that is appended at `time`.
+    pub(super) fn spares(&self, key: &Keyed, life_ms: i64, time: Timestamp) -> bool {
+        self.host.as_ref().is_some_and(|host| {
+            let (node, stamped) = (host.protection(), key.place.append_time);
+            let is_unheard = UNHEARD_JUMP_MS < time.0.saturating_sub(node.now.0);
+            node.jumps.is_recent(stamped, node.now, life_ms)
+                || (is_unheard && node.seems_within(stamped, life_ms.min(MINIMUM_MS)))
+        })
+    }
 }
 
 /// Gives the state a host, unless it has one.
@@ -224,7 +245,7 @@ pub fn expire_cold(state: &mut Producers) {
     while let Some((len, newest)) = state.cold_keys.oldest_run()
         && !protection.covers(Kind::Keys, &newest.place)
         && (limits::KEYS_PER_PARTITION <= state.len().1 - len
-            || is_over(state.age.ms, newest.at, EXPIRE_KEYS_MS))
+            || state.has_outlived(&newest, EXPIRE_KEYS_MS))
     {
         state.cold_keys.remove_oldest_run();
     }

@@ -7,12 +7,13 @@
 //! that are about to be appended and is thrown away.
 //!
 //! Time is the log's own: the append times that leaders wrote into the batches. A step of it counts
-//! for an hour at most, so that a clock that jumps ahead makes nobody forgotten.
+//! for an hour at most. A node also knows the [`jumps`] of its clock, and keeps the keys that only those have aged.
 
 mod cold_keys;
 mod cold_producers;
 mod draft;
 mod filter;
+pub mod jumps;
 mod keys;
 pub mod memory;
 mod omission;

@@ -21,7 +21,7 @@ use pilgrimage_core::record::{
 };
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Acks, Offset, Partition, Timestamp};
-use pilgrimage_node::node::Topic;
+use pilgrimage_node::node::{Node, Topic};
 use pilgrimage_node::partition::{
     ALLOWS, ASKS, AppendError, AppendRequest, Appended, FORBIDS, SequenceError,
 };
@@ -42,7 +42,7 @@ impl Writer {
         let (Once::Key(name), true) = (once, present.grown) else {
             return Ok(present);
         };
-        for spread in Spread::earlier(topic, known_since(now)) {
+        for spread in Spread::earlier(topic, known_since(&self.node, now)) {
             let key = mark(spread).extension.key;
             let place = |(named, record): &(Option<Partition>, Record)| match named {
                 Some(partition) => partition.0,
@@ -88,7 +88,7 @@ impl Writer {
         if !present.grown {
             return Ok(None);
         }
-        for spread in Spread::earlier(topic, known_since(self.node.now())) {
+        for spread in Spread::earlier(topic, known_since(&self.node, self.node.now())) {
             let partition = partition_for_key(name, spread.partitions);
             if partition != partition_for_key(name, present.partitions)
                 && let Some(appended) = self.find(topic, Partition(partition), key, FORBIDS).await?
@@ -136,7 +136,7 @@ impl Writer {
     ) -> Result<Option<Placed>, ProduceError> {
         let now = self.node.now();
         let mut spreads = vec![Spread::of(topic)];
-        spreads.extend(Spread::earlier(topic, known_since(now)));
+        spreads.extend(Spread::earlier(topic, known_since(&self.node, now)));
         // Most retries keep their record key, so its partitions come first.
         for step in 0..Spread::of(topic).partitions {
             spreads.retain(|it| step < it.partitions);
@@ -209,6 +209,6 @@ impl Writer {
 }
 
 /// When keys were sent that are known at `now`.
-pub(super) fn known_since(now: Timestamp) -> Timestamp {
-    Timestamp(now.0.saturating_sub(EXPIRE_KEYS_MS))
+pub(super) fn known_since(node: &Node, now: Timestamp) -> Timestamp {
+    node.clock().jumps().ago(now, EXPIRE_KEYS_MS)
 }

@@ -191,8 +191,8 @@ impl Writer {
     pub fn record_list(self: &Arc<Self>, name: &TopicName, once: &Once) -> Option<RecordList> {
         let topic = self.node.find_topic(name)?;
         let now = self.node.now();
-        let may_have_moved =
-            matches!(once, Once::Key(_)) && !Spread::earlier(&topic, known_since(now)).is_empty();
+        let may_have_moved = matches!(once, Once::Key(_))
+            && !Spread::earlier(&topic, known_since(&self.node, now)).is_empty();
         let has_rules = topic.cleanup.compacts() || self.enforcement.has_schema(topic.entry.id);
         if name.is_internal() || may_have_moved || has_rules || self.leads_all(name) {
             return None;

@@ -209,7 +209,8 @@ impl Opened {
             &self.options.storage,
             move || time.now(),
         );
-        let view = self.store.view();
+        let (view, time) = (self.store.view(), clock.clone());
+        deduplication.follow_jumps(move || time.jumps());
         deduplication.extend_snapshots_if(move || {
             view.borrow().catalog.allows(Capability::ExtendedSnapshots)
         });

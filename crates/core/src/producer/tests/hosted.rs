@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use super::*;
+use crate::producer::jumps::Jumps;
 use crate::producer::memory::{
     Capacity, Host, Kind, MINIMUM_MS, Omitted, PAGE_BYTES, Protection, Slot,
 };
@@ -18,6 +19,7 @@ const CAPACITY: Capacity = Capacity {
 pub(in crate::producer) struct InMemory {
     pages: Mutex<Vec<Option<Vec<u8>>>>,
     now: Mutex<Timestamp>,
+    jumps: Mutex<Jumps>,
     open_transaction: Mutex<Option<Offset>>,
 }
 
@@ -57,6 +59,7 @@ impl Host for InMemory {
     fn protection(&self) -> Protection {
         Protection {
             now: *self.now.lock().unwrap(),
+            jumps: *self.jumps.lock().unwrap(),
             open_transaction: *self.open_transaction.lock().unwrap(),
         }
     }
@@ -226,4 +229,53 @@ fn an_extended_snapshot_passes_on_that_anything_may_be_missing() {
     (0..200).for_each(|it| state.apply(&numbered(it), Offset(it), Timestamp(1)));
     let state = reloaded(&reloaded(&state, None), Some(usize::MAX));
     assert!(waits(&state, &numbered(0)));
+}
+
+const YEAR: i64 = 365 * EXPIRE_KEYS_MS;
+
+impl InMemory {
+    fn jump_to(&self, time: i64) {
+        let from = std::mem::replace(&mut *self.now.lock().unwrap(), Timestamp(time));
+        self.jumps.lock().unwrap().push(from, Timestamp(time));
+    }
+}
+
+#[test]
+fn a_deduplication_id_has_its_five_minutes_whatever_the_clocks_do() {
+    let mut id = keyed(1, 1);
+    id.key.as_mut().unwrap().fingerprint[12..].copy_from_slice(&Key::DEDUPLICATING);
+    for jump in [6 * MINUTE, YEAR] {
+        let (mut state, host) = hosted();
+        state.apply(&id, Offset(0), Timestamp(0));
+        // A follower gets the first batch after the jump before it hears of that.
+        *host.now.lock().unwrap() = Timestamp(MINUTE);
+        state.apply(&keyed(2, 2), Offset(1), Timestamp(MINUTE + jump));
+        host.jump_to(MINUTE + jump);
+        for (passed, is_known) in [(MINUTE, true), (5 * MINUTE, true), (5 * MINUTE + 1, false)] {
+            let now = passed + jump;
+            *host.now.lock().unwrap() = Timestamp(now);
+            assert_eq!(judge(&state, now, &id) != Verdict::Fresh, is_known);
+            state.apply(&keyed(2, 2), state.end(), Timestamp(now));
+            assert_eq!(state.len().1, 1 + usize::from(is_known));
+        }
+    }
+}
+
+#[test]
+fn a_jump_costs_a_full_log_no_young_key_or_producer() {
+    let (mut state, host) = hosted();
+    let marks = |numbers: std::ops::Range<u64>| {
+        numbers.flat_map(|number| [numbered(number), mark(number, 0, 0, 1)])
+    };
+    for (numbers, now) in [(1..200, 0), (200..400, YEAR)] {
+        host.jump_to(now);
+        for mark in marks(numbers) {
+            state.apply(&mark, state.end(), Timestamp(now));
+        }
+        memory::shrink(&mut state, 0);
+        memory::expire_cold(&mut state);
+    }
+    for mark in marks(1..400) {
+        assert!(matches!(judge(&state, YEAR, &mark), Verdict::Again(_)));
+    }
 }

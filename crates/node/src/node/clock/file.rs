@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::hold::Hold;
 use super::keeper::Saved;
 use crate::node::replace_file;
+use pilgrimage_core::producer::jumps::Jumps;
 use pilgrimage_core::types::Timestamp;
 use pilgrimage_storage::platform::boot_id;
 
@@ -20,6 +21,8 @@ struct Contents {
     offset: Option<i64>,
     boot_id: String,
     hold: Option<Hold>,
+    #[serde(default, skip_serializing_if = "Jumps::is_empty")]
+    jumps: Jumps,
     is_restored: bool,
 }
 
@@ -40,6 +43,7 @@ pub(super) fn read(storage: &Path) -> Option<Saved> {
         time: contents.time,
         offset: contents.offset.filter(|_| is_same_boot),
         hold: contents.hold,
+        jumps: contents.jumps,
         is_restored: contents.is_restored,
     })
 }
@@ -51,6 +55,7 @@ pub(super) fn write(storage: &Path, saved: Saved) -> io::Result<()> {
         offset: saved.offset,
         boot_id: boot_id(),
         hold: saved.hold,
+        jumps: saved.jumps,
         is_restored: saved.is_restored,
     };
     replace_file(storage, NAME, &serde_json::to_vec(&contents)?)
@@ -66,6 +71,7 @@ pub(crate) fn mark_restored(
         time: taken_at,
         offset: None,
         hold,
+        jumps: Jumps::default(),
         is_restored: true,
     };
     write(storage, saved)

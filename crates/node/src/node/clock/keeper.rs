@@ -1,4 +1,4 @@
-//! The rules by which a node keeps cluster time (PROTOCOL C2, C5, C6). Pure: readings of the clocks go in.
+//! The rules by which a node keeps cluster time (PROTOCOL C2, C5, C6, C8). Pure: readings of the clocks go in.
 //!
 //! Every time is held as an offset from the boot clock, which counts sleep and cannot be set.
 #![allow(missing_docs, reason = "exported only to our other crates")]
@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::hold::{FAR_MS, Hold, HoldCause, TOLERANCE_MS};
+use pilgrimage_core::producer::jumps::Jumps;
 use pilgrimage_core::types::{Cutoff, NodeId, Timestamp};
 
 /// Differences up to this are noise: they are followed at once, and hidden by the wall clock.
@@ -47,6 +48,9 @@ pub struct SharedTime {
     /// False for a guess, by which nothing is deleted.
     pub is_agreed: bool,
     pub hold: Option<Hold>,
+    /// Older versions ignore it.
+    #[serde(default, skip_serializing_if = "Jumps::is_empty")]
+    pub jumps: Jumps,
 }
 
 /// What the node's last process knew.
@@ -56,6 +60,7 @@ pub(super) struct Saved {
     /// Its offset from the boot clock, if the machine has not restarted since.
     pub(super) offset: Option<i64>,
     pub(super) hold: Option<Hold>,
+    pub(super) jumps: Jumps,
     pub(super) is_restored: bool,
 }
 
@@ -84,6 +89,8 @@ pub(super) struct Keeper {
     is_agreed: bool,
     /// With the running time at which its `left_ms` was true.
     hold: Option<(Hold, i64)>,
+    /// Unlike the hold, an operator cannot end them.
+    jumps: Jumps,
     /// The outer value is none while the node is still opening its logs.
     saved: Option<Option<Saved>>,
     /// On the controller: each node's wall clock, and when it was reported.
@@ -97,6 +104,13 @@ pub(super) struct Keeper {
 impl Keeper {
     pub(super) fn load(&mut self, saved: Option<Saved>) {
         self.saved = Some(saved);
+        if let Some(saved) = saved.filter(|_| !self.is_agreed) {
+            self.jumps = saved.jumps;
+        }
+    }
+
+    pub(super) fn jumps(&self) -> Jumps {
+        self.jumps
     }
 
     pub(super) fn offset(&self) -> Option<i64> {
@@ -108,6 +122,7 @@ impl Keeper {
             now: at.time_at(self.offset?),
             is_agreed: self.is_agreed,
             hold: self.hold(at),
+            jumps: self.jumps,
         })
     }
 
@@ -136,6 +151,7 @@ impl Keeper {
         self.offset = Some(own.min(most).max(least));
         (self.is_agreed, self.pending) = (theirs.is_agreed, None);
         self.set_hold(theirs.hold, at);
+        self.jumps = theirs.jumps;
     }
 
     /// Takes the node's own clock as a guess, unless it has a time.
@@ -211,6 +227,7 @@ impl Keeper {
         if is_jump {
             let (before, after) = (at.time_at(own), at.time_at(agreed));
             self.set_hold(Hold::after_move(hold, HoldCause::Jump, before, after), at);
+            self.jumps.push(before, after);
         }
     }
 }

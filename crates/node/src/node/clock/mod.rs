@@ -16,12 +16,14 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwap;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use self::hold::TOLERANCE_MS;
 use self::keeper::{Keeper, LONE_DELAY_MS, Reading, Saved};
 use super::copy_marker;
+use pilgrimage_core::producer::jumps::Jumps;
 use pilgrimage_core::telemetry::{CLOCK_OFFSET, RETENTION_PAUSED};
 use pilgrimage_core::types::{Clock, Cutoff, NodeId, Timestamp};
 
@@ -52,6 +54,8 @@ pub struct ClusterClock {
     keeper: Mutex<Keeper>,
     /// The keeper's offset, outside the lock because every request reads it.
     offset: AtomicI64,
+    /// The keeper's jumps, likewise.
+    jumps: ArcSwap<Jumps>,
     /// Fires when there is more to save than the passing of time.
     changed: Notify,
     /// What the log and the file were last told.
@@ -70,7 +74,7 @@ impl Clock for ClusterClock {
     /// The wall clock, until the node has the time. It serves no client before that.
     #[expect(clippy::disallowed_methods, reason = "cluster time is made from it")]
     fn now(&self) -> Timestamp {
-        match self.offset.load(Ordering::Relaxed) {
+        match self.offset.load(Ordering::Acquire) {
             NO_TIME => wall_clock(),
             offset => keeper::smoothed(offset, boot_clock(), wall_clock()),
         }
@@ -84,6 +88,7 @@ impl ClusterClock {
             opened: Instant::now(),
             keeper: Mutex::default(),
             offset: AtomicI64::new(NO_TIME),
+            jumps: ArcSwap::default(),
             changed: Notify::new(),
             reported: Mutex::default(),
             last_run: OnceLock::new(),
@@ -93,6 +98,11 @@ impl ClusterClock {
     /// The time by which to delete; none while there is no agreed time.
     pub fn cutoff(&self) -> Option<Cutoff> {
         self.with(|keeper, at| keeper.cutoff(at))
+    }
+
+    /// The latest jumps, including the one to any time that was read before.
+    pub fn jumps(&self) -> Jumps {
+        **self.jumps.load()
     }
 
     /// None until the node has a time.
@@ -131,6 +141,7 @@ impl ClusterClock {
             time,
             offset: None,
             hold: None,
+            jumps: Jumps::default(),
             is_restored: false,
         }));
         if let Some(saved) = &mut saved {
@@ -189,8 +200,11 @@ impl ClusterClock {
     fn change(&self, change: impl FnOnce(&mut Keeper, Reading)) -> Option<SharedTime> {
         let time = self.with(|keeper, at| {
             change(keeper, at);
+            if keeper.jumps() != self.jumps() {
+                self.jumps.store(Arc::new(keeper.jumps()));
+            }
             let offset = keeper.offset().unwrap_or(NO_TIME);
-            self.offset.store(offset, Ordering::Relaxed);
+            self.offset.store(offset, Ordering::Release);
             keeper.shared(at)
         })?;
         self.report(time);
@@ -260,6 +274,7 @@ impl ClusterClock {
                 time: time.now,
                 offset: keeper.offset(),
                 hold: time.hold,
+                jumps: time.jumps,
                 is_restored: false,
             })
         });

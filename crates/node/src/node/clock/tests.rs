@@ -72,6 +72,7 @@ impl World {
                 time: time.now,
                 offset: keeper.offset().filter(|_| !reboots),
                 hold: time.hold,
+                jumps: time.jumps,
                 is_restored: false,
             });
         }
@@ -324,4 +325,33 @@ fn restores_carry_a_hold_until_it_has_run_for_an_hour() {
         hold.lag_ms / DAY
     });
     assert_eq!(lags, [1, 2, 3, 1]);
+}
+
+#[test]
+fn every_node_knows_a_jump_even_after_the_hold_an_absence_or_a_restart() {
+    let knows = |world: &mut World, node: usize| {
+        let at = world.read(node);
+        let time = world.keeper(node).unwrap().shared(at).unwrap();
+        [1_000, 60_000].map(|ms| time.jumps.is_recent(Timestamp(EPOCH), time.now, ms))
+    };
+    let mut world = World::new(3);
+    world.stop(2, true);
+    world.machines.iter_mut().for_each(|it| it.error = DAY);
+    world.run(5_000);
+    let at = world.read(0);
+    world.keeper(0).unwrap().set_hold(None, at);
+    world.start(2);
+    world.run(BEAT);
+    assert_eq!(
+        [0, 1, 2].map(|it| knows(&mut world, it)),
+        [[false, true]; 3]
+    );
+
+    (0..3).for_each(|node| world.stop(node, true));
+    (0..3).for_each(|node| world.start(node));
+    world.run(2 * BEAT);
+    assert_eq!(
+        [0, 1, 2].map(|it| knows(&mut world, it)),
+        [[false, true]; 3]
+    );
 }

@@ -1,0 +1,107 @@
+//! The latest jumps of cluster time, by which a node tells how old a timestamp really is (PROTOCOL C8).
+
+use std::ops::RangeInclusive;
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::Timestamp;
+
+/// How many jumps are remembered.
+const KEPT: usize = 8;
+/// How far the times of two nodes differ.
+const SKEW_MS: i64 = 2_000;
+/// How long a leader may go on with the former time.
+const ADOPTION_MS: i64 = 60_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Jump {
+    from: Timestamp,
+    to: Timestamp,
+}
+
+/// The jumps that a running cluster has made in either direction, the latest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Jumps([Option<Jump>; KEPT]);
+
+impl Jumps {
+    /// Whether the time has never jumped.
+    pub fn is_empty(&self) -> bool {
+        self.0[0].is_none()
+    }
+
+    /// Notes a jump, and forgets the oldest if there is no room.
+    pub fn push(&mut self, from: Timestamp, to: Timestamp) {
+        self.0.rotate_right(1);
+        self.0[0] = Some(Jump { from, to });
+    }
+
+    /// Whether `time` was stamped before a jump, and really no more than `ms` ago.
+    pub fn is_recent(&self, time: Timestamp, now: Timestamp, ms: i64) -> bool {
+        self.former_times(now, ms).any(|it| it.contains(&time.0))
+    }
+
+    /// The earliest time that was stamped within the last `ms` that have really passed.
+    pub fn ago(&self, now: Timestamp, ms: i64) -> Timestamp {
+        let starts = self.former_times(now, ms).map(|it| *it.start());
+        Timestamp(starts.fold(now.0.saturating_sub(ms), i64::min))
+    }
+
+    /// The times that the cluster went through within the last `ms`, before each of its jumps.
+    fn former_times(&self, now: Timestamp, ms: i64) -> impl Iterator<Item = RangeInclusive<i64>> {
+        // `now` may have been read just before a jump.
+        let is_later = move |it: &&Jump| now.0 < it.to.0.saturating_sub(SKEW_MS);
+        let mut jumps = self.0.iter().flatten().skip_while(is_later).peekable();
+        let (mut end, mut left) = (now.0, ms);
+        std::iter::from_fn(move || {
+            let jump = jumps.next()?;
+            left = left.saturating_sub(end.saturating_sub(jump.to.0).max(0));
+            end = jump.from.0;
+            let begun = jumps.peek().map(|it| it.to.0.saturating_sub(SKEW_MS));
+            let start = end.saturating_sub(left).max(begun.unwrap_or(i64::MIN));
+            (0 <= left).then_some(start..=end.saturating_add(ADOPTION_MS))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MINUTE: i64 = 60_000;
+
+    fn at(minutes: i64) -> Timestamp {
+        Timestamp(minutes * MINUTE)
+    }
+
+    /// The minutes from before the jumps that are at most five minutes old.
+    fn recent(moves: &[(i64, i64)], now: i64) -> Vec<i64> {
+        let mut jumps = Jumps::default();
+        for (from, to) in moves {
+            jumps.push(at(*from), at(*to));
+        }
+        let is_recent = |it: &i64| jumps.is_recent(at(*it), at(now), 5 * MINUTE);
+        let minutes = Vec::from_iter((0..2_000).filter(is_recent));
+        let earliest = minutes.iter().fold(now - 5, |a, b| a.min(*b));
+        let ago = jumps.ago(at(now), 5 * MINUTE);
+        assert_eq!((ago.0 + SKEW_MS) / MINUTE, earliest);
+        minutes
+    }
+
+    #[test]
+    fn only_the_time_that_has_passed_counts() {
+        assert_eq!(recent(&[], 100), [0; 0]);
+        assert_eq!(recent(&[(100, 900)], 903), [98, 99, 100, 101]);
+        assert_eq!(recent(&[(100, 900)], 906), [0; 0]);
+        assert_eq!(recent(&[(100, 900)], 100), [0; 0]);
+        let twice = recent(&[(100, 500), (501, 900)], 903);
+        assert_eq!(twice, [99, 100, 101, 500, 501, 502]);
+    }
+
+    #[test]
+    fn a_corrected_jump_makes_nothing_younger_that_it_has_passed_over() {
+        let behind = recent(&[(900, 100), (101, 901)], 904);
+        assert_eq!(behind, [100, 101, 102, 899, 900, 901]);
+        let ahead = recent(&[(100, 900), (901, 101)], 104);
+        assert_eq!(ahead, [99, 100, 101, 900, 901, 902]);
+    }
+}
