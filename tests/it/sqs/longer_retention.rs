@@ -121,3 +121,51 @@ async fn keep_unfinished_keeps_the_messages_of_a_pause_beyond_the_retention_peri
     let received = call(&http, "ReceiveMessage", json!({"QueueUrl": "kept"})).await;
     assert_eq!(received.each("Messages", "Body"), ["old"]);
 }
+
+#[tokio::test]
+async fn the_period_of_a_queue_on_an_older_topic_ends_its_messages_and_no_record() {
+    let (dir, key) = (tempfile::tempdir().unwrap(), AccessKey::default());
+    let clock = FakeClock::of(dir.path(), "node");
+    let call = async |http: &Caller, name, body| key.call(http, name, body).await.expect(200);
+    // Producers' timestamps do not count.
+    let write = async |http: &Caller, topic, value, count| {
+        let records = vec![json!({"value": value, "timestamp": 4_000}); count];
+        let path = format!("/v1/topics/{topic}/records");
+        http.post(&path, json!({"records": records}))
+            .await
+            .success();
+    };
+    let period = |seconds: &str| json!({"MessageRetentionPeriod": seconds});
+    let (mut node, http) = start(dir.path(), &clock, "+0").await;
+    for name in ["kept", "raised"] {
+        http.create(name, json!({"retention_ms": null})).await;
+        write(&http, name, "old", 100).await;
+        write(&http, name, "old", 100).await;
+        let create = json!({"QueueName": name, "Attributes": period("120")});
+        call(&http, "CreateQueue", create).await;
+    }
+    node.kill();
+
+    let (_node, http) = start(dir.path(), &clock, "+3m").await;
+    let queue = async |name| http.get(&format!("/v1/queues/{name}")).await.json();
+    for name in ["kept", "raised"] {
+        write(&http, name, "new", 1).await;
+    }
+    wait_until("the old messages have expired", || async {
+        // After a late start, deletion by age is on hold.
+        Reply::to(http.request(Method::POST, "/v1/cluster/resume-retention")).await;
+        for seconds in ["120", "3600"] {
+            let set = json!({"QueueUrl": "raised", "Attributes": period(seconds)});
+            call(&http, "SetQueueAttributes", set).await;
+        }
+        queue("raised").await["counts"]["expired"] == 200
+    })
+    .await;
+    for name in ["kept", "raised"] {
+        let request = json!({"QueueUrl": name, "MaxNumberOfMessages": 10, "WaitTimeSeconds": 20});
+        let received = call(&http, "ReceiveMessage", request).await;
+        assert_eq!(received.each("Messages", "Body"), ["new"]);
+        assert_eq!(queue(name).await["counts"]["expired"], 200);
+        assert_eq!(http.read(name).await.values().len(), 201);
+    }
+}

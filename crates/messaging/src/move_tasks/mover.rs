@@ -275,26 +275,15 @@ impl<'a> Mover<'a> {
     /// Finishes the held messages that a receive would skip for their age.
     async fn expire(&mut self) -> Result<(), GroupError> {
         let (tasks, task) = (self.tasks, &mut self.task);
-        let is_own = |it: &Message| it.topic.as_str() == task.source.0.as_str();
-        let own = self.held.iter().filter(|it| is_own(it));
-        let Some(oldest) = own.map(|it| it.record.timestamp).min() else {
-            return Ok(());
-        };
-        let expiry = tasks
-            .queues
-            .confirmed_expiry(&task.source.0, task.topic, oldest)
+        let expired = (tasks.queues)
+            .expired_among(&task.source.0, task.topic, &self.held)
             .await;
-        let is_expired = |it: &Message| is_own(it) && Some(it.record.timestamp) < expiry;
-        let expired = Vec::from_iter(
-            self.held
-                .iter()
-                .filter(|it| is_expired(it))
-                .map(|it| it.token),
-        );
         if !expired.is_empty() {
             let count = expired.len() as u64;
-            tasks.deliveries.expire(&task.source.0, expired).await?;
-            self.held.retain(|it| !is_expired(it));
+            (tasks.deliveries)
+                .expire(&task.source.0, expired.clone())
+                .await?;
+            self.held.retain(|it| !expired.contains(&it.token));
             task.to_move = task.to_move.saturating_sub(count);
         }
         Ok(())

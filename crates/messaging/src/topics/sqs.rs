@@ -16,9 +16,26 @@ use pilgrimage_core::types::{
 use pilgrimage_metadata::{Catalog, CatalogEntry, TopicEntry, data_keys};
 use pilgrimage_node::node::{CatalogError, Node, TopicError};
 
-/// Finishes the messages of a topic's SQS queue that are older than a time.
+/// Finishes the expired messages of a topic's SQS queue.
 pub(crate) type ExpireBacklog =
-    Box<dyn Fn(TopicName, Timestamp) -> BoxFuture<'static, Result<(), TopicError>> + Send + Sync>;
+    Box<dyn Fn(TopicName, Expiry) -> BoxFuture<'static, Result<(), TopicError>> + Send + Sync>;
+
+/// Which messages of an SQS queue have outlived its retention period.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Expiry {
+    /// Those that were appended before this time.
+    pub(crate) before: Timestamp,
+    /// The period is the queue's alone. Its topic keeps the records, and their timestamps may be their producers'.
+    pub(crate) is_of_queue: bool,
+}
+
+/// What this crate reads of [`SqsEntry::Profile`].
+#[derive(Deserialize)]
+struct Profile {
+    owns_topic: bool,
+    period_ms: Option<u64>,
+    dead_letter_arn: Option<String>,
+}
 
 /// A catalog entry that is deleted with its topic or its queue.
 #[derive(Debug, Clone, Copy)]
@@ -93,11 +110,24 @@ impl Topics {
             return Ok(());
         };
         let present_ms = entry.settings.retention_ms;
-        if wanted_ms.is_none_or(|ms| present_ms < Some(ms))
-            && let Some(time) = self.sqs().expiry(topic, Timestamp(0))
+        let has_period = (self.sqs().profile(topic)).is_some_and(|it| it.period_ms.is_some());
+        if !has_period && wanted_ms.is_none_or(|ms| present_ms < Some(ms)) {
+            self.expire_sqs_backlog(&entry.name, topic).await?;
+        }
+        Ok(())
+    }
+
+    /// Finishes the messages of a topic's SQS queue that have outlived its retention period, before that grows.
+    #[boxed]
+    pub async fn expire_sqs_backlog(
+        &self,
+        name: &TopicName,
+        topic: TopicId,
+    ) -> Result<(), TopicError> {
+        if let Some(expiry) = self.sqs().expiry(topic, Timestamp(0))
             && let Some(expire) = self.expire_backlog.get()
         {
-            expire(entry.name.clone(), time).await?;
+            expire(name.clone(), expiry).await?;
         }
         Ok(())
     }
@@ -167,21 +197,29 @@ impl SqsStore<'_> {
         Some(self.0.clock().cutoff()?.ago(retention_ms))
     }
 
-    /// The time before which the messages of this topic's queue have outlived its retention, if that includes one from `oldest`.
-    pub(crate) fn expiry(self, topic: TopicId, oldest: Timestamp) -> Option<Timestamp> {
-        #[derive(Deserialize)]
-        struct Profile {
-            owns_topic: bool,
-        }
+    /// The earliest cluster time of the last `ms`, however that has jumped meanwhile.
+    pub fn ago(self, ms: i64) -> Timestamp {
+        let now = self.now();
+        self.0.clock().jumps().ago(now, ms)
+    }
 
-        let view = self.0.view();
+    fn profile(self, topic: TopicId) -> Option<Profile> {
+        self.0.view().catalog.parsed(&SqsEntry::Profile.key(topic))
+    }
+
+    /// The expiry of this topic's queue, if it includes a message from `oldest`.
+    pub(crate) fn expiry(self, topic: TopicId, oldest: Timestamp) -> Option<Expiry> {
+        let (view, profile) = (self.0.view(), self.profile(topic)?);
         let settings = &view.topic_by_id(topic)?.settings;
-        let before = self.expired_before(settings.retention_ms?)?;
-        if before <= oldest || settings.timestamp_type != TimestampType::Append {
-            return None;
-        }
-        let profile: Profile = view.catalog.parsed(&SqsEntry::Profile.key(topic))?;
-        profile.owns_topic.then_some(before)
+        let is_own = profile.owns_topic && settings.timestamp_type == TimestampType::Append;
+        let period_ms = profile
+            .period_ms
+            .or(settings.retention_ms.filter(|_| is_own))?;
+        let expiry = Expiry {
+            before: self.expired_before(period_ms)?,
+            is_of_queue: profile.period_ms.is_some(),
+        };
+        (oldest < expiry.before).then_some(expiry)
     }
 
     /// Catches up with changes through other nodes. Fails if the topic does not exist.
@@ -236,9 +274,12 @@ impl SqsStore<'_> {
         self.0.edit_catalog(&key, decide).await
     }
 
-    /// Marks a topic that a dead letter of `source` has created as [`SqsEntry::Unclaimed`].
+    /// Marks a topic that a dead letter of `source` has created as [`SqsEntry::Unclaimed`], if a redrive policy names it.
     pub(crate) async fn note_letter_topic(self, source: &TopicName, created: &TopicName) {
-        if let Some(topic) = self.topic(created).filter(|_| self.has_profile(source)) {
+        let profile = self.topic(source).and_then(|it| self.profile(it.id));
+        let target = profile.and_then(|it| it.dead_letter_arn);
+        let is_target = target.is_some_and(|it| it.rsplit(':').next() == Some(created.as_str()));
+        if let Some(topic) = self.topic(created).filter(|_| is_target) {
             let mark = |_: Option<&str>| Ok(Some("true".to_owned()));
             if let Err(error) = self
                 .edit::<CatalogError>(topic.id, SqsEntry::Unclaimed, mark)

@@ -74,8 +74,13 @@ impl Call<'_> {
         };
         let mut outcomes = outcomes?.into_iter();
         let results = actions.into_iter().map(|action| {
-            action.and_then(|_| match outcomes.next() {
-                Some(Ok(())) => Ok(Done {}),
+            action.and_then(|(token, action)| match outcomes.next() {
+                Some(Ok(())) => {
+                    if matches!(action, Action::Accept) {
+                        self.sqs.recent.first().remove(name.as_str(), token.into());
+                    }
+                    Ok(Done {})
+                }
                 _ => outdated(),
             })
         });

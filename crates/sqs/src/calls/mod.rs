@@ -1,6 +1,7 @@
 //! Runs admitted calls on the broker's features.
 
 mod acknowledge;
+mod first_receives;
 mod move_tasks;
 mod queues;
 mod receive;

@@ -142,13 +142,18 @@ impl Call<'_> {
                 name.topic
             )));
         }
-        let defaults = Configuration::new(
+        let mut defaults = Configuration::new(
             name,
             existing
                 .as_ref()
                 .map_or(Some(DEFAULT_RETENTION_MS), |it| it.settings.retention_ms),
         );
-        let mut wanted = defaults.with(attributes)?;
+        // An earlier attempt may have created the topic, or a dead letter.
+        let earlier = self.stored_queue(name, None)?;
+        defaults.profile.owns_topic = earlier.is_some_and(|it| it.profile.owns_topic)
+            || (existing.as_ref())
+                .is_none_or(|it| topics.sqs().get(it.id, SqsEntry::Unclaimed).is_some());
+        let wanted = defaults.with(attributes)?;
         // A queue can outlive its topic.
         let former = queues.queue_settings(&name.queue).await;
         let former = if_exists(former.map_err(Error::from))?.filter(|it| *it != wanted.settings);
@@ -162,8 +167,6 @@ impl Call<'_> {
         self.check_settings(name, &defaults, &wanted).await?;
         let topic = match existing {
             Some(topic) => {
-                wanted.profile.owns_topic =
-                    topics.sqs().get(topic.id, SqsEntry::Unclaimed).is_some();
                 let retention = self.check_retention(name, &defaults, &wanted).await?;
                 self.change_retention(name, retention).await?;
                 topic.id
@@ -185,7 +188,6 @@ impl Call<'_> {
                     settings.key_ordered &= former.key_ordered;
                     queues.swap_settings(&name.queue, former, settings).await?;
                 }
-                wanted.profile.owns_topic = true;
                 topics.put_topic(&name.topic, &patch).await?.1.id
             }
         };
@@ -210,6 +212,12 @@ impl Call<'_> {
             let wanted = current.with(attributes)?;
             self.check_settings(name, &current, &wanted).await?;
             let retention = self.check_retention(name, &current, &wanted).await?;
+            // A change of the topic does this only for a period that is the topic's.
+            if current.profile.period_ms.is_some() && current.period_ms() < wanted.period_ms() {
+                (self.features.topics)
+                    .expire_sqs_backlog(&name.topic, queue.topic_id)
+                    .await?;
+            }
             // The coordinator may refuse for the queue's state, so it goes before the steps that are validated.
             let (from, to) = (current.settings.clone(), wanted.settings.clone());
             if self

@@ -3,10 +3,9 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quick_cache::sync::Cache;
 use tokio::time::{Instant, sleep};
-use uuid::Uuid;
 
+use super::first_receives::{FirstReceive, FirstReceives};
 use super::receive_attempts::{Attempt, Attempts};
 use super::{Call, reply_with};
 use crate::protocol::error::Result;
@@ -26,23 +25,19 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 const SKIP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What SQS reports about earlier receives, and queues do not store.
+#[derive(Default)]
 pub(crate) struct RecentReceives {
-    first: Cache<Uuid, Timestamp>,
+    first: Mutex<FirstReceives>,
     attempts: Mutex<Attempts>,
 }
 
 impl RecentReceives {
+    pub(super) fn first(&self) -> MutexGuard<'_, FirstReceives> {
+        self.first.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn attempts(&self) -> MutexGuard<'_, Attempts> {
         self.attempts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Default for RecentReceives {
-    fn default() -> Self {
-        Self {
-            first: Cache::new(20_000),
-            attempts: Attempts::default().into(),
-        }
     }
 }
 
@@ -135,17 +130,37 @@ impl Call<'_> {
     }
 
     fn render(&self, queue: &Queue, request: &Receive, message: &Message) -> Received {
-        let (origin, first) = (Origin::of(message), &self.sqs.recent.first);
-        if origin.receives == 1 && !first.contains_key(&origin.id) {
-            first.insert(origin.id, self.features.topics.sqs().now());
-        }
+        let origin = Origin::of(message);
+        let first = self.first_receive(queue, message, &origin);
         request.render(
             queue,
             self.endpoint,
             message,
             &origin,
-            first.peek(&origin.id).unwrap_or(origin.sent),
+            first.unwrap_or(origin.sent),
         )
+    }
+
+    /// When the message was first received, which may be now. None if this node does not know.
+    fn first_receive(
+        &self,
+        queue: &Queue,
+        message: &Message,
+        origin: &Origin,
+    ) -> Option<Timestamp> {
+        let (name, place) = (queue.name.queue.as_str(), message.token.into());
+        let (store, id) = (self.features.topics.sqs(), origin.id.as_u64_pair().0);
+        let mut times = self.sqs.recent.first();
+        if let Some(at) = times.get(name, place, id) {
+            return Some(at);
+        }
+        let at = (origin.source_queue.as_deref())
+            .and_then(|source| times.take(source, (origin.partition, origin.offset), id))
+            .or_else(|| (origin.receives == 1).then(|| store.now()))?;
+        let user = self.user.map_or("", |it| it.name());
+        times.insert((user, name), place, FirstReceive { id, at });
+        times.bound(|queue| queue.parse().is_ok_and(|it| store.topic(&it).is_some()));
+        Some(at)
     }
 
     /// Retention deletes whole segments, so this finishes the expired messages that are still in the log.
@@ -160,20 +175,11 @@ impl Call<'_> {
             let (mut messages, memory) = deliveries
                 .acquire_with(&queue.name.queue, &acquire, receiver, &self.sqs.stop)
                 .await?;
-            let is_own = |it: &Message| it.topic == queue.name.topic;
-            let times = messages.iter().filter(|it| is_own(it));
             // The retention may have changed during a long poll.
-            let expiry = match times.map(|it| it.record.timestamp).min() {
-                Some(oldest) => {
-                    queues
-                        .confirmed_expiry(&queue.name.queue, queue.topic_id, oldest)
-                        .await
-                }
-                None => None,
-            };
-            let expired =
-                messages.extract_if(.., |it| is_own(it) && Some(it.record.timestamp) < expiry);
-            let expired = Vec::from_iter(expired.map(|it| it.token));
+            let expired = queues
+                .expired_among(&queue.name.queue, queue.topic_id, &messages)
+                .await;
+            messages.retain(|it| !expired.contains(&it.token));
             if expired.is_empty() {
                 return Ok((messages, memory));
             }

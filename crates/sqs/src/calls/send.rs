@@ -28,7 +28,7 @@ impl Call<'_> {
         }
         let mut messages = Vec::from_iter(items.into_iter().map(|it| it.prepare(queue)));
         if let Some(at) = queue.profile.rescoped_at
-            && self.features.topics.sqs().now().0 < at.0 + RESCOPING_MS
+            && self.features.topics.sqs().ago(RESCOPING_MS) < at
         {
             Box::pin(self.find_in_former_scope(queue, &mut messages)).await?;
         }

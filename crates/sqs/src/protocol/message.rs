@@ -111,7 +111,7 @@ impl Outgoing {
         }
         if !is_text(&self.body) {
             return Err(Kind::InvalidMessageContents
-                .because("the body has control characters that SQS does not allow"));
+                .because("the body has control characters or half of a surrogate pair, which SQS does not allow"));
         }
         check_id("MessageGroupId", self.group.as_deref())?;
         check_id("MessageDeduplicationId", self.deduplication_id.as_deref())
@@ -128,7 +128,7 @@ impl Outgoing {
             }
         };
         match queue
-            .retention_ms
+            .period_ms()
             .is_some_and(|ms| ms <= u64::from(seconds) * 1000)
         {
             true => Err(invalid(
@@ -235,7 +235,9 @@ pub(crate) struct Origin {
     pub(crate) id: Uuid,
     pub(crate) sent: Timestamp,
     pub(crate) receives: u32,
-    source_queue: Option<String>,
+    pub(crate) source_queue: Option<String>,
+    pub(crate) partition: Partition,
+    pub(crate) offset: Offset,
 }
 
 impl Origin {
@@ -257,6 +259,8 @@ impl Origin {
             sent: timestamp,
             receives: message.attempt,
             source_queue: None,
+            partition,
+            offset,
         })
     }
 
@@ -273,6 +277,8 @@ impl Origin {
             sent: place.timestamp,
             receives: message.attempt.saturating_add(header(record, attempts)?),
             source_queue: header(record, queue),
+            partition: place.partition,
+            offset: place.offset,
         })
     }
 }

@@ -39,6 +39,9 @@ pub(crate) struct Profile {
     /// From cluster level 5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) allow_policy: Option<AllowPolicy>,
+    /// A `MessageRetentionPeriod` in milliseconds that is shorter than the retention of a topic which SQS does not own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) period_ms: Option<u64>,
     /// `SqsManagedSseEnabled` was set to false, and reads so even if the cluster encrypts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     declines_encryption: bool,
@@ -60,8 +63,14 @@ impl Profile {
             purges: None,
             dead_letter_arn: None,
             allow_policy: None,
+            period_ms: None,
             declines_encryption: false,
         }
+    }
+
+    /// The queue's `MessageRetentionPeriod`, on a topic with this retention.
+    pub(crate) fn retention_ms(&self, of_topic: Option<u64>) -> Option<u64> {
+        of_topic.into_iter().chain(self.period_ms).min()
     }
 }
 
@@ -71,6 +80,7 @@ pub(crate) struct Queue {
     pub(crate) name: QueueName,
     pub(crate) topic_id: TopicId,
     pub(crate) created_at: Timestamp,
+    /// That of the topic.
     pub(crate) retention_ms: Option<u64>,
     pub(crate) profile: Profile,
 }
@@ -79,6 +89,7 @@ pub(crate) struct Queue {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Configuration {
     pub(crate) settings: Settings,
+    /// That of the topic.
     pub(crate) retention_ms: Option<u64>,
     pub(crate) profile: Profile,
 }
@@ -132,7 +143,15 @@ impl Configuration {
             .dead_letter_arn
             .clone_from(&self.profile.dead_letter_arn);
         other.profile.declines_encryption = self.profile.declines_encryption;
+        if other.period_ms() == self.period_ms() {
+            other.profile.period_ms = self.profile.period_ms;
+        }
         *self == other
+    }
+
+    /// The queue's `MessageRetentionPeriod`.
+    pub(crate) fn period_ms(&self) -> Option<u64> {
+        self.profile.retention_ms(self.retention_ms)
     }
 
     pub(crate) fn with(&self, attributes: &Strings) -> Result<Self> {
@@ -167,7 +186,14 @@ impl Configuration {
             // A queue's shortest lock is 1 ms.
             "VisibilityTimeout" => settings.lock_ms = (number(VISIBILITY)? * 1000).max(1),
             "MessageRetentionPeriod" => {
-                self.retention_ms = Some(u64::from(number(60..=1_209_600)?) * 1000)
+                let ms = u64::from(number(60..=1_209_600)?) * 1000;
+                // Others rely on the records of a topic that SQS has not created.
+                let spares_topic =
+                    !profile.owns_topic && self.retention_ms.is_none_or(|kept| ms < kept);
+                profile.period_ms = spares_topic.then_some(ms);
+                if !spares_topic {
+                    self.retention_ms = Some(ms);
+                }
             }
             "DelaySeconds" => profile.delay = number(DELAY)?,
             "ReceiveMessageWaitTimeSeconds" => profile.wait = number(WAIT)?,
@@ -257,6 +283,11 @@ pub(crate) fn coordinated(
 }
 
 impl Queue {
+    /// Its `MessageRetentionPeriod`.
+    pub(crate) fn period_ms(&self) -> Option<u64> {
+        self.profile.retention_ms(self.retention_ms)
+    }
+
     /// Those of the `wanted` attributes that the queue has.
     pub(crate) fn attributes(
         &self,
@@ -281,7 +312,7 @@ impl Queue {
             ),
             (
                 "MessageRetentionPeriod",
-                self.retention_ms.map(|ms| (ms / 1000).to_string()),
+                self.period_ms().map(|ms| (ms / 1000).to_string()),
             ),
             ("DelaySeconds", Some(profile.delay.to_string())),
             (

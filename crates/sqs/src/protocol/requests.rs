@@ -12,6 +12,7 @@ use super::error::{Kind, Result, invalid};
 use super::message_attributes::Attributes;
 use super::move_tasks::{StartMove, parse_handle, queue_in};
 use super::names::{QueueName, is_identifier};
+use pilgrimage_core::record::replace_half_surrogates;
 
 /// The largest request: 1 MiB of text in which JSON escapes every character.
 pub const BODY_BYTES: usize = 7 * 1024 * 1024;
@@ -320,6 +321,10 @@ pub(crate) fn check_values(json: &[u8]) -> Result<()> {
 impl Request {
     pub(crate) fn parse(call: &str, body: &[u8]) -> Result<Self> {
         check_values(body)?;
+        // SQS allows neither half of a surrogate pair nor U+FFFF, so only the entries that have one fail.
+        let is_batch = call == "SendMessageBatch";
+        let replaced = is_batch.then(|| replace_half_surrogates(body, br"\uffff"));
+        let body = replaced.as_ref().and_then(Option::as_deref).unwrap_or(body);
         let parsed = serde_json::from_slice(if body.is_empty() { b"{}" } else { body });
         let mut parameters: Parameters = parsed.map_err(|error| match error.to_string() {
             why if why.contains("hex escape") => {
