@@ -131,6 +131,9 @@ pub mod schema_reference {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("kafka_mapping.md"))]
 pub mod kafka_mapping {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("sqs_reference.md"))]
+pub mod sqs_reference {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("guarantees.md"))]
 pub mod guarantees {}
 
@@ -197,6 +200,3 @@ pub mod kafka_transactions {}
 
 #[doc(hidden)]
 pub mod topic_schemas {}
-
-#[doc(hidden)]
-pub mod sqs_reference {}

@@ -27,10 +27,10 @@ pub enum Denial {
     #[error("there is no queue {0}; create it, or name the topics that it consumes")]
     NoQueue(GroupName),
     /// Groups and queues share their names.
-    #[error("{0} is a queue, not a consumer group")]
+    #[error("{0} is a queue, not a consumer group: groups and queues share their names")]
     IsQueue(GroupName),
     /// Groups and queues share their names.
-    #[error("{0} is a consumer group, not a queue")]
+    #[error("{0} is a consumer group, not a queue: groups and queues share their names")]
     IsGroup(GroupName),
     /// Only Kafka clients can join the group or move its offsets now. Occurs from cluster level 3.
     #[error("group {0} has members that use the Kafka protocol; stop them first")]
