@@ -96,7 +96,7 @@ export function queue(root, signal, name) {
     deletionDialog({
       noun: "queue",
       name,
-      intro: `This deletes the queue's delivery state, with ${plural(ready + taken + delayed, "unacknowledged message")}. Its topics are not changed. A new queue with this name starts over.`,
+      intro: `This deletes the queue's delivery state, with ${plural(ready + taken + delayed, "unacknowledged message")}. Its topics are not changed. A running worker creates the queue again and gets those messages, but no finished ones. A queue that you create with this name starts over.`,
       remove: () => api.deleteQueue(name),
     });
   }

@@ -106,6 +106,8 @@ enum Action {
         reset: ResetArgs,
     },
     /// Delete a queue. Its topics are kept.
+    ///
+    /// A running worker creates the queue again, and gets its unfinished messages. To be rid of those, use `queue reset --to latest`.
     Delete {
         /// The queue's name.
         queue: GroupName,

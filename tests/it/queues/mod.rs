@@ -6,6 +6,7 @@ mod cancellations;
 mod exits;
 mod fairness;
 pub mod faults;
+mod finished;
 pub mod jobs;
 mod messages;
 mod parked;

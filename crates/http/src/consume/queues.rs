@@ -329,6 +329,8 @@ pub(crate) async fn list_queues(
 }
 
 /// Deletes a queue. Its topics and their messages are kept.
+///
+/// A queue that `PUT` then creates starts over. One that an acquire creates delivers only what the deleted one had not finished.
 #[utoipa::path(delete, path = "/v1/queues/{group}", tag = "Queues",
     params(("group" = String, Path, description = "Name of the queue"), DeleteParams),
     responses(

@@ -215,7 +215,7 @@ pub(crate) async fn cancel_job(
             user.authorize_queue(&settings).await?;
         }
         app.queues
-            .put_queue_over(&queue, None, settings.into(), From::Earliest)
+            .create_for_worker(&queue, settings, From::Earliest)
             .await?;
     }
     job.cancel().await?;

@@ -15,16 +15,19 @@ use pilgrimage_engine::queue::{
 };
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct ReadJobs(pub(super) GroupName, pub(super) Vec<Position>);
+pub(crate) struct ReadJobs(pub(crate) GroupName, pub(crate) Vec<Position>);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct JobStatuses {
-    /// None for a job whose topic the queue does not consume.
-    pub(super) statuses: Vec<Option<JobStatus>>,
-    pub(super) dead_letter: Option<TopicName>,
+    /// None for a job whose topic the queue does not consume, unless it has finished the job earlier.
+    pub(crate) statuses: Vec<Option<JobStatus>>,
+    pub(crate) dead_letter: Option<TopicName>,
     /// Whether the outbox has results, which may be of this queue. From cluster level 9.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) has_uncopied_results: bool,
+    pub(crate) has_uncopied_results: bool,
+    /// Whether the queue is deleted, so that only finished jobs have a status. From cluster level 9.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_deleted: bool,
 }
 
 coordinator_request!(
@@ -36,7 +39,10 @@ coordinator_request!(
         let incomplete = context.unfinished_in(outbox::KEYS.end..u128::MAX);
         let incomplete = BTreeSet::from_iter(incomplete.map(|(key, _)| key));
         let has_uncopied_results = context.unfinished_in(outbox::KEYS).next().is_some();
-        let queue = find(context, &name)?;
+        let queue = match context.deleted_queue(&name) {
+            Some(remains) => remains,
+            None => &*find(context, &name)?,
+        };
         let awaits_result = |job: &JobStatus| {
             let transaction = || Name::within(None, Some(&name), &transaction_key(job.token));
             matches!(
@@ -46,7 +52,8 @@ coordinator_request!(
                 && transaction().is_ok_and(|it| incomplete.contains(&it.number))
         };
         let statuses = positions.into_iter().map(|at| {
-            let mut job = queue.job_status(at, now, wall)?;
+            let former = || queue.former_job_status(at, now, wall);
+            let mut job = queue.job_status(at, now, wall).or_else(former)?;
             // Below cluster level 9, a transaction accepts a job before its result can be read.
             if awaits_result(&job) {
                 job.status = Status::InFlight(job.token.attempt());
@@ -57,6 +64,7 @@ coordinator_request!(
             statuses: statuses.collect(),
             dead_letter: queue.settings().dead_letter.clone(),
             has_uncopied_results,
+            is_deleted: queue.deleted_at().is_some(),
         })
     }
 );
@@ -80,7 +88,7 @@ coordinator_request!(
 );
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct CancelJob(pub(super) GroupName, pub(super) Position);
+pub(crate) struct CancelJob(pub(crate) GroupName, pub(crate) Position);
 
 coordinator_request!(
     CancelJob,

@@ -283,7 +283,7 @@ impl Watchers {
         }
     }
 
-    /// Reads the states of jobs from their coordinator. Each is none if there is no such queue.
+    /// Reads the states of jobs from their coordinator. Without a queue, those that it had not finished are none.
     pub(super) async fn read(
         &self,
         queue: &GroupName,
@@ -299,8 +299,9 @@ impl Watchers {
                 statuses,
                 dead_letter,
                 has_uncopied_results,
+                is_deleted,
             }) => Ok(Vec::from_iter(statuses.into_iter().map(|status| {
-                Some(Reading {
+                (status.is_some() || !is_deleted).then(|| Reading {
                     status,
                     dead_letter: dead_letter.clone(),
                     has_uncopied_results,

@@ -236,6 +236,7 @@ impl Objects {
                     queue_cost(queue.settings(), &context.topics)
                         + released::inner(queue).cancellation_bytes()
                         + released::inner(queue).replay_bytes()
+                        + released::inner(queue).former_bytes()
                 }
                 SubjectState::Transaction(_) | SubjectState::Aborted(_) => continue,
             };

@@ -11,7 +11,7 @@ use super::combining::Start;
 use super::exchange::Acknowledgements;
 use super::log_ends::LogEnds;
 use super::waiters::{POLL_INTERVAL, Waiters};
-use super::{Configure, IfEmpty, Queues, Reserve, Take};
+use super::{IfEmpty, Queues, Reserve, Take};
 use crate::budget::Share;
 use crate::coordinators::Coordinators;
 use crate::coordinators::error::Denial;
@@ -220,11 +220,10 @@ impl Deliveries {
                     return Ok(Default::default());
                 }
                 (Err(GroupError::Denied(Denial::NoQueue(_))), Some((settings, start))) => {
-                    let request = Configure {
-                        only_make: true,
-                        ..Configure::new(queue, settings.clone().into())
-                    };
-                    Box::pin(self.queues.configure(request, *start)).await?;
+                    let created = self
+                        .queues
+                        .create_for_worker(queue, settings.clone(), *start);
+                    created.await?;
                     continue;
                 }
                 (reserved, _) => reserved?,

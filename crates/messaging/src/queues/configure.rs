@@ -8,6 +8,7 @@ use crate::coordinators::error::Denial;
 use crate::{From, GroupError};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, limits};
+use pilgrimage_engine::group::Topics;
 use pilgrimage_engine::queue::{Fairness, Position, Queue, Refusal, Settings, released};
 use pilgrimage_node::coordinator::{Context, Subject, SubjectState};
 
@@ -19,7 +20,7 @@ pub(crate) struct Configure {
     pub(crate) change: QueueChange,
     /// Where it begins in topics that are new to it.
     pub(super) starts: Vec<Position>,
-    /// Whether an existing queue stays as it is.
+    /// Whether it only serves a worker: an existing queue stays as it is, and a deleted one does not start over.
     pub(super) only_make: bool,
     /// Older versions ignore it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -59,9 +60,17 @@ impl Configure {
         } = self.change.apply(&ConfigState::default())?;
         // An earlier queue of this name has had other tokens: it began at another time.
         let (generation, topics) = (context.wall.0.unsigned_abs(), context.topics.clone());
-        let mut queue = Queue::new(generation, settings, &topics, &self.starts)?
+        let mut queue = Queue::new(generation, settings, &Topics::new(), &[])?
             .with_latest_per_key(latest_per_key)
             .with_outcomes(context.level);
+        if let Some(remains) = context
+            .deleted_queue(&self.queue)
+            .filter(|_| self.only_make)
+        {
+            self.check_inheritance(remains, &topics)?;
+            queue.inherit(remains);
+        }
+        queue.follow(&topics, &self.starts, 0);
         queue.set_fairness(fairness);
         queue.set_urgent(urgent, &topics);
         queue.resume(context.now, context.wall);
@@ -70,6 +79,25 @@ impl Configure {
             SubjectState::Queue(released::wrap(queue)),
         );
         Ok(())
+    }
+
+    /// Refuses to continue a deleted queue where it could only skip messages, or deliver finished ones.
+    fn check_inheritance(&self, remains: &Queue, topics: &Topics) -> Result<(), Denial> {
+        let wanted = self.change.settings.topics.iter();
+        let wanted = Vec::from_iter(wanted.filter_map(|it| Some(topics.get(it)?.id)));
+        let is_needed = |at: &Position| {
+            let is_past = |start: &Position| {
+                (start.topic, start.partition) == (at.topic, at.partition)
+                    && at.offset <= start.offset
+            };
+            wanted.contains(&at.topic) && !self.starts.iter().any(is_past)
+        };
+        if !remains.forgotten_cancellations().iter().any(is_needed) {
+            return Ok(());
+        }
+        let why = "must be chosen, because this queue was deleted and no longer knows which messages it had finished: \
+                   create it with `pilgrimage queue set`";
+        Err(super::refuse("start", why))
     }
 
     fn update(self, context: &mut Context<'_>) -> Result<(), Denial> {
@@ -166,6 +194,21 @@ impl Queues {
         self.put(request, start).await
     }
 
+    /// Creates a missing queue as its first worker does. What a deleted queue of that name has finished stays finished.
+    #[boxed]
+    pub async fn create_for_worker(
+        &self,
+        queue: &GroupName,
+        settings: Settings,
+        start: From,
+    ) -> Result<(), GroupError> {
+        let request = Configure {
+            only_make: true,
+            ..Configure::new(queue, settings.into())
+        };
+        self.configure(request, start).await.map(drop)
+    }
+
     /// Refuses what [`put_queue`](Self::put_queue) would refuse now, apart from missing topics and uncopied letters.
     #[boxed]
     pub async fn check_put(
@@ -258,7 +301,7 @@ impl Queues {
     }
 
     /// Checks the request, creates the missing topics, and sends it to the coordinator. New topics begin at `start`.
-    pub(super) async fn configure(
+    async fn configure(
         &self,
         mut request: Configure,
         start: From,

@@ -1,10 +1,10 @@
-//! Guards the cancellations of topics that are removed from a queue (PROTOCOL Q9).
+//! Guards what is cancelled or finished in the topics that are removed from a queue (PROTOCOL Q9, Q36).
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Queues, find, store_whole};
+use super::{Queues, find};
 use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
 use crate::{From, GroupError};
@@ -12,10 +12,9 @@ use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Code, GroupName, InvalidSettings, TopicName};
 use pilgrimage_engine::group::Offsets;
 use pilgrimage_engine::queue::Position;
-use pilgrimage_node::coordinator::SubjectState;
 
 /// Tells a coordinator's queues that logs were truncated to these ends, and returns those that have forgotten
-/// cancellations in a removed topic. From cluster level 6.
+/// something of a removed topic. From cluster level 6.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct CutDetached(Offsets);
 
@@ -24,18 +23,8 @@ coordinator_request!(
     "/queue/cut-detached",
     Vec<(GroupName, ())>,
     |asked, context| {
-        let queues = context
-            .groups()
-            .filter(|(_, held)| matches!(held, SubjectState::Queue(_)));
-        let (names, mut cut) = (Vec::from_iter(queues.map(|it| it.0.clone())), Vec::new());
-        for name in names {
-            let queue = find(context, &name)?;
-            if queue.cut_detached(&asked.0) {
-                store_whole(context, &name)?;
-                cut.push((name, ()));
-            }
-        }
-        Ok(cut)
+        let cut = context.edit_all_queues(|queue| queue.cut_detached(&asked.0));
+        Ok(cut.into_iter().map(|name| (name, ())).collect())
     }
 );
 
@@ -51,7 +40,7 @@ coordinator_request!(
 );
 
 impl Queues {
-    /// After logs were truncated to `ends`, new records take the offsets of lost ones, and must not count as cancelled.
+    /// After logs were truncated to `ends`, new records take the offsets of lost ones, and must not count as finished.
     pub(crate) async fn cut_detached(&self, ends: &Offsets) -> Result<(), GroupError> {
         if !self.node.allows(Capability::DetachedTopics) {
             return Ok(());
@@ -107,7 +96,7 @@ impl Queues {
             {
                 let why = format!(
                     "must be `latest`, or a time from offset {} on in {topic}/{}, because the queue no longer knows \
-                     which earlier messages were cancelled",
+                     which earlier messages were cancelled or finished",
                     at.offset, at.partition
                 );
                 return Err(refuse("start", why));

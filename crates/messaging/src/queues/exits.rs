@@ -12,7 +12,7 @@ use crate::topics::letters::{CopyWait, drain};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName};
 use pilgrimage_engine::queue::{Exits, Extent, Position, Settings, Uncopied};
-use pilgrimage_node::coordinator::{Context, Subject};
+use pilgrimage_node::coordinator::Context;
 
 pub(super) fn check_copied(
     context: &mut Context<'_>,
@@ -38,11 +38,20 @@ pub(super) fn reconfigure(
         Vec::from_iter(removed.filter_map(|it| Some(Extent::Topic(topics.get(it)?.id))))
     };
     check_copied(context, &name, &extents)?;
-    let may_keep = Capability::DetachedTopics.level() <= context.level;
+    let level = context.level;
+    let keeps_finished =
+        Capability::DeletedQueues.level() <= level && name.subscription().is_none();
+    // A topic that returns brings its outcomes, which must be of the kind that the queue then keeps.
+    if keeps_finished && find(context, &name)?.keep_outcomes(level) {
+        store_whole(context, &name)?;
+    }
     let queue = find(context, &name)?;
-    let (changes, has_kept) = match may_keep {
-        true => queue.configure_keeping_cancellations(settings, &topics, starts, now)?,
-        false => (queue.configure(settings, &topics, starts, now)?, false),
+    let (changes, has_kept) = if keeps_finished {
+        queue.configure_keeping_finished(settings, &topics, starts, now)?
+    } else if Capability::DetachedTopics.level() <= level {
+        queue.configure_keeping_cancellations(settings, &topics, starts, now)?
+    } else {
+        (queue.configure(settings, &topics, starts, now)?, false)
     };
     keep(context, name.clone(), changes, true);
     if has_kept {
@@ -106,7 +115,7 @@ coordinator_request!(ForceDelete, "/queue/force-delete", (), |asked, context| {
     if letters != 0 {
         tracing::warn!(queue = %asked.0, letters, "deleting a queue with its uncopied dead letters");
     }
-    context.remove(Subject::Group(asked.0));
+    context.delete_queue(asked.0);
     Ok(())
 });
 

@@ -76,7 +76,7 @@ impl Context<'_> {
     ) -> Option<T> {
         let subject = Subject::Group(name.clone());
         let mut created = None;
-        let group = match self.state.get(&subject) {
+        let group = match self.state.existing(&subject) {
             Some(SubjectState::Group(group)) => group,
             Some(
                 SubjectState::Queue(_) | SubjectState::Transaction(_) | SubjectState::Aborted(_),

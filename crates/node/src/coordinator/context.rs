@@ -50,13 +50,14 @@ pub struct Context<'a> {
 impl Context<'_> {
     /// The state of a subject.
     pub fn get(&mut self, subject: &Subject) -> Option<&mut SubjectState> {
-        self.state.get(subject)
+        self.state.existing(subject)
     }
 
     /// The names of the groups and queues here, with what they are.
     pub fn groups(&self) -> impl Iterator<Item = (&GroupName, &SubjectState)> {
         self.state
             .groups()
+            .filter(|(_, value)| value.as_deleted_queue().is_none())
             .filter_map(|(subject, value)| match subject {
                 Subject::Group(name) => Some((name, value)),
                 Subject::Transaction(_) | Subject::Aborted(_) => None,
@@ -66,7 +67,7 @@ impl Context<'_> {
     /// The engine's queue of this name, which from now on is charged to the node's budget.
     #[doc(hidden)]
     pub fn queue(&mut self, name: &GroupName) -> Option<&mut Queue> {
-        let queue = self.state.queue(&Subject::Group(name.clone()))?;
+        let queue = self.state.existing_queue(&Subject::Group(name.clone()))?;
         self.visits.add(name);
         if let Some(budget) = &self.parking {
             queue.allow_parking(budget, self.level);

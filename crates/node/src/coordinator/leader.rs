@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -16,7 +17,7 @@ use super::state::{Entry, State};
 use super::task::Replica;
 use super::wakeups::Visits;
 use crate::partition::Role;
-use pilgrimage_core::types::{LeaderEpoch, Offset, Shape};
+use pilgrimage_core::types::{Acks, LeaderEpoch, Offset, Shape};
 use pilgrimage_metadata::TopicEntry;
 
 /// Why a leader has stopped.
@@ -59,7 +60,7 @@ impl<'a> Leader<'a> {
         Self {
             epoch,
             state_id: uuid::Uuid::new_v4().as_u64_pair().0,
-            pipeline: Pipeline::new(replica.log.clone(), end),
+            pipeline: Pipeline::new(replica.log.name().to_string(), end),
             waiters: Waiters::new(&state),
             alarm: Alarm::new(),
             audit: Audit::new(&state),
@@ -128,26 +129,16 @@ impl<'a> Leader<'a> {
     fn apply(&mut self, work: Work) {
         let (replica, pipeline) = (&mut *self.replica, &mut self.pipeline);
         let mut context = context(replica, &mut self.state, &mut self.waiters, self.state_id);
-        let mut response = work(Some(&mut context));
+        let response = work(Some(&mut context));
         if context.state.subjects.ended.has_failed() {
             // The next step refuses it.
             return pipeline.next_effects().responses.extend(response);
         }
         replica.wakeups.on_request(&mut context);
-        let effects = pipeline.next_effects();
-        effects.notifies |= context.notifies;
-        effects.announcements.append(&mut context.announcements);
         if context.hastens_copies {
             replica.hasten_copies.send_replace(());
         }
-        match response.take_if(|_| context.defers && pipeline.can_defer()) {
-            Some(respond) => {
-                pipeline.defer(context.entries);
-                respond(Ok(()));
-            }
-            None => pipeline.propose(context.entries),
-        }
-        pipeline.hold(response.into_iter().chain(self.waiters.take_replies()));
+        pipeline.on_request(context, response);
     }
 
     /// Proposes changes that no request has made.
@@ -162,7 +153,11 @@ impl<'a> Leader<'a> {
     fn append(&mut self) -> Result<(), Failed> {
         let level = self.replica.views.borrow().catalog.level();
         self.replica.stopwatch.append_begins(Instant::now());
-        (self.pipeline).append(&mut self.state, level, self.replica.clock.now())
+        let (log, wall) = (self.replica.log.clone(), self.replica.clock.now());
+        self.pipeline
+            .append(&mut self.state, level, wall, |request| {
+                async move { log.append(request, Acks::All).await }.boxed()
+            })
     }
 
     fn commit(&mut self, outcome: Outcome) -> Result<(), Failed> {

@@ -15,6 +15,7 @@ mod audit;
 mod checkpoints;
 mod classic;
 mod context;
+mod deleted_queues;
 mod encoded;
 mod ended;
 mod handle;
@@ -31,6 +32,8 @@ mod subject;
 mod subjects;
 mod table;
 mod task;
+#[doc(hidden)]
+pub mod testing;
 mod transaction;
 mod transactional_ids;
 mod wakeups;

@@ -6,19 +6,20 @@ use std::future::pending;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Subject;
 use super::announcements::Announcement;
+use super::context::Context;
 use super::handle::{Lost, Respond};
 use super::logged::Logged;
 use super::state::{Entry, State};
 use crate::partition::released::AppendError;
-use crate::partition::{AppendRequest, Appended, PartitionHandle};
+use crate::partition::{AppendRequest, Appended};
 use pilgrimage_core::record::{BatchBuilder, Codec, Producer};
 use pilgrimage_core::tuning::threshold;
-use pilgrimage_core::types::{Acks, Offset, Timestamp, limits};
+use pilgrimage_core::types::{Offset, Timestamp, limits};
 
 /// The longest that deferred entries wait. It passes only if their acquire is slow to read, or was cancelled.
 const MAX_DEFERRAL: Duration = Duration::from_millis(20);
@@ -73,7 +74,8 @@ struct Inflight {
 pub(super) struct Failed;
 
 pub(super) struct Pipeline {
-    log: PartitionHandle,
+    /// The name of the log.
+    partition: String,
     /// The end of the committed entries.
     committed: Offset,
     inflight: Option<Inflight>,
@@ -81,9 +83,9 @@ pub(super) struct Pipeline {
 }
 
 impl Pipeline {
-    pub(super) fn new(log: PartitionHandle, committed: Offset) -> Self {
+    pub(super) fn new(partition: String, committed: Offset) -> Self {
         Self {
-            log,
+            partition,
             committed,
             inflight: None,
             unstable: Unstable::default(),
@@ -113,7 +115,7 @@ impl Pipeline {
             || UNSTABLE_BYTES <= self.unstable.bytes
     }
 
-    pub(super) fn propose(&mut self, entries: Proposal) {
+    fn propose(&mut self, entries: Proposal) {
         if !entries.is_empty() {
             self.unstable.bytes += entries.iter().map(|(_, it)| it.weight()).sum::<usize>();
             self.unstable.proposals.push(entries);
@@ -127,13 +129,28 @@ impl Pipeline {
         }
     }
 
+    /// Proposes the entries of a request that was applied, and holds its response unless the request is deferred.
+    pub(super) fn on_request(&mut self, mut context: Context<'_>, mut response: Option<Respond>) {
+        let effects = self.next_effects();
+        effects.notifies |= context.notifies;
+        effects.announcements.append(&mut context.announcements);
+        match response.take_if(|_| context.defers && self.can_defer()) {
+            Some(respond) => {
+                self.defer(context.entries);
+                respond(Ok(()));
+            }
+            None => self.propose(context.entries),
+        }
+        self.hold(response.into_iter().chain(context.waiters.take_replies()));
+    }
+
     /// Deferred entries hold no response, so [`is_full`](Self::is_full) does not bound their number.
-    pub(super) fn can_defer(&self) -> bool {
+    fn can_defer(&self) -> bool {
         self.unstable.proposals.len() < UNSTABLE_REQUESTS
     }
 
     /// Proposes entries that no response waits for.
-    pub(super) fn defer(&mut self, entries: Proposal) {
+    fn defer(&mut self, entries: Proposal) {
         if !self.has_unstable() && !entries.is_empty() {
             self.unstable.deferred_until = Some(Instant::now() + MAX_DEFERRAL);
         }
@@ -169,13 +186,14 @@ impl Pipeline {
             && !self.unstable.deferred_until.is_some_and(is_deferred)
     }
 
-    /// Begins to append the unstable entries. The append names its offset, so that a late append of an earlier leader
-    /// cannot come in between.
+    /// Passes the unstable entries to `begin`, which appends them. The append names its offset, so that a late append
+    /// of an earlier leader cannot come in between.
     pub(super) fn append(
         &mut self,
         state: &mut State,
         level: u32,
         wall: Timestamp,
+        begin: impl FnOnce(AppendRequest) -> BoxFuture<'static, Outcome>,
     ) -> Result<(), Failed> {
         let Unstable {
             mut proposals,
@@ -188,16 +206,15 @@ impl Pipeline {
         let (batches, snapshots) = match encode(&proposals, wall) {
             Ok(encoded) => encoded,
             Err(reason) => {
-                tracing::error!(reason, partition = %self.log.name(), "cannot encode a change");
+                tracing::error!(reason, partition = %self.partition, "cannot encode a change");
                 let lost = Lost::Unknown(format!("cannot encode the change: {reason}"));
                 effects.respond(&Err(lost));
                 return Err(Failed);
             }
         };
-        let (log, expected) = (self.log.clone(), Some(self.committed));
-        let request = AppendRequest { batches, expected };
+        let expected = Some(self.committed);
         self.inflight = Some(Inflight {
-            append: async move { log.append(request, Acks::All).await }.boxed(),
+            append: begin(AppendRequest { batches, expected }),
             snapshots,
             effects,
         });
@@ -224,7 +241,7 @@ impl Pipeline {
         let appended = match outcome {
             Ok(appended) => appended,
             Err(error) => {
-                tracing::warn!(partition = %self.log.name(), %error, "group changes were not committed");
+                tracing::warn!(partition = %self.partition, %error, "group changes were not committed");
                 inflight.effects.respond(&Err(Lost::of_append(error)));
                 self.refuse_unstable();
                 return Err(Failed);

@@ -294,7 +294,9 @@ impl State {
             };
             (subject.clone(), entry)
         });
-        entries.filter(|(_, entry)| !entry.is_empty()).collect()
+        let mut entries = Vec::from_iter(entries.filter(|(_, entry)| !entry.is_empty()));
+        entries.extend(self.forget_emptied_queues());
+        entries
     }
 
     /// The state of a subject; a copy if it is a transaction that has ended.

@@ -150,7 +150,7 @@ impl Wakeups {
         let Some(forecast) = self.forecasts.get(name) else {
             return;
         };
-        let queue = state.queue(&Subject::Group(name.clone()));
+        let queue = state.existing_queue(&Subject::Group(name.clone()));
         if queue.is_none_or(|it| forecast.is_outdated_by(&it.forecast(now, wall), has_changes)) {
             self.wake(name);
         }

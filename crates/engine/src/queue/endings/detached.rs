@@ -1,4 +1,5 @@
 //! Keeps the cancellations of topics that were removed from a queue, in case they return (PROTOCOL Q9).
+//! From cluster level 9, only subscriptions do that, and other queues keep [more](super::former).
 
 use std::collections::BTreeMap;
 
@@ -22,11 +23,8 @@ impl Detached {
         self.0.remove(&topic).unwrap_or_default()
     }
 
-    /// The topics that are not among the existing ones.
-    pub(crate) fn deleted(&self, existing: &BTreeMap<TopicName, Shape>) -> Vec<TopicId> {
-        let ids = self.0.keys().copied();
-        ids.filter(|id| existing.values().all(|shape| shape.id != *id))
-            .collect()
+    pub(crate) fn topics(&self) -> impl Iterator<Item = TopicId> {
+        self.0.keys().copied()
     }
 
     /// Forgets the oldest cancellations of the largest partitions until about `most` ranges are left.
@@ -71,8 +69,8 @@ impl Queue {
         Ok((changes, has_kept))
     }
 
-    /// For removed topics, the positions below which cancellations may have been forgotten. A topic that returns starts
-    /// there at the earliest.
+    /// For removed topics, the positions below which it may have forgotten what was cancelled or finished. A topic
+    /// that returns starts there at the earliest.
     pub fn forgotten_cancellations(&self) -> Vec<Position> {
         let positions = self.detached.0.iter().flat_map(|(topic, partitions)| {
             partitions.iter().map(|(partition, cancelled)| Position {
@@ -81,11 +79,12 @@ impl Queue {
                 offset: Offset(cancelled.known_from),
             })
         });
+        let positions = positions.chain(self.former.forgotten());
         positions.filter(|it| it.offset != Offset::ZERO).collect()
     }
 
-    /// Forgets the cancellations in removed topics whose logs were truncated to these ends. Returns whether there were
-    /// any; the queue must then be written as a whole.
+    /// Forgets what it knows beyond these ends, to which the logs of removed topics were truncated. Returns whether there
+    /// was anything; the queue must then be written as a whole.
     pub fn cut_detached(&mut self, ends: &BTreeMap<TopicId, BTreeMap<Partition, Offset>>) -> bool {
         let mut is_changed = false;
         for (topic, partitions) in &mut self.detached.0 {
@@ -95,6 +94,11 @@ impl Queue {
                     cancelled.cut(end.0);
                     is_changed |= *cancelled != before;
                 }
+            }
+        }
+        for (topic, partitions) in ends {
+            for (partition, end) in partitions {
+                is_changed |= self.former.cut(*topic, *partition, end.0);
             }
         }
         is_changed

@@ -215,5 +215,6 @@ impl Queue {
         }
         self.topics.retain(|_, topic| topic.id != id);
         self.detached.take(id);
+        self.former.take(id);
     }
 }

@@ -4,6 +4,7 @@ pub(super) mod cancel;
 pub(super) mod cancelled;
 pub(super) mod detached;
 pub(super) mod exits;
+pub(super) mod former;
 pub(super) mod outcomes;
 pub(super) mod replay;
 pub(super) mod uncopied;

@@ -34,7 +34,7 @@ pub enum Outcome {
 const EXCLUDED_RANGES: usize = 128;
 const PARTITION_EXCLUDED_RANGES: usize = 4;
 /// A range or an end, in a vector or a B-tree that is half full.
-const ENTRY_BYTES: usize = 32;
+pub(crate) const ENTRY_BYTES: usize = 32;
 
 /// The outcomes of one partition.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -152,6 +152,13 @@ impl SharePartition {
         }
     }
 
+    /// The entries that tell how its messages ended. The first of each list is part of a partition's fixed cost.
+    pub(crate) fn outcome_entries(&self) -> usize {
+        let lists = self.outcomes.iter().flat_map(|it| it.offsets.values());
+        let lengths = lists.map(|it| it.iter().count()).chain([self.ends.len()]);
+        lengths.map(|it| it.saturating_sub(1)).sum()
+    }
+
     /// Takes out the outcomes for a reset to `offset`.
     pub(crate) fn outcomes_after_reset(&mut self, offset: u64) -> Option<Outcomes> {
         self.note_unfinished(Outcome::Skipped, 0..offset);
@@ -201,16 +208,10 @@ impl Queue {
         }
     }
 
-    /// The memory of what it knows about how its messages ended. The first entry of each list is part of a partition's
-    /// fixed cost.
+    /// The memory of what it knows about how its messages ended.
     pub fn outcome_bytes(&self) -> usize {
-        let of_share = |share: &SharePartition| {
-            let lists = share.outcomes.iter().flat_map(|it| it.offsets.values());
-            let lengths = lists.map(|it| it.iter().count()).chain([share.ends.len()]);
-            lengths.map(|it| it.saturating_sub(1)).sum::<usize>()
-        };
         let shares = self.topics.values().flat_map(|topic| &topic.shares);
-        shares.map(of_share).sum::<usize>() * ENTRY_BYTES
+        shares.map(SharePartition::outcome_entries).sum::<usize>() * ENTRY_BYTES
     }
 
     /// The memory of its cancellations, which a reset needs and which are therefore not forgotten to make room.

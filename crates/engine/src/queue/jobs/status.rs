@@ -48,6 +48,13 @@ impl Queue {
         Some(self.status_of_job(share, id, Moment(now), wall))
     }
 
+    /// The status of a job that it had finished when it was deleted, or when the job's topic was removed from it.
+    pub fn former_job_status(&self, at: Position, now: u64, wall: Timestamp) -> Option<JobStatus> {
+        // The next topic's number has no last errors.
+        let id = Slot(self.next_topic, at.partition.0).message(at.offset.0);
+        Some(self.status_of_job(self.former.finished(at)?, id, Moment(now), wall))
+    }
+
     fn status_of_job(
         &self,
         share: &SharePartition,

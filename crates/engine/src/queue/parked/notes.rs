@@ -38,6 +38,11 @@ impl Notes {
         key.and_then(|key| self.newer.get(&key)) > Some(&offset)
     }
 
+    /// The offsets of the records that may replace parked messages.
+    pub(crate) fn replacing(&self) -> impl Iterator<Item = u64> {
+        self.newer.values().copied()
+    }
+
     /// The log has lost its records from `end` on. What they have replaced stays finished.
     pub(crate) fn cut(&mut self, end: u64) {
         self.newer.values_mut().for_each(|it| *it = end.min(*it));

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::queue::bounds::{self, threshold};
 use crate::queue::delivery::acknowledge::Draft;
 use crate::queue::endings::detached::Detached;
+use crate::queue::endings::former::Former;
 use crate::queue::endings::outcomes::Outcomes;
 use crate::queue::fair::{Fairness, RateLog};
 use crate::queue::jobs::LastErrors;
@@ -32,7 +33,7 @@ pub struct Queue {
     pub(crate) settings: Settings,
     /// What is consumed, by a number that no other topic of this queue gets.
     pub(crate) topics: BTreeMap<u32, Followed>,
-    next_topic: u32,
+    pub(crate) next_topic: u32,
     /// What messages are held for, by the transactions' ids.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) prepared: BTreeMap<u128, Prepared>,
@@ -71,6 +72,11 @@ pub struct Queue {
     /// The topics whose messages go first. From cluster level 8.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) urgent: BTreeSet<TopicName>,
+    /// From cluster level 9, as is the deletion.
+    #[serde(default, skip_serializing_if = "Former::is_empty")]
+    pub(crate) former: Former,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) deleted_at: Option<Timestamp>,
     #[serde(skip)]
     pub(crate) agenda: Agenda,
 }
@@ -97,7 +103,14 @@ impl Queue {
         starts: &[Position],
     ) -> Result<Self, Refusal> {
         settings.check()?;
-        let mut queue = Self {
+        let mut queue = Self::empty(generation, settings);
+        queue.follow(topics, starts, 0);
+        Ok(queue)
+    }
+
+    /// One that consumes no topic yet.
+    pub(crate) fn empty(generation: u64, settings: Settings) -> Self {
+        Self {
             generation,
             settings,
             topics: BTreeMap::new(),
@@ -115,10 +128,10 @@ impl Queue {
             is_paused: false,
             rate_log: RateLog::default(),
             urgent: BTreeSet::new(),
+            former: Former::default(),
+            deleted_at: None,
             agenda: Agenda::default(),
-        };
-        queue.follow(topics, starts, 0);
-        Ok(queue)
+        }
     }
 
     /// A copy of what is stored: the queue as another coordinator loads it, before it [resumes](Self::resume).
@@ -134,6 +147,7 @@ impl Queue {
             detached: self.detached.clone(),
             rate_log: self.rate_log.clone(),
             urgent: self.urgent.clone(),
+            former: self.former.clone(),
             agenda: Agenda::default(),
             ..*self
         }
@@ -185,7 +199,9 @@ impl Queue {
             .collect();
         let known: BTreeMap<TopicId, u32> = self.followed().collect();
         let gone = known.keys().filter(|id| !wanted.contains_key(id));
-        let gone = gone.copied().chain(self.detached.deleted(topics));
+        let removed = self.detached.topics().chain(self.former.topics());
+        let deleted = removed.filter(|id| topics.values().all(|shape| shape.id != *id));
+        let gone = gone.copied().chain(deleted);
         let mut changes: Vec<Change> = gone.map(Change::Unfollowed).collect();
         let starts: BTreeMap<(TopicId, Partition), Offset> = starts
             .iter()
@@ -574,7 +590,13 @@ impl Queue {
         });
         let first = topic.shares.len();
         let mut detached = self.detached.take(id);
+        let mut former = self.former.take(id).into_iter();
         for (partition, start) in (first as u32..).zip(starts) {
+            if let Some(former) = former.next() {
+                let share = former.resume(self.generation, start.0, self.latest_per_key);
+                topic.shares.push(share);
+                continue;
+            }
             let cancelled = detached.remove(&partition).unwrap_or_default();
             let start = start.0.max(cancelled.known_from);
             let mut share = SharePartition::new(self.generation, start);

@@ -10,6 +10,7 @@ mod fair;
 mod filtered;
 mod filtered_keys;
 mod forecast;
+mod former;
 mod gaps;
 mod golden;
 mod idle;
