@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use super::disk::{DiskFile, OpenMode, create_dirs};
 use super::error::{AppendError, Attempt, StorageError};
 use super::index::Entry;
-use super::log::{Active, Durable, LONG_AGO, PartitionLog, remove_if_there};
+use super::log::{Active, Durable, LONG_AGO, LogOptions, PartitionLog, remove_if_there};
 use super::segment::{FIRST, Points4k, Segment, SegmentHeader};
 use super::walk::Expect;
 use pilgrimage_core::record::{Assignment, BatchError, Header, Mark, assign};
@@ -165,7 +165,7 @@ impl PartitionLog {
             let position = active.len;
             for bytes in &mut batches[first..] {
                 let len = bytes.len() as u64;
-                if active.len != position && self.options.segment_bytes < active.len + len {
+                if active.len != position && self.options.segment_limit() < active.len + len {
                     break;
                 }
                 let header = assign(
@@ -219,7 +219,8 @@ impl PartitionLog {
     ) -> Result<Active, Failure> {
         if self.active.as_ref().is_some_and(|active| {
             self.is_due(active, now)
-                || (FIRST < active.len && (falls || self.options.segment_bytes < active.len + len))
+                || (FIRST < active.len
+                    && (falls || self.options.segment_limit() < active.len + len))
         }) {
             self.learn_marks();
             self.seal()?;
@@ -252,7 +253,7 @@ impl PartitionLog {
                 .map_err(Failure::Refused)?,
         };
         let end = active.len;
-        reserve(file.as_ref(), &mut active, end, self.options.segment_bytes);
+        reserve(file.as_ref(), &mut active, end, &self.options);
         self.stage_write(slices);
         if !self.defer_write(&active.segment, slices, position) {
             let deferred = active.segment.deferred();
@@ -470,12 +471,15 @@ fn check_form(bytes: &[u8]) -> Result<Option<Mark>, BatchError> {
 
 /// Reserves the space of `active` up to `end`, and some more. Only makes writing faster, so a
 /// full disk is left for the write itself to find.
-pub(super) fn reserve(file: &dyn DiskFile, active: &mut Active, end: u64, segment_bytes: u64) {
+pub(super) fn reserve(file: &dyn DiskFile, active: &mut Active, end: u64, options: &LogOptions) {
     if end <= active.allocated {
         return;
     }
-    active.step = (active.step * 2).clamp(ALLOCATE_MIN, ALLOCATE_MAX);
-    let want = (end + active.step).min(segment_bytes).max(end);
+    let most = options.allowed_excess().map_or(ALLOCATE_MAX, |it| it / 2);
+    active.step = (active.step * 2)
+        .min(most)
+        .clamp(ALLOCATE_MIN, ALLOCATE_MAX);
+    let want = (end + active.step).min(options.segment_limit()).max(end);
     if file.allocate(want).is_ok() {
         active.allocated = want;
     }

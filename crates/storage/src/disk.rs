@@ -144,6 +144,13 @@ pub trait DiskFile: Send + Sync {
     /// # Errors
     /// `StorageFull` among others.
     fn allocate(&self, len: u64) -> io::Result<()>;
+    /// Frees the disk blocks of `range`, which then reads as zeros. The length stays.
+    ///
+    /// # Errors
+    /// `Unsupported`, as by default, among others.
+    fn punch_hole(&self, _range: Range<u64>) -> io::Result<()> {
+        Err(ErrorKind::Unsupported.into())
+    }
     /// Asks for all cached pages that are not waiting to be written to be forgotten, so that the next read
     /// comes from the medium. Of a part of the file Linux would keep the pages that are only partly in it.
     fn drop_cache(&self);
@@ -371,6 +378,10 @@ impl DiskFile for StdFile {
 
     fn allocate(&self, len: u64) -> io::Result<()> {
         platform::allocate(&self.0, len)
+    }
+
+    fn punch_hole(&self, range: Range<u64>) -> io::Result<()> {
+        platform::punch_hole(&self.0, range)
     }
 
     fn drop_cache(&self) {

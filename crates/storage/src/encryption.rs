@@ -123,7 +123,7 @@ impl LogReader {
                 None => None,
             };
             let next = segments.get(low).map_or(end, |segment| segment.base);
-            Ok(within.map_or(next, |header| header.base_offset))
+            Ok(within.map_or(next, |(_, header)| header.base_offset))
         })
     }
 }

@@ -101,7 +101,7 @@ impl PartitionLog {
             // Nothing begins within the segment when what follows it is of the same epoch.
             while known < last {
                 let is_later = |header: &Header| known < header.leader_epoch;
-                let Some(header) = first_where(place, segment, is_later)? else {
+                let Some((_, header)) = first_where(place, segment, is_later)? else {
                     break;
                 };
                 note(&mut epochs, header.leader_epoch, header.base_offset);
@@ -155,12 +155,12 @@ pub(super) fn next(
     }
 }
 
-/// The first batch of `segment` for which `holds` is true; it must then be true for all later ones.
+/// The first batch of `segment` for which `holds` is true, and its position. It must then be true for all later ones.
 pub(super) fn first_where(
     place: &Place,
     segment: &Segment,
     holds: impl Fn(&Header) -> bool,
-) -> Result<Option<Header>, StorageError> {
+) -> Result<Option<(u64, Header)>, StorageError> {
     let points = segment.with_points(place, <[Entry]>::to_vec)?;
     let (mut low, mut high) = (0, points.len());
     while low < high {
@@ -184,7 +184,7 @@ pub(super) fn first_where(
         next(&mut walk, position, &expect).attempt("read", &segment.path)?
     {
         if holds(&header) {
-            return Ok(Some(header));
+            return Ok(Some((at, header)));
         }
         expect.advance(&header);
         position = at + u64::from(header.batch_len);

@@ -38,6 +38,10 @@ pub(super) fn list_segments(place: &Place, log_start: Offset) -> Result<Vec<Offs
         .windows(2)
         .take_while(|pair| pair[1] <= log_start)
         .count();
+    if 0 < below {
+        // After a killed process, the name of a segment that was split off may not be durable yet.
+        place.sync_dir()?;
+    }
     for base in bases.drain(..below) {
         let path = place.segment_path(base);
         place.remove_quietly(&path);

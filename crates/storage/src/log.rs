@@ -12,6 +12,7 @@ use super::index::{self, Entry};
 use super::journal::Joined;
 use super::producers::Marks;
 use super::reader::{HighWatermark, LogReader, Shared};
+use super::reclaim::DeletedPart;
 use super::recovery::{self, Recovery};
 use super::segment::{FIRST, Place, Points4k, Segment};
 use super::walk::Expect;
@@ -29,7 +30,7 @@ pub struct LogOptions {
     pub segment_ms: u64,
     /// Age at which the records of sealed segments are deleted; none = never.
     pub retention_ms: Option<u64>,
-    /// Size of the log above which its oldest sealed segments are deleted; none = unbounded.
+    /// The newest bytes that the log keeps; none = all. It also shortens segments.
     pub retention_bytes: Option<u64>,
     /// Whether sealed segments are recompressed. Batches are appended as they come.
     pub compression: Compression,
@@ -122,6 +123,7 @@ pub struct PartitionLog {
     pub(super) held_dir: Option<Box<dyn DiskDir>>,
     /// Present while appends to the active segment may be journaled.
     pub(super) joined: Option<Box<Joined>>,
+    pub(super) deleted_part: Option<DeletedPart>,
     pub(super) poisoned: bool,
     /// Something happened that the checkpoint on disk does not tell.
     pub(super) touched: bool,

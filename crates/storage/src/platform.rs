@@ -5,6 +5,7 @@
 
 use std::fs::{self, File, Metadata};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
@@ -31,6 +32,20 @@ pub(crate) fn allocate(file: &File, len: u64) -> io::Result<()> {
         Err(error) if [Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS].contains(&error) => Ok(()),
         done => Ok(done?),
     }
+}
+
+/// Frees the blocks of a part of a file, which then reads as zeros.
+#[cfg(target_os = "linux")]
+pub(crate) fn punch_hole(file: &File, range: Range<u64>) -> io::Result<()> {
+    let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+    let len = range.end - range.start;
+    Ok(rustix::fs::fallocate(file, flags, range.start, len)?)
+}
+
+/// Fails: on macOS the system call needs `unsafe`.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn punch_hole(_: &File, _: Range<u64>) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 /// Evicts a file's clean pages from the page cache.

@@ -27,7 +27,7 @@ const ATTEMPTS: usize = 10_000;
 pub(super) struct Shared {
     pub(super) place: Place,
     log_start: AtomicU64,
-    /// Raised whenever records are cut off the end, so that who read beside it looks again.
+    /// Raised whenever records are cut off the end of a file, so that who read beside it looks again.
     cuts: AtomicU64,
     pub(super) high_watermark: AtomicU64,
     pub(super) log_end: AtomicU64,
@@ -79,6 +79,12 @@ impl Shared {
     pub(super) fn store_segments(&self, segments: Arc<Vec<Arc<Segment>>>) {
         self.segments.store(segments);
         self.version.fetch_add(2, Ordering::AcqRel);
+    }
+
+    /// The writer's: shows readers these segments before the file of one is cut, because its end has moved to another.
+    pub(super) fn store_split(&self, segments: Arc<Vec<Arc<Segment>>>) {
+        self.store_segments(segments);
+        self.cuts.fetch_add(1, Ordering::SeqCst);
     }
 
     /// The writer's: puts `segment` in the place of the one with the same base.

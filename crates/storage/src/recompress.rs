@@ -36,8 +36,10 @@ impl Recompression {
             compress: Compress::All,
             is_cancelled: &|| false,
         };
+        let is_replaced = || self.reader.segment_id(segment.base) != Some(segment.id.0);
         match rewrite.run(&mut Everything) {
             Ok(done) => Ok(done),
+            Err(_) if is_replaced() => Ok(None),
             Err(ReadError::Closed) => Ok(None),
             Err(ReadError::Io(error)) => Err(error),
             Err(ReadError::Corrupt { offset }) => {

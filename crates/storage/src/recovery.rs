@@ -21,6 +21,7 @@ use super::quarantine;
 use super::reader::Shared;
 use super::rewrite::remove_if_merged;
 use super::segment::{FIRST, Place, Points4k, SEGMENT_HEADER_LEN, Segment, SegmentHeader};
+use super::split::finish_split;
 use super::truncate::remove_segments;
 use super::walk::{Expect, SECTOR, Walk};
 use pilgrimage_core::types::{Offset, Timestamp};
@@ -85,10 +86,8 @@ pub(super) fn open(
     if checkpoint.as_ref().is_some_and(|c| c.emptied) {
         remove_segments(&place)?;
     }
-    let bases = list_segments(
-        &place,
-        checkpoint.as_ref().map_or(Offset::ZERO, |c| c.log_start),
-    )?;
+    let noted_start = checkpoint.as_ref().map_or(Offset::ZERO, |c| c.log_start);
+    let bases = list_segments(&place, noted_start)?;
     let mut segments = Vec::with_capacity(bases.len());
     let last = match bases.split_last() {
         None => Last {
@@ -103,6 +102,12 @@ pub(super) fn open(
                     segments.push(Arc::new(open_sealed(&place, *base)?));
                 }
             }
+            if let [first, next, ..] = segments.as_mut_slice()
+                && first.base < noted_start
+                && finish_split(&place, first, next.base)?
+            {
+                *first = Arc::new(open_sealed(&place, first.base)?);
+            }
             let before = segments.last().cloned();
             recover_last(
                 &place,
@@ -116,10 +121,7 @@ pub(super) fn open(
     };
     segments.extend(last.segment);
     let log_end = last.tail.offset;
-    let told = checkpoint
-        .as_ref()
-        .map_or(Offset::ZERO, |c| c.log_start)
-        .min(log_end);
+    let told = noted_start.min(log_end);
     let first = segments.first().map_or(log_end, |segment| segment.base);
     if let Some(checkpoint) = checkpoint.as_ref().filter(|_| told < first) {
         recovery.corrupt.insert(0, told..first);
@@ -185,6 +187,7 @@ pub(super) fn open(
         marks: Marks::found(marked, log_end),
         held_dir: None,
         joined: None,
+        deleted_part: None,
         poisoned: false,
         touched: false,
     };

@@ -9,10 +9,37 @@ use super::age::last_appends;
 use super::append::Failure;
 use super::disk::Disk;
 use super::error::{Attempt, StorageError};
-use super::log::{PartitionLog, Standing, remove_if_there};
+use super::log::{LogOptions, PartitionLog, Standing, remove_if_there};
 use super::quarantine;
-use super::segment::FIRST;
+use super::segment::{FIRST, Segment};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Cutoff, Offset, Timestamp};
+
+/// A limit of size shortens segments to no less than this, because each costs flushes and a producer snapshot.
+const SHORTEST_SEGMENT: u64 = 8 * 1024 * 1024;
+
+/// Fewer bytes are never worth splitting a segment.
+pub(super) fn least_excess() -> u64 {
+    tuning::threshold("retention_excess_bytes", 1024, 64 * 1024)
+}
+
+/// By how many bytes a log may exceed its limit.
+fn allowed_excess(limit: u64) -> u64 {
+    (limit / 8).max(least_excess())
+}
+
+impl LogOptions {
+    /// By how many bytes the log may exceed `retention_bytes`, if it has that limit.
+    pub(super) fn allowed_excess(&self) -> Option<u64> {
+        self.retention_bytes.map(allowed_excess)
+    }
+
+    /// The size at which a segment is sealed. Retention need not split one that is within the allowed excess.
+    pub(super) fn segment_limit(&self) -> u64 {
+        let most = self.allowed_excess().unwrap_or(u64::MAX);
+        self.segment_bytes.min(most.max(SHORTEST_SEGMENT))
+    }
+}
 
 /// What retention deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -25,7 +52,8 @@ pub struct Deleted {
 
 impl PartitionLog {
     /// Deletes all records before `before`, but none at or above the high watermark; returns where
-    /// the log begins now. That is durable at once; disk space is freed by whole segments.
+    /// the log begins now. That is durable at once. Whole segments leave the disk at once too, and a large part of one
+    /// with the next [`enforce_retention`](Self::enforce_retention).
     ///
     /// # Errors
     /// When the new beginning cannot be made durable; the log then begins where it did.
@@ -54,7 +82,7 @@ impl PartitionLog {
     }
 
     /// Seals the active segment if it has grown too old, then deletes sealed segments that are too
-    /// old or too much, the oldest first. Records at or above the high watermark stay, and those from
+    /// old, and the records before the newest `retention_bytes`. Records at or above the high watermark stay, and those from
     /// `keep` on.
     ///
     /// # Errors
@@ -88,13 +116,20 @@ impl PartitionLog {
         }
         let limits = (self.options.retention_ms, self.options.retention_bytes);
         let start = self.expired(limits, cutoff, keep);
-        let deleted = self.delete_before(start.unwrap_or(self.log_start()))?;
+        let mut deleted = self.delete_before(start.unwrap_or(self.log_start()))?;
+        let freed = self.reclaim()?;
+        // Without a limit of size, those records were trimmed.
+        if self.options.retention_bytes.is_some() {
+            deleted.segments += freed.segments;
+            deleted.bytes += freed.bytes;
+        }
         self.note_idle();
         Ok(deleted)
     }
 
-    /// Where the log would start without the sealed segments that are beyond these limits of age and size.
-    /// None if there are no such segments.
+    /// Where the log would start by these limits of age and size. None if they delete nothing.
+    ///
+    /// At least `max_bytes` stay. If whole segments would leave too much more, the start lies within one.
     #[doc(hidden)]
     pub fn expired(
         &self,
@@ -102,32 +137,79 @@ impl PartitionLog {
         cutoff: Option<Cutoff>,
         keep: Offset,
     ) -> Option<Offset> {
-        let segments = self.shared.segments.load_full();
+        let (segments, keep) = (self.shared.segments.load_full(), self.kept_from(keep));
+        let is_surplus = |bytes: u64, oldest: u64| max_bytes.is_some_and(|it| it <= bytes - oldest);
+        let (gone, bytes) = self.count_expired(&segments, cutoff.zip(max_ms), keep, is_surplus);
+        let oldest = segments.get(gone)?;
+        let within = max_bytes.and_then(|limit| {
+            let excess = bytes.saturating_sub(limit);
+            let allowed = match least_excess() < excess && self.is_short_of_space() {
+                true => least_excess(),
+                false => allowed_excess(limit),
+            };
+            let is_spared = |next: &Arc<Segment>| self.spares_segments_before(next, bytes);
+            if excess <= allowed
+                || keep <= self.log_start()
+                || segments.get(gone + 1).is_some_and(is_spared)
+            {
+                return None;
+            }
+            let point = oldest.with_points(self.place(), |points| {
+                let next = points.partition_point(|it| it.position <= excess && it.offset <= keep);
+                points[..next].last().copied()
+            });
+            // An unreadable segment goes as a whole, in its time.
+            point.ok()?.filter(|it| FIRST + allowed <= it.position)
+        });
+        let start = within.map_or(oldest.base, |point| point.offset);
+        (self.log_start() < start).then_some(start)
+    }
+
+    /// Where the log would start without the sealed segments that are beyond these limits of a tiered topic's disk.
+    /// Their records stay in the object store, so `max_bytes` is the most that stays. None if there are no such segments.
+    #[doc(hidden)]
+    pub fn evictable(
+        &self,
+        (max_ms, max_bytes): (Option<u64>, Option<u64>),
+        cutoff: Option<Cutoff>,
+        keep: Offset,
+    ) -> Option<Offset> {
+        let (segments, keep) = (self.shared.segments.load_full(), self.kept_from(keep));
+        let is_surplus = |bytes: u64, _: u64| max_bytes.is_some_and(|it| it < bytes);
+        let (gone, _) = self.count_expired(&segments, cutoff.zip(max_ms), keep, is_surplus);
+        Some(segments.get(gone)?.base).filter(|start| self.log_start() < *start)
+    }
+
+    /// `keep`, or the earlier offset from which records are uncommitted or in an open transaction.
+    fn kept_from(&self, keep: Offset) -> Offset {
         let keep = keep.min(self.shared.high_watermark());
-        let keep = self
-            .reader()
-            .first_open_transaction()
-            .map_or(keep, |open| open.min(keep));
+        let open = self.reader().first_open_transaction();
+        open.map_or(keep, |open| open.min(keep))
+    }
+
+    /// How many sealed segments go, and the bytes of the others. `is_surplus` gets the bytes of the log and of its
+    /// oldest segment.
+    fn count_expired(
+        &self,
+        segments: &[Arc<Segment>],
+        age: Option<(Cutoff, u64)>,
+        keep: Offset,
+        is_surplus: impl Fn(u64, u64) -> bool,
+    ) -> (usize, u64) {
         let mut bytes: u64 = segments.iter().map(|segment| segment.len()).sum();
-        let mut start = self.log_start();
-        let aged = cutoff.zip(max_ms);
-        let aged = aged.map(|(cutoff, ms)| (last_appends(&segments, cutoff.now()), cutoff.ago(ms)));
-        for (at, pair) in segments.windows(2).enumerate() {
-            let [oldest, next] = pair else { continue };
-            let too_much = max_bytes.is_some_and(|most| most < bytes);
-            let too_old = aged
-                .as_ref()
-                .is_some_and(|(times, limit)| times[at] < *limit);
+        let aged = age.map(|(cutoff, ms)| (last_appends(segments, cutoff.now()), cutoff.ago(ms)));
+        let mut gone = 0;
+        while let [oldest, next, ..] = &segments[gone..] {
+            let is_old = (aged.as_ref()).is_some_and(|(times, limit)| times[gone] < *limit);
             if keep < next.base
-                || !(too_much || too_old)
+                || !(is_surplus(bytes, oldest.len()) || is_old)
                 || self.spares_segments_before(next, bytes)
             {
                 break;
             }
-            bytes -= oldest.len();
-            start = start.max(next.base);
+            (gone, bytes) = (gone + 1, bytes - oldest.len());
         }
-        (self.log_start() < start).then_some(start)
+        (gone, bytes)
     }
 
     /// For a log that has fallen idle: what is noted now need not be scanned after a crash.
@@ -173,6 +255,29 @@ impl PartitionLog {
         })
     }
 
+    /// Begins the segment that lets the last one be replaced, if a crash or a full disk has left that one sealed.
+    pub(super) fn begin_successor(&mut self) -> Result<(), StorageError> {
+        let last = self.shared.segments.load().last().map(|last| last.base);
+        if self.active.is_none() && last.is_some_and(|base| base < self.log_end()) {
+            self.touched = true;
+            self.learn_marks();
+            self.begin_empty()?;
+        }
+        Ok(())
+    }
+
+    /// As [`keep_marks`](Self::keep_marks); but on a full disk there must still be a way to delete. The next segment
+    /// writes the snapshot anew.
+    pub(super) fn keep_marks_if_room(&mut self, first: &Segment) -> Result<(), StorageError> {
+        match self.keep_marks(first) {
+            Err(error) if error.is_full() => {
+                tracing::warn!(%error, "cannot write the producer snapshot");
+                Ok(())
+            }
+            done => done,
+        }
+    }
+
     /// Begins a segment before there is a batch for it, durably.
     pub(super) fn begin_empty(&mut self) -> Result<(), StorageError> {
         if let Err(Failure::Refused(error) | Failure::Fatal(error)) = self.begin_segment() {
@@ -194,7 +299,7 @@ impl PartitionLog {
     }
 
     /// Raises the log's beginning to `start` and deletes the segments that lie wholly below it.
-    fn delete_before(&mut self, start: Offset) -> Result<Deleted, StorageError> {
+    pub(super) fn delete_before(&mut self, start: Offset) -> Result<Deleted, StorageError> {
         let segments = self.shared.segments.load_full();
         let gone = segments
             .windows(2)
@@ -209,14 +314,8 @@ impl PartitionLog {
             self.sync()?;
         }
         self.touched = true;
-        if 0 < gone
-            && let Err(error) = self.keep_marks(&segments[gone])
-        {
-            // On a full disk there must still be a way to delete: the next segment writes it anew.
-            if !error.is_full() {
-                return Err(error);
-            }
-            tracing::warn!(%error, "cannot write the producer snapshot");
+        if 0 < gone {
+            self.keep_marks_if_room(&segments[gone])?;
         }
         // First the beginning, then the files: a crash in between leaves files that the next open
         // removes, never records that were answered as deleted.

@@ -68,6 +68,36 @@ fn full_disks_refuse_and_recover_by_themselves_and_lose_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
+fn a_lower_limit_frees_the_full_disk_of_a_follower() {
+    let name = "cluster::disk::a_lower_limit_frees_the_full_disk_of_a_follower";
+    apart(name, &["mount", "unshare"], || async {
+        let cluster = on_small_disks().await;
+        let (topic, mut patch): (TopicName, _) = ("logs".parse().unwrap(), replicated());
+        patch.partitions = Some(1);
+        let client = &cluster.clients()[0];
+        client.create_topic(&topic, &patch).await.unwrap();
+        let (record, options) = (Publish::new(vec![1; 1 << 19]), ProduceOptions::default());
+        for _ in 0..40 {
+            client.publish(&topic, &record, &options).await.unwrap();
+        }
+        let leader = cluster.leader(&topic, 0).await;
+        let follower = (leader + 1) % NODES;
+        fill(&cluster.seats[follower].storage, 0);
+        has_metric(&cluster.caller(follower), "full", 1).await;
+        let client = &cluster.clients()[leader];
+        let lower = TopicPatch {
+            retention_bytes: Some(Some(2 << 20)),
+            ..TopicPatch::default()
+        };
+        client.alter_topic(&topic, &lower).await.unwrap();
+        has_metric(&cluster.caller(follower), "full", 0).await;
+        let path = "/v1/topics/logs/partitions/0/records/36";
+        cluster.caller(follower).get(path).await.expect(200);
+    });
+}
+
+#[test]
 #[ignore = "soak: a further drill with a full disk; needs root"]
 fn a_full_disk_is_held_out_and_new_partitions_start_without_it() {
     let name = "cluster::disk::a_full_disk_is_held_out_and_new_partitions_start_without_it";

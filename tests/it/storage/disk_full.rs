@@ -83,6 +83,50 @@ async fn a_full_disk_refuses_records_keeps_reads_and_deletes_and_recovers_by_its
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_trim_and_a_lower_limit_each_free_a_full_disk_whose_records_are_in_one_segment() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start_on_small_disk(dir.path(), "48m").await;
+    let (client, options) = (node.client(), ProduceOptions::default());
+    let record = Publish::new(vec![b'x'; 512 * 1024]);
+    let inside = format!("/proc/{}/root{}/hog", node.pid(), node.storage().display());
+    for name in ["trimmed", "limited"] {
+        let topic: TopicName = name.parse().unwrap();
+        let mut end = 0;
+        while client.publish(&topic, &record, &options).await.is_ok() {
+            end += 1;
+            assert!(end < 200, "100 MiB fit on a disk of 48 MiB");
+        }
+        let mut hog = std::fs::File::create(&inside).unwrap();
+        while hog.write_all(&[1; 4096]).is_ok() {}
+        let (api, path) = (Caller::anonymous(&node), format!("/v1/topics/{name}"));
+        let reply = match name {
+            "trimmed" => {
+                let records = format!("{path}/partitions/0/records?before={}", end - 8);
+                api.delete(&records).await
+            }
+            _ => {
+                let headers = [("content-type", "application/json")];
+                let limit = json!({"retention_bytes": "4MiB"}).to_string();
+                api.send(Method::PATCH, &path, &headers, limit).await
+            }
+        };
+        reply.success();
+        wait_until("the space to be freed", || async {
+            let partitions = client.partitions(&topic).await.unwrap().partitions;
+            partitions[0].bytes < 5 << 20 && api.get("/readyz").await.status == 200
+        })
+        .await;
+        for offset in end - 8..end {
+            let record = format!("{path}/partitions/0/records/{offset}");
+            api.get(&record).await.expect(200);
+        }
+        client.publish(&topic, &record, &options).await.unwrap();
+        drop(hog);
+        std::fs::remove_file(&inside).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn compaction_on_a_nearly_full_disk_frees_space_or_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_on_small_disk(dir.path(), "64m").await;

@@ -280,6 +280,10 @@ fn copy(
     around: &mut Surroundings,
     epochs: &mut Vec<(LeaderEpoch, Offset)>,
 ) -> Result<(), Box<dyn std::error::Error>> {
+    // D3: a follower on a full disk may be unable to append, or to reach the leader's start.
+    if log.log_start() < log_start && log.is_short_of_space() {
+        log.trim_as_follower(log_start)?;
+    }
     if let Some(gap) = batches.gap {
         let start = log.log_end();
         log.pass_gap(gap, &batches.producers)?;
@@ -358,6 +362,7 @@ fn maintain(
             log.expire_producers();
             log.bound_index()?;
             if !around.leads {
+                log.reclaim()?;
                 log.note_idle();
                 return Ok(());
             }

@@ -192,14 +192,21 @@ impl Tiering {
         cutoff: Option<Cutoff>,
         keep: Offset,
     ) -> Result<(Option<Offset>, Option<Offset>), StoreError> {
-        if led.handle.reader().stats().segments < 2 {
+        let stats = led.handle.reader().stats();
+        let exceeds = |limit: Option<u64>| limit.is_some_and(|limit| limit < stats.bytes);
+        // Only sealed segments are evicted, and on a full disk no append will seal this one.
+        let seals = exceeds(local.1) && stats.segments == 1 && self.node.space().is_short();
+        if stats.segments < 2 && !(seals || exceeds(total.1)) {
             return Ok((None, None));
         }
         let uploaded = pointer.upload.end;
         let expired = led.handle.with_log(move |log| {
+            if seals && let Err(error) = log.seal_now() {
+                tracing::debug!(%error, "cannot seal the segment for its eviction");
+            }
             Ok((
                 log.expired(total, cutoff, keep),
-                log.expired(local, cutoff, uploaded),
+                log.evictable(local, cutoff, uploaded),
             ))
         });
         expired.await.map_err(StoreError::interrupted)

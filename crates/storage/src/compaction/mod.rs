@@ -88,13 +88,7 @@ impl PartitionLog {
         if active.is_some_and(|(active, now)| self.is_due(active, now)) {
             self.roll()?;
         }
-        // A crash can leave a sealed segment without the successor that lets it be replaced.
-        let last = self.shared.segments.load().last().map(|last| last.base);
-        if self.active.is_none() && last.is_some_and(|base| base < self.log_end()) {
-            self.touched = true;
-            self.learn_marks();
-            self.begin_empty()?;
-        }
+        self.begin_successor()?;
         // After a restart, the high watermark should not lie inside a merged batch.
         self.note_idle();
         let reader = self.reader();
@@ -301,13 +295,14 @@ impl Compaction {
         if only_purges && purge_below <= state.first_tombstone {
             return Ok(false);
         }
+        let remembered = || Ok(self.reader.shared.remembered_batches(self.stable)?);
         let mut survivors = Survivors {
             topic: owner.topic().to_owned(),
             index,
             copied,
             end,
             purge_below,
-            marks: self.reader.shared.remembered_batches(self.stable)?,
+            marks: self.reader.attempt(remembered)?,
             purged: Offset::ZERO,
             first_tombstone: end,
         };
@@ -432,11 +427,12 @@ impl Compaction {
             let length = self.options.retention_ms? / RETENTION_PERIODS + 1;
             Some(sealed.last_append.0.unsigned_abs() / length)
         };
-        let mut bytes = 0;
+        // Retention by size would split a larger segment again.
+        let most = self.options.allowed_excess().unwrap_or(u64::MAX);
+        let (most, mut bytes) = (most.min(self.options.segment_bytes), 0);
         let groups = segments.chunk_by(|last, next| {
             bytes += last.segment.len();
-            let joins = bytes + next.segment.len() <= self.options.segment_bytes
-                && period(last) == period(next);
+            let joins = bytes + next.segment.len() <= most && period(last) == period(next);
             bytes *= u64::from(joins);
             joins
         });

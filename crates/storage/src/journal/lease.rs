@@ -171,7 +171,7 @@ impl PartitionLog {
         let failed = |joined: &Joined| joined.lease.failed.load(Ordering::Acquire);
         bytes <= APPEND_BYTES
             && FIRST < active.len
-            && active.len + bytes as u64 <= self.options.segment_bytes
+            && active.len + bytes as u64 <= self.options.segment_limit()
             && !self.is_due(active, now)
             && self.durable_end() == self.log_end()
             && !(active.new || self.poisoned || self.joined.as_deref().is_some_and(failed))
@@ -201,7 +201,7 @@ impl PartitionLog {
         if let Some(active) = &mut self.active {
             let file = active.segment.open_bare(&self.shared.place)?;
             let end = active.len + bytes as u64;
-            reserve(file.as_ref(), active, end, self.options.segment_bytes);
+            reserve(file.as_ref(), active, end, &self.options);
         }
         self.join_journal(run)
     }

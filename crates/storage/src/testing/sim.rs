@@ -70,6 +70,8 @@ struct Inode {
     durable: Vec<u8>,
     current: Vec<u8>,
     pending: Vec<(u64, DataOp)>,
+    /// Bytes of its largest hole, which take no space.
+    hole: u64,
 }
 
 type Names = BTreeMap<PathBuf, Node>;
@@ -200,7 +202,10 @@ impl State {
         self.names
             .values()
             .map(|node| match node {
-                Node::File(inode) => self.inodes[*inode].current.len() as u64,
+                Node::File(inode) => {
+                    let inode = &self.inodes[*inode];
+                    (inode.current.len() as u64).saturating_sub(inode.hole)
+                }
                 Node::Dir => 0,
             })
             .sum()
@@ -323,7 +328,7 @@ impl SimDisk {
             *inode = Inode {
                 durable: bytes.clone(),
                 current: bytes,
-                pending: Vec::new(),
+                ..Inode::default()
             };
         }
         let state = State {
@@ -355,7 +360,7 @@ impl SimDisk {
         state.inodes[inode] = Inode {
             durable: bytes.clone(),
             current: bytes,
-            pending: Vec::new(),
+            ..Inode::default()
         };
     }
 
@@ -557,6 +562,17 @@ impl DiskFile for SimFile {
             .lock()
             .unwrap()
             .data(self.inode, DataOp::Grow(len))
+    }
+
+    fn punch_hole(&self, range: std::ops::Range<u64>) -> io::Result<()> {
+        let (mut state, len) = (self.state.lock().unwrap(), range.end - range.start);
+        state.data(
+            self.inode,
+            DataOp::Write(range.start, vec![0; len as usize]),
+        )?;
+        let hole = &mut state.inodes[self.inode].hole;
+        *hole = len.max(*hole);
+        Ok(())
     }
 
     fn drop_cache(&self) {

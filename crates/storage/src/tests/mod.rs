@@ -11,6 +11,7 @@ mod memory;
 mod model;
 mod parts;
 mod producers;
+mod reclaim;
 mod repair;
 mod replica;
 mod replica_crash;

@@ -20,7 +20,11 @@ enum Op {
 }
 
 fn op() -> impl Strategy<Value = Op> {
-    let value = prop_oneof![vec(any::<u8>(), 0..40), vec(Just(b'x'), 0..2_000)];
+    let value = prop_oneof![
+        vec(any::<u8>(), 0..40),
+        vec(Just(b'x'), 0..2_000),
+        Just(vec![b'y'; 30_000])
+    ];
     prop_oneof![
         6 => (vec(value, 1..5), any::<bool>()).prop_map(|(values, one)| Op::Append(values, one)),
         4 => (any::<u64>(), 0..6_000usize).prop_map(|(at, max)| Op::Read(at, max)),
@@ -43,13 +47,17 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(cases()))]
 
     #[test]
-    fn a_log_behaves_like_a_list(ops in vec(op(), 1..40)) {
+    fn a_log_behaves_like_a_list(
+        ops in vec(op(), 1..40),
+        segment_bytes in prop_oneof![Just(4_096u64), Just(1 << 28)],
+        limit in prop_oneof![Just(20_000u64), Just(200_000)],
+    ) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         let options = LogOptions {
-            retention_bytes: Some(20_000),
+            retention_bytes: Some(limit),
             compression: Compression::Zstd,
-            ..small_segments(4_096)
+            ..small_segments(segment_bytes)
         };
         let open = || open_on(Arc::new(StdDisk), &path, options.clone());
         let mut log = open().0;
@@ -105,7 +113,14 @@ proptest! {
                     prop_assert_eq!(log.trim(Offset(to)).unwrap().0, start);
                 }
                 Op::Retain => {
+                    let before = log.reader().stats().bytes;
                     log.enforce_retention(Timestamp(now), Offset(u64::MAX)).unwrap();
+                    let bytes = log.reader().stats().bytes;
+                    if start < log.log_start().0 {
+                        prop_assert!(limit <= bytes, "{bytes} of {before} bytes are left");
+                    }
+                    // The allowed excess, and the batch in which the limit falls.
+                    prop_assert!(bytes <= limit + 65_536 + 125_000, "{bytes} bytes are left");
                     prop_assert!(start <= log.log_start().0);
                     start = log.log_start().0;
                 }

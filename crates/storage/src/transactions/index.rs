@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::cache::{Marker, Markers, Source};
-use crate::disk::{DiskFile, OpenMode, read_readable};
+use crate::disk::{DiskFile, OpenMode, copy_range, read_readable};
 use crate::files::FileId;
 use crate::reader::{LogReader, Shared};
 use crate::segment::{Place, Segment};
@@ -49,6 +49,35 @@ fn decode(entry: &[u8]) -> Option<(Marker, Batch)> {
 impl Place {
     pub(crate) fn marker_index_path(&self, base: Offset) -> PathBuf {
         self.segment_path(base).with_extension(MARKERS)
+    }
+
+    /// Moves the entries from `to` on out of the index of the segment at `base`, into that of a new segment there.
+    pub(crate) fn split_marker_index(&self, base: Offset, to: Offset) -> io::Result<()> {
+        const ENTRY: u64 = ENTRY_BYTES as u64;
+        let old = match self
+            .disk
+            .open(&self.marker_index_path(base), OpenMode::Write)
+        {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            opened => opened?,
+        };
+        let end = old.len()? / ENTRY * ENTRY;
+        let (mut cut, mut entry) = (end, [0; ENTRY_BYTES]);
+        while 0 < cut {
+            read_readable(old.as_ref(), &mut entry, cut - ENTRY);
+            if decode(&entry).is_some_and(|(marker, _)| marker.at < to) {
+                break;
+            }
+            cut -= ENTRY;
+        }
+        if cut < end {
+            let new = self
+                .disk
+                .open(&self.marker_index_path(to), OpenMode::Create)?;
+            copy_range(old.as_ref(), cut..end, new.as_ref(), 0)?;
+            old.set_len(cut)?;
+        }
+        Ok(())
     }
 }
 
