@@ -18,6 +18,7 @@ pub(crate) async fn readiness(url: &str) -> Result<(String, Health), Failure> {
         ));
     }
     let http = reqwest::Client::builder()
+        .user_agent(concat!("pilgrimage/", env!("CARGO_PKG_VERSION")))
         // The certificate need not name 127.0.0.1, and the request has nothing secret in it.
         .danger_accept_invalid_certs(true)
         .no_proxy()

@@ -135,6 +135,7 @@ async fn in_process(
 /// Checks that the listener serves its scheme, and refuses anonymous callers if it should.
 async fn check_listener(config: &NodeConfig, url: &str) -> Result<String, Box<dyn Error>> {
     let client = reqwest::Client::builder()
+        .user_agent(concat!("pilgrimage/", env!("CARGO_PKG_VERSION")))
         .no_proxy()
         .timeout(REQUEST_TIMEOUT)
         // The server is this process, the request has no secret, and the certificate need not name loopback.

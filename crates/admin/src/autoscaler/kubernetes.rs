@@ -71,6 +71,7 @@ impl Kubernetes {
             return Err(format!("{} has no certificate", ca_file.display()));
         }
         let http = pilgrimage_tls::trust_only(reqwest::Client::builder(), roots)
+            .user_agent(concat!("pilgrimage/", env!("CARGO_PKG_VERSION")))
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
             .timeout(REQUEST_TIMEOUT);

@@ -7,6 +7,7 @@ mod claims;
 mod credential;
 mod decision;
 pub mod directory;
+mod ed25519;
 mod error;
 pub mod guard;
 mod jwt_crypto;

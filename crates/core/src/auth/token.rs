@@ -19,7 +19,7 @@ use uuid::Uuid;
 use super::credential::{KeyFingerprint, Proof};
 use super::rights::Subject;
 use super::sign_on::Profile;
-use super::{AuthError, Quota, claims, jwt_crypto};
+use super::{AuthError, Quota, claims, ed25519, jwt_crypto};
 use crate::types::{Code, Secret, Timestamp};
 
 /// The issuer and the audience of session tokens. The signing key tells clusters apart.
@@ -29,7 +29,7 @@ const CLOCK_SKEW: i64 = 60_000;
 /// Browsers silently drop a cookie of more than 4,096 bytes with its name and attributes.
 const COOKIE_TOKEN_BYTES: usize = 4000;
 /// The algorithms that a provider may sign with.
-const ALGORITHMS: &str = "RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or EdDSA";
+const ALGORITHMS: &str = "RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, Ed25519 or EdDSA";
 
 /// An OpenID Connect provider whose tokens are accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -140,7 +140,8 @@ fn unsupported(algorithm: &str) -> AuthError {
 
 /// The header of a session token, or of a token that a provider may have signed.
 pub fn header(token: &str) -> Result<Header, AuthError> {
-    match jsonwebtoken::decode_header(token) {
+    let renamed = ed25519::renamed(token, Algorithm::EdDSA).map(|it| it + ".");
+    match jsonwebtoken::decode_header(renamed.as_deref().unwrap_or(token)) {
         Ok(header) if is_session(&header) && unverified(token, 1)["iss"] == SELF => Ok(header),
         // A provider would have to share the secret of an HMAC.
         Ok(header) if AlgorithmFamily::Hmac.algorithms().contains(&header.alg) => {
@@ -148,7 +149,9 @@ pub fn header(token: &str) -> Result<Header, AuthError> {
         }
         Ok(header) => Ok(header),
         Err(error) => Err(match unverified(token, 0)["alg"].as_str() {
-            Some(name) if name.parse::<Algorithm>().is_err() => unsupported(name),
+            Some(name) if name != ed25519::NAME && name.parse::<Algorithm>().is_err() => {
+                unsupported(name)
+            }
             _ => refused(error),
         }),
     }
@@ -295,7 +298,10 @@ impl KeySet {
             let fields = ["kid", "alg", "n", "e", "x", "y"].map(|name| written[name].to_string());
             (signs && key.family() != AlgorithmFamily::Hmac).then(|| SigningKey {
                 id: jwk.common.key_id,
-                algorithm: written["alg"].as_str().map(str::to_owned),
+                algorithm: written["alg"].as_str().map(|name| match name {
+                    ed25519::NAME => format!("{:?}", Algorithm::EdDSA),
+                    name => name.to_owned(),
+                }),
                 key,
                 fingerprint: Sha256::digest(fields.join(",")).into(),
             })
@@ -331,8 +337,8 @@ impl KeySet {
         let used = format!("{:?}", header.alg);
         let fits = |key: &&SigningKey| key.algorithm.as_ref().is_none_or(|name| *name == used);
         for signer in self.named_by(header).filter(fits) {
-            match jsonwebtoken::decode::<Value>(token, &signer.key, &validation) {
-                Ok(decoded) => return proof_of(options, &decoded.claims, signer.fingerprint, now),
+            match ed25519::decode(token, &signer.key, &validation) {
+                Ok(claims) => return proof_of(options, &claims, signer.fingerprint, now),
                 Err(error) => match error.kind() {
                     ErrorKind::InvalidSignature | ErrorKind::InvalidAlgorithm => {}
                     _ => return Err(refused(error)),
@@ -493,7 +499,7 @@ mod tests {
         let encoded = |part: Value| URL_SAFE_NO_PAD.encode(part.to_string());
         let claims = encoded(json!({"iss": "https://id.example"}));
         let header_of = |name| header(&format!("{}.{claims}.AA", encoded(json!({"alg": name}))));
-        for name in ["ES512", "ES256K", "Ed25519", "none", "HS256", "HS512"] {
+        for name in ["ES512", "ES256K", "Ed448", "none", "HS256", "HS512"] {
             let error = header_of(name).unwrap_err().to_string();
             let expected = format!("algorithm {name} is not supported");
             assert!(error.contains(&expected), "{error}");

@@ -64,6 +64,7 @@ impl Provider {
         let invalid = |why: String| AuthError::invalid(format!("the OIDC issuer: {why}"));
         let issuer = trusted(&options.issuer).map_err(invalid)?;
         let mut http = reqwest::Client::builder()
+            .user_agent(concat!("pilgrimage/", env!("CARGO_PKG_VERSION")))
             .timeout(FETCH_TIMEOUT)
             .redirect(reqwest::redirect::Policy::none());
         let roots = if issuer.scheme() == "http" {

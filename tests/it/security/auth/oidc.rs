@@ -7,6 +7,7 @@ use std::time::Instant;
 use futures_util::future::join_all;
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use tokio::io::AsyncBufReadExt;
 
 use super::browser_tokens::browser_token;
 use super::secrets::LoggedServer;
@@ -119,6 +120,26 @@ async fn the_node_accepts_exactly_the_valid_tokens_of_its_provider() {
     ];
     let signatures = [&valid, &invalid].map(|token| token.rsplit('.').next().unwrap());
     logged.assert_no_leak(&signatures, &responses).await;
+}
+
+#[tokio::test]
+async fn a_request_to_the_provider_has_a_user_agent() {
+    let firewall = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let issuer = format!("http://{}", firewall.local_addr().unwrap());
+    let server = Server::start_with(&["--oidc-issuer", &issuer, "--oidc-audience", AUDIENCE]).await;
+    // Its header is `{"alg":"ES256"}`, so the node fetches the keys.
+    let caller = server.admin.bearer("eyJhbGciOiJFUzI1NiJ9.e30.AA");
+    let agent = async {
+        let mut lines = tokio::io::BufReader::new(firewall.accept().await.unwrap().0).lines();
+        loop {
+            let line = lines.next_line().await.unwrap().unwrap();
+            if line.is_empty() || line.starts_with("user-agent:") {
+                break line;
+            }
+        }
+    };
+    let (_, agent) = tokio::join!(caller.whoami(), agent);
+    assert!(agent.starts_with("user-agent: pilgrimage/"), "{agent:?}");
 }
 
 /// A provider that publishes the key `one`, and a node that trusts it and has the topic `orders`.
