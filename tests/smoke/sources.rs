@@ -340,3 +340,76 @@ async fn a_user_who_may_not_read_the_topic_cannot_divert_its_source() {
     writer.put(SOURCE, elsewhere.clone()).await.expect(403);
     admin.put(SOURCE, elsewhere).await.expect(200);
 }
+
+/// Sends an order's event to the source `git`, which has a token.
+async fn send_order(api: &Caller, order: u32, kind: &str, header: &str) {
+    let headers = [("x-token", "s"), ("x-kind", header)];
+    let event =
+        json!({"order": order, "id": format!("{order}-{kind}"), "type": kind, "object": "order"});
+    api.send(Method::POST, "/v1/hooks/git", &headers, event.to_string())
+        .await
+        .expect(200);
+}
+
+fn by_order() -> Value {
+    json!({"topic": "orders", "verify": "token", "header": "x-token", "secrets": ["s"], "id_from": "/order"})
+}
+
+#[tokio::test]
+async fn a_retry_is_recognised_after_any_change_of_the_settings_and_a_kill() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut node = Node::start_in(&dir.path().join("data"), &[]).await;
+    let api = Caller::anonymous(&node);
+    api.put(SOURCE, by_order()).await.expect(201);
+    send_order(&api, 0, "paid", "paid").await;
+    let changes = [
+        json!({"event_type_from": "/object"}),
+        json!({"event_type_from": "/type", "key_from": "/id"}),
+        json!({"event_type_from": "header:x-kind"}),
+        json!({"id_from": "/id"}),
+        json!({"topic": "moved"}),
+        json!({"id_from": "body"}),
+        json!({"id_from": "/order", "event_type_from": ""}),
+    ];
+    for (last, change) in (1..).zip(changes) {
+        api.put(SOURCE, change.clone()).await.expect(200);
+        for order in 0..=last {
+            send_order(&api, order, "paid", "paid").await;
+        }
+        assert_eq!(counts(&api).await[0], u64::from(last) + 1, "{change}");
+    }
+    api.put(SOURCE, json!({"id_from": "/id"})).await.expect(200);
+    node.kill();
+    let node = Node::start_in(&dir.path().join("data"), &[]).await;
+    let api = Caller::anonymous(&node);
+    for order in 0..8 {
+        send_order(&api, order, "paid", "paid").await;
+    }
+    for (topic, count) in [("orders", 5), ("moved", 3)] {
+        let read = api.read(topic).await.ok();
+        assert_eq!(read["records"].as_array().unwrap().len(), count);
+    }
+}
+
+#[tokio::test]
+async fn an_event_that_only_the_former_settings_took_for_a_retry_is_stored() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    let changes = [
+        (json!({"event_type_from": "/type"}), "refunded"),
+        (json!({"id_from": "/id"}), "refunded"),
+        // Only their headers differ.
+        (json!({"event_type_from": "header:x-kind"}), "paid"),
+    ];
+    for (order, (change, kind)) in (0..).zip(changes) {
+        api.put(SOURCE, by_order()).await.expect(201);
+        send_order(&api, order, "paid", "paid").await;
+        api.put(SOURCE, change.clone()).await.expect(200);
+        for _ in 0..2 {
+            send_order(&api, order, "paid", "paid").await;
+            send_order(&api, order, kind, "refunded").await;
+        }
+        assert_eq!(counts(&api).await, [2, 3, 0], "{change}");
+        api.delete(SOURCE).await.success();
+    }
+}

@@ -9,7 +9,9 @@ use serde::de::IgnoredAny;
 use crate::settings::{Settings, WHOLE_BODY};
 use crate::signature::header;
 use pilgrimage_api::v1::SourceScheme;
-use pilgrimage_core::record::{Format, Record, check_json, hash_key};
+use pilgrimage_core::record::{
+    Format, REPLACEMENT_ESCAPE, Record, check_json, hash_key, replace_half_surrogates,
+};
 use pilgrimage_render::json_at;
 
 /// Most headers of the provider that a record keeps.
@@ -36,6 +38,15 @@ pub(crate) struct Identity {
 impl Identity {
     pub(crate) fn of(record: &Record, settings: &Settings) -> Option<Self> {
         Self::with_body(record, settings, &hash_key)
+    }
+
+    pub(crate) fn of_request(
+        source: &str,
+        settings: &Settings,
+        headers: &HeaderMap,
+        body: &Bytes,
+    ) -> Option<Self> {
+        Self::of(&record_of(source, settings, headers, body), settings)
     }
 
     fn with_body(
@@ -74,6 +85,11 @@ impl Identity {
 
     pub(crate) fn hash(self) -> [u8; 16] {
         self.variant.unwrap_or(self.id)
+    }
+
+    /// Whether all events with this identity also have the other one.
+    pub(crate) fn implies(self, other: Self) -> bool {
+        self.id == other.id && (other.variant.is_none() || other.variant == self.variant)
     }
 
     /// Whether a stored record is this event.
@@ -115,9 +131,66 @@ fn hex(sum: Digest) -> String {
     Vec::from_iter(sum.as_ref().iter().map(|it| format!("{it:02x}"))).concat()
 }
 
-fn header_of<'a>(record: &'a Record, name: &str) -> Option<&'a [u8]> {
+pub(crate) fn header_of<'a>(record: &'a Record, name: &str) -> Option<&'a [u8]> {
     let found = record.headers.iter().find(|(it, _)| it == name);
     found.map(|(_, value)| &value[..])
+}
+
+/// The record of a request, without its format.
+fn record_of(source: &str, settings: &Settings, headers: &HeaderMap, body: &Bytes) -> Record {
+    let text = std::str::from_utf8(body).ok();
+    let in_body = |pointer: &str| scalar_at(text?, pointer);
+    let in_header = |names: &[&str]| header(headers, names).map(str::to_owned);
+    let (id, event_type) = match settings.verify {
+        SourceScheme::Standard => (in_header(&["webhook-id", "svix-id"]), in_body("/type")),
+        SourceScheme::Stripe => (in_body("/id"), in_body("/type")),
+        SourceScheme::Github => (
+            in_header(&["x-github-delivery"]),
+            in_header(&["x-github-event"]),
+        ),
+        SourceScheme::Shopify => (
+            in_header(&["x-shopify-webhook-id", "shopify-webhook-id"]),
+            in_header(&["x-shopify-topic", "shopify-topic"]),
+        ),
+        SourceScheme::Slack => (in_body("/event_id"), in_body("/event/type")),
+        _ => (None, None),
+    };
+    let field = |from: &str| match from.strip_prefix("header:") {
+        Some(name) => in_header(&[name]),
+        None => in_body(from).or_else(|| in_form(text?, from)),
+    };
+    let key = settings.key_from.as_deref().and_then(field);
+    let event_type = settings
+        .event_type_from
+        .as_deref()
+        .map_or(event_type, field);
+    let id = match settings.id_from.as_deref() {
+        Some(WHOLE_BODY) => Some(hex(digest(&SHA256, body))),
+        from => from.map_or(id, field),
+    };
+    let content_type = in_header(&["content-type"]);
+    let mut record = Record {
+        key: key.map(Bytes::from),
+        value: Some(body.clone()),
+        ..Record::default()
+    };
+    for (name, value) in [
+        ("content-type", content_type),
+        ("source", Some(source.to_owned())),
+        ("event-id", id),
+        ("event-type", event_type),
+    ] {
+        record
+            .headers
+            .extend(value.map(|it| (name.to_owned(), Bytes::from(it))));
+    }
+    let kept = headers
+        .iter()
+        .filter(|(name, _)| is_kept(settings.verify, name.as_str()));
+    for (name, value) in kept.take(PROVIDER_HEADERS) {
+        record = record.with_header(name.as_str(), Bytes::copy_from_slice(value.as_bytes()));
+    }
+    record
 }
 
 impl Event {
@@ -127,59 +200,9 @@ impl Event {
         headers: &HeaderMap,
         body: &Bytes,
     ) -> Self {
-        let text = std::str::from_utf8(body).ok();
-        let in_body = |pointer: &str| scalar_at(text?, pointer);
-        let in_header = |names: &[&str]| header(headers, names).map(str::to_owned);
-        let (id, event_type) = match settings.verify {
-            SourceScheme::Standard => (in_header(&["webhook-id", "svix-id"]), in_body("/type")),
-            SourceScheme::Stripe => (in_body("/id"), in_body("/type")),
-            SourceScheme::Github => (
-                in_header(&["x-github-delivery"]),
-                in_header(&["x-github-event"]),
-            ),
-            SourceScheme::Shopify => (
-                in_header(&["x-shopify-webhook-id", "shopify-webhook-id"]),
-                in_header(&["x-shopify-topic", "shopify-topic"]),
-            ),
-            SourceScheme::Slack => (in_body("/event_id"), in_body("/event/type")),
-            _ => (None, None),
-        };
-        let field = |from: &str| match from.strip_prefix("header:") {
-            Some(name) => in_header(&[name]),
-            None => in_body(from).or_else(|| in_form(text?, from)),
-        };
-        let key = settings.key_from.as_deref().and_then(field);
-        let event_type = settings
-            .event_type_from
-            .as_deref()
-            .map_or(event_type, field);
-        let id = match settings.id_from.as_deref() {
-            Some(WHOLE_BODY) => Some(hex(digest(&SHA256, body))),
-            from => from.map_or(id, field),
-        };
-        let content_type = in_header(&["content-type"]);
-        let mut record = Record {
-            key: key.map(Bytes::from),
-            value: Some(body.clone()),
-            format: format_of(content_type.as_deref().unwrap_or_default(), text),
-            ..Record::default()
-        };
-        for (name, value) in [
-            ("content-type", content_type),
-            ("source", Some(source.to_owned())),
-            ("event-id", id),
-            ("event-type", event_type),
-        ] {
-            record
-                .headers
-                .extend(value.map(|it| (name.to_owned(), Bytes::from(it))));
-        }
-        let kept = headers
-            .iter()
-            .filter(|(name, _)| is_kept(settings.verify, name.as_str()));
-        for (name, value) in kept.take(PROVIDER_HEADERS) {
-            record = record.with_header(name.as_str(), Bytes::copy_from_slice(value.as_bytes()));
-        }
+        let mut record = record_of(source, settings, headers, body);
+        let content_type = header(headers, &["content-type"]).unwrap_or_default();
+        record.format = format_of(content_type, std::str::from_utf8(body).ok());
         let identity = Identity::of(&record, settings);
         Self { record, identity }
     }
@@ -241,7 +264,9 @@ fn in_form(text: &str, pointer: &str) -> Option<String> {
 
 /// The string at a pointer unless it is empty, or the number there as it is written.
 fn scalar_at(text: &str, pointer: &str) -> Option<String> {
-    let json = json_at(text, pointer)?;
+    let replaced = replace_half_surrogates(text.as_bytes(), REPLACEMENT_ESCAPE);
+    let replaced = replaced.and_then(|it| String::from_utf8(it).ok());
+    let json = json_at(replaced.as_deref().unwrap_or(text), pointer)?;
     match json.bytes().next()? {
         b'"' => serde_json::from_str::<String>(json)
             .ok()
@@ -264,7 +289,7 @@ fn format_of(content_type: &str, text: Option<&str>) -> Format {
 }
 
 /// Whether a header is the provider's own, and no signature.
-fn is_kept(scheme: SourceScheme, name: &str) -> bool {
+pub(crate) fn is_kept(scheme: SourceScheme, name: &str) -> bool {
     match scheme {
         SourceScheme::Github => name.starts_with("x-github-"),
         SourceScheme::Shopify => {
@@ -317,6 +342,18 @@ mod tests {
         let record = event("git", "github", "", body.as_bytes()).record;
         assert_eq!(record.key, Some(Bytes::from("Zoë +1")));
         assert_eq!(record.value, Some(Bytes::from(body)));
+    }
+
+    #[test]
+    fn half_an_emoji_hides_no_field() {
+        let event = event(
+            "s",
+            "stripe",
+            "",
+            br#"{"\ud83d": 1, "id": "1", "a": {"b": "x\ud83d"}}"#,
+        );
+        assert_eq!(event.id(), Some("1"));
+        assert_eq!(event.record.key, Some(Bytes::from("x\u{fffd}")));
     }
 
     #[test]

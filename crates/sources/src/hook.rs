@@ -267,7 +267,8 @@ impl Hook<'_> {
     async fn write(&mut self, event: &Event, headers: &HeaderMap, body: &[u8]) -> Result<bool> {
         let deadline = self.deadline.max(Instant::now() + LEAST_WRITE_TIMEOUT);
         let mut source = self.source.clone();
-        let mut write = EventWrite::new(self.sources, &source.definition, event, deadline);
+        let mut write =
+            EventWrite::new(self.sources, &source.definition, (event, headers), deadline);
         let (mut backoff, mut may_be_own) = (FIRST_BACKOFF, false);
         loop {
             let attempt = async {
@@ -296,7 +297,12 @@ impl Hook<'_> {
                 self.verify(headers, body).map_err(|_| unauthorized())?;
                 if self.source.definition.topic != source.definition.topic {
                     source = self.source.clone();
-                    write = EventWrite::new(self.sources, &source.definition, event, deadline);
+                    write = EventWrite::new(
+                        self.sources,
+                        &source.definition,
+                        (event, headers),
+                        deadline,
+                    );
                 }
             }
         }

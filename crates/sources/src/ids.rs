@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::event::Identity;
+use crate::settings::Settings;
 use crate::{Result, SourceError};
 use pilgrimage_core::auth::EVENT_IDS_TOPIC;
 use pilgrimage_core::record::{Record, hash_key};
@@ -23,7 +24,7 @@ use pilgrimage_core::types::{
     TopicPatch,
 };
 use pilgrimage_messaging::write::Writer;
-use pilgrimage_messaging::{Messaging, Reader};
+use pilgrimage_messaging::{Messaging, Placed, Reader};
 use pilgrimage_node::node::{Node, Topic};
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -47,16 +48,29 @@ pub(crate) struct Entry {
     /// Present once the write has succeeded: the partition's [`history`] before it.
     #[serde(rename = "h", default, skip_serializing_if = "Option::is_none")]
     pub(crate) history: Option<LeaderEpoch>,
+    /// Only under a [`claim_key`]: the hash of the identity that the record is taken to have.
+    #[serde(rename = "i", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) identity: Option<[u8; 16]>,
 }
 
 impl Entry {
+    /// For a record that is stored.
+    pub(crate) fn of(topic: &Topic, place: Placed) -> Self {
+        Self {
+            partition: place.partition,
+            time: place.timestamp,
+            history: history(topic, place.partition),
+            identity: None,
+        }
+    }
+
     pub(crate) fn is_stored(&self, topic: &Topic) -> bool {
         self.history.is_some() && self.history == history(topic, self.partition)
     }
 }
 
 /// It changes with each unclean election or restore, which may lose stored events.
-pub(crate) fn history(topic: &Topic, partition: Partition) -> Option<LeaderEpoch> {
+fn history(topic: &Topic, partition: Partition) -> Option<LeaderEpoch> {
     let record = &topic.place(partition).ok()?.record;
     Some(*record.unclean_epochs.last().unwrap_or(&record.first_epoch))
 }
@@ -71,6 +85,17 @@ pub(crate) fn entry_key(topic: TopicId, event_key: &str) -> String {
     STANDARD_NO_PAD.encode(hash_key(
         &[&topic.0.as_bytes()[..], event_key.as_bytes()].concat(),
     ))
+}
+
+/// Where it is noted which identity the record of an entry has under these later settings.
+pub(crate) fn claim_key(entry_key: &str, settings: &Settings) -> String {
+    let read = serde_json::json!([
+        entry_key,
+        settings.verify,
+        settings.id_from,
+        settings.event_type_from
+    ]);
+    STANDARD_NO_PAD.encode(hash_key(read.to_string().as_bytes()))
 }
 
 type Reply<T> = oneshot::Sender<Result<T>>;
@@ -116,6 +141,14 @@ impl EventIds {
             stop.run_until_cancelled(serving).await;
         });
         ids
+    }
+
+    /// Whether the ids of events from that time may still be there.
+    pub(crate) fn reaches(&self, time: Timestamp) -> bool {
+        let name = TopicName::try_from(EVENT_IDS_TOPIC).ok();
+        let topic = name.and_then(|it| self.node.find_topic(&it));
+        let kept = topic.and_then(|it| it.entry.settings.retention_ms);
+        kept.is_none_or(|kept| self.node.now().0 <= time.0.saturating_add_unsigned(kept))
     }
 
     pub(crate) fn is_down(&self) -> bool {

@@ -7,6 +7,7 @@
 
 mod activity;
 mod event;
+mod former;
 mod hook;
 mod ids;
 mod loaded;

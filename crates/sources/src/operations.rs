@@ -1,6 +1,7 @@
 //! What callers do with sources.
 
 use crate::activity::Activity;
+use crate::former::{self, Reading};
 use crate::settings::{Invalid, Settings};
 use crate::signature::Keys;
 use crate::store::{self, Definition};
@@ -134,11 +135,21 @@ impl UserSources<'_> {
         };
         Keys::new(settings.verify, &secrets)?;
         let (owner, now) = (self.user.map(|user| user.to_owner(name, None)), node.now());
+        let former = old
+            .filter(|_| catalog.allows(Capability::SourceEvents))
+            .map(|old| {
+                let (before, after) = (
+                    Reading::new(&old.topic, &old.settings),
+                    Reading::new(&topic, &settings),
+                );
+                former::after_change(&old.former, before, &after, now)
+            });
         Ok(Definition {
             name: name.clone(),
             id: old.map_or(id, |it| it.id),
             topic,
             settings,
+            former: former.unwrap_or_default(),
             owner: owner.transpose()?,
             created_at: old.map_or(now, |it| it.created_at),
             saved_at: now,

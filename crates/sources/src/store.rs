@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::former::Former;
 use crate::settings::Settings;
 use crate::{Result, SourceError, Sources};
 use pilgrimage_core::record::seal::random;
@@ -26,6 +27,9 @@ pub(crate) struct Definition {
     pub(crate) id: u64,
     pub(crate) topic: TopicName,
     pub(crate) settings: Settings,
+    /// An older node ignores them, and then recognises only what the present settings have stored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) former: Vec<Former>,
     pub(crate) owner: Option<Owner>,
     pub(crate) created_at: Timestamp,
     pub(crate) saved_at: Timestamp,

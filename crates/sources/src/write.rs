@@ -3,9 +3,12 @@
 //! The topic of ids gets an entry before the record is appended, and another afterwards. A crash between them is what
 //! makes a provider retry, so the first entry says where to look for the record.
 
+mod earlier;
+
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::HeaderMap;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::event::{Event, Identity};
@@ -13,9 +16,9 @@ use crate::ids::{self, Entry};
 use crate::store::Definition;
 use crate::{Result, SourceError, Sources};
 use pilgrimage_core::record::seal::random;
-use pilgrimage_core::record::{StoredRecord, partition_for_key};
+use pilgrimage_core::record::{Record, StoredRecord, partition_for_key};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, FetchPosition, Partition, Timestamp};
+use pilgrimage_core::types::{Capability, FetchPosition, Partition, Timestamp, TopicName};
 use pilgrimage_messaging::{From, Once, Placed, Produce};
 use pilgrimage_node::node::Topic;
 
@@ -32,6 +35,7 @@ pub(crate) struct EventWrite<'a> {
     sources: &'a Sources,
     of: &'a Definition,
     event: &'a Event,
+    headers: &'a HeaderMap,
     /// Makes the node's own retries safe. It is random for an event without an id.
     idempotency_key: [u8; 16],
     ids_deadline: Instant,
@@ -51,7 +55,7 @@ impl<'a> EventWrite<'a> {
     pub(crate) fn new(
         sources: &'a Sources,
         of: &'a Definition,
-        event: &'a Event,
+        (event, headers): (&'a Event, &'a HeaderMap),
         deadline: Instant,
     ) -> Self {
         let now = Instant::now();
@@ -63,6 +67,7 @@ impl<'a> EventWrite<'a> {
             sources,
             of,
             event,
+            headers,
             idempotency_key: event.identity.map_or_else(random, |it| it.id),
             ids_deadline: now + for_ids,
             is_looked_up: false,
@@ -81,11 +86,23 @@ impl<'a> EventWrite<'a> {
         if let Some(key) = key.as_deref().filter(|_| !self.is_looked_up) {
             match self.look_up(key).await? {
                 Some(entry) if entry.is_stored(&topic) => return Ok(true),
-                Some(entry) => found = unless_retryable(self.search(entry).await)?,
+                Some(entry) => {
+                    let search = self
+                        .search(&self.of.topic, entry, &|it| self.is_this(it))
+                        .await;
+                    found = unless_retryable(search)?.map(|(place, _)| place);
+                }
                 None => {}
             }
-            self.is_looked_up = true;
         }
+        if !self.is_looked_up
+            && found.is_none()
+            && !self.of.former.is_empty()
+            && self.was_stored_earlier(key.as_deref()).await?
+        {
+            return Ok(true);
+        }
+        self.is_looked_up = true;
         let (mut place, mut is_duplicate) = match found {
             Some(_) => (found, true),
             None => self.append(&topic, key.as_deref()).await?,
@@ -101,24 +118,8 @@ impl<'a> EventWrite<'a> {
             self.idempotency_key = variant;
             (place, is_duplicate) = self.append(&topic, key.as_deref()).await?;
         }
-        if let Some((
-            key,
-            Placed {
-                partition,
-                timestamp,
-                ..
-            },
-        )) = key.zip(place)
-        {
-            let history = ids::history(&topic, partition);
-            sources.ids.put_later(
-                key,
-                Entry {
-                    partition,
-                    time: timestamp,
-                    history,
-                },
-            );
+        if let Some((key, place)) = key.zip(place) {
+            sources.ids.put_later(key, Entry::of(&topic, place));
         }
         Ok(is_duplicate)
     }
@@ -180,6 +181,7 @@ impl<'a> EventWrite<'a> {
                 partition,
                 time: sources.node.now(),
                 history: None,
+                identity: None,
             };
             self.if_in_time(sources.ids.put(key, entry)).await?;
             self.announced = Some(partition);
@@ -200,14 +202,15 @@ impl<'a> EventWrite<'a> {
         Ok((produced.places.first().copied(), produced.replayed))
     }
 
-    fn is_this(&self, stored: &StoredRecord) -> bool {
+    fn is_this(&self, stored: &Record) -> bool {
         self.event
             .identity
-            .is_some_and(|it| it.matches(&stored.record, &self.of.settings))
+            .is_some_and(|it| it.matches(stored, &self.of.settings))
     }
 
     async fn read(
         &self,
+        topic: &TopicName,
         partition: Partition,
         at: FetchPosition,
         bytes: usize,
@@ -216,39 +219,43 @@ impl<'a> EventWrite<'a> {
         let read = self
             .sources
             .reader
-            .records_from(&self.of.topic, partition, at, bytes);
+            .records_from(topic, partition, at, bytes);
         Ok(memory.run(read).await?)
     }
 
     #[boxed]
     async fn is_at(&self, place: Placed) -> Result<bool> {
-        let (records, _) = self.read(place.partition, place.offset.into(), 1).await?;
-        Ok(records.iter().any(|it| self.is_this(it)))
+        let (records, _) = self
+            .read(&self.of.topic, place.partition, place.offset.into(), 1)
+            .await?;
+        Ok(records.iter().any(|it| self.is_this(&it.record)))
     }
 
-    /// Looks for the record of a write whose outcome is not known.
+    /// Looks for the record of an entry, whose write may have failed.
     #[boxed]
-    async fn search(&self, entry: Entry) -> Result<Option<Placed>> {
+    async fn search(
+        &self,
+        topic: &TopicName,
+        entry: Entry,
+        is_sought: &(dyn Fn(&Record) -> bool + Sync),
+    ) -> Result<Option<(Placed, Record)>> {
         let Entry {
             partition, time, ..
         } = entry;
         let from = From::Timestamp(Timestamp(time.0 - EARLY_MS));
-        let start = self
-            .sources
-            .reader
-            .resolve(&self.of.topic, partition, from)
-            .await?;
+        let start = self.sources.reader.resolve(topic, partition, from).await?;
         let later = time.0 + LATE_MS..self.sources.node.now().0;
         let scan = async {
             let mut at = FetchPosition::from(start);
             loop {
-                let (records, next) = self.read(partition, at, READ_BYTES).await?;
-                if let Some(it) = records.iter().find(|it| self.is_this(it)) {
-                    return Ok(Some(Placed {
+                let (records, next) = self.read(topic, partition, at, READ_BYTES).await?;
+                if let Some(it) = records.iter().find(|it| is_sought(&it.record)) {
+                    let place = Placed {
                         partition,
                         offset: it.offset,
                         timestamp: it.timestamp,
-                    }));
+                    };
+                    return Ok(Some((place, it.record.clone())));
                 }
                 if records.iter().all(|it| later.contains(&it.timestamp.0)) {
                     return Ok::<_, SourceError>(None);
