@@ -75,7 +75,8 @@ impl Endpoint {
             subscriptions: subscriptions.clone(),
             definition: definition.clone(),
             has_trace: headers.contains_key(TRACEPARENT),
-            target: Target::new(parse_url(&secrets.url)?, headers, owner, name.as_str()),
+            target: Target::new(parse_url(&secrets.url)?, headers, owner, name.as_str())
+                .reading(&settings.topics),
             keys,
             selection: Selection::new(definition, &secrets)?,
             timeout: Duration::from_millis(settings.timeout_ms.into()),

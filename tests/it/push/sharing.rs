@@ -82,6 +82,47 @@ async fn hanging_endpoints_leave_descriptors_to_the_logs_and_to_other_subscripti
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_path_that_works_is_served_while_more_paths_of_its_host_hang_than_there_are_connections()
+{
+    let dir = tempfile::tempdir().unwrap();
+    let node = start_with_few_descriptors(dir.path(), &["--memory-limit", "256MiB"]).await;
+    let caller = Caller::anonymous(&node);
+    let host = Receiver::start(|request| status(200).filter(|_| request.text() != "hangs"));
+    caller.topic("news", &["first"]).await;
+    caller.topic("working", &["first"]).await;
+    let names = Vec::from_iter((0..70).map(|number| format!("s{number}")));
+    caller
+        .subscribe("working", &host, json!({}))
+        .await
+        .expect(201);
+    for name in &names {
+        let settings = json!({"topics": ["news"], "timeout": "10m"});
+        caller.subscribe(name, &host, settings).await.expect(201);
+    }
+    for name in &names {
+        caller.subscription_with(name, "/delivered", json!(1)).await;
+    }
+    caller
+        .append("news", (0..16).map(|_| json!({"value": "hangs"})))
+        .await;
+    for name in &names {
+        wait_until("the warning", || async {
+            let described = caller.get(&path(name)).await;
+            described.body.contains("waits for its share")
+                || 16 < host.at(&format!("/{name}")).len()
+        })
+        .await;
+    }
+
+    caller.append("working", numbered(0..20)).await;
+    host.wait("/working", 21).await;
+    let hanging = names
+        .iter()
+        .map(|name| host.at(&format!("/{name}")).len() - 1);
+    assert!(hanging.sum::<usize>() <= 512 / 8);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_outage_holds_up_nobody_and_its_records_arrive_whole_as_first_attempts() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_in(&dir.path().join("data"), &["--memory-limit", "192MiB"]).await;

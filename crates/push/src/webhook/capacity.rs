@@ -1,15 +1,17 @@
 //! The parts of the node's account that deliveries use, and how a request gets its shares of them.
 //!
-//! Waits have one order: lane or loan, connection, buffers, request, and then lookups or the node's reads. A request
+//! Waits have one order: lane, loan or spare, connection, buffers, request, and then lookups or the node's reads. A request
 //! that has the share for a long response waits only for the endpoint, or for the rest of its request.
 
 use std::pin::pin;
 
 use futures_util::poll;
+use tokio::time::Instant;
 
 use super::connector::Stream;
 use super::loans::{Loan, Loans, most_lent};
 use super::pool::Pool;
+use super::spare::{Spare, Spared};
 use super::standing::{Lane, Standing};
 use super::target::Target;
 use pilgrimage_messaging::budget::{Budget, Budgets, Exhausted, Holder, Part, Share, Unit};
@@ -64,6 +66,7 @@ impl Need {
 pub(crate) struct Permit {
     pub(super) need: Need,
     pub(super) _lane: Share,
+    _spare: Spared,
     pub(super) slot: Slot,
     pub(super) request: Portion,
 }
@@ -116,6 +119,8 @@ pub(crate) struct Capacity {
     buffers: Budget,
     /// Divide the connections of requests in flight, in the order of [`Lane::ALL`]. They count bytes of `buffers`.
     lanes: [Budget; Lane::ALL.len()],
+    /// An eighth on top of the lanes. It comes from what they leave unused, since `connections` and `buffers` bound all.
+    spare: Spare,
     /// For connections beyond the lanes. None if descriptors are scarcer than memory.
     loans: Option<Loans>,
     /// Name lookups, and second sockets that race the first to a host.
@@ -163,6 +168,7 @@ impl Capacity {
         });
         Self {
             lanes: Lane::ALL.map(|lane| Budget::counted(lane.part_of(buffers.size()), EXHAUSTED)),
+            spare: Spare::new(buffers.size() / 8),
             connections,
             buffers,
             loans,
@@ -195,10 +201,15 @@ impl Capacity {
         let bytes = connection_bytes(target) + EXCHANGE_BYTES + unsent;
         // With this weight, a lane holds no more than its part of the descriptors either.
         let weight = bytes.max(self.buffers.size() / self.connections.size());
+        let mut spare = Spared::default();
         let (lane, borrowed) = tokio::select! {
             biased;
             lane = self.enter(need.lane, &target.by_origin, weight) => (lane, None),
-            Some(loan) = self.loan(target, need.standing, bytes) => (loan.untried, Some(loan.memory)),
+            Some(loan) = self.loan(target, need, bytes) => (loan.untried, Some(loan.memory)),
+            Some(spared) = self.spare.take(target, need.lane, weight, Instant::now()) => {
+                spare = spared;
+                (Share::default(), None)
+            }
         };
         let slot = Slot {
             _descriptor: take_evicting(self.connections.of(&target.holder), 1, idle).await,
@@ -210,6 +221,7 @@ impl Capacity {
         Permit {
             need,
             _lane: lane,
+            _spare: spare,
             slot,
             request: self.requests.take(target, need.lane, need.bytes).await,
         }
@@ -222,12 +234,27 @@ impl Capacity {
         {
             return share;
         }
+        if lane == Lane::PromptFirst {
+            // These endpoints may all have begun to hang, so they leave half of each lane to its own kind.
+            let others = [Lane::UntriedFirst, Lane::DoubtfulFirst, Lane::Hanging];
+            let mut idle = (others.into_iter().map(|it| &self.lanes[it as usize]))
+                .filter(|it| it.size() / 2 + weight <= it.free());
+            if let Some(share) = idle.find_map(|it| it.of(holder).try_take(weight).ok()) {
+                return share;
+            }
+        }
         own.take(weight).await
     }
 
-    async fn loan(&self, target: &Target, standing: Standing, bytes: usize) -> Option<Loan> {
-        let loans = self.loans.as_ref()?;
-        loans.take(&target.by_origin, standing, bytes).await
+    async fn loan(&self, target: &Target, need: Need, bytes: usize) -> Option<Loan> {
+        let holder = match need.lane.is_first() {
+            true => &target.first_by_origin,
+            false => &target.by_origin,
+        };
+        self.loans
+            .as_ref()?
+            .take(holder, need.standing, bytes)
+            .await
     }
 
     /// Keeps a connection for the next request, unless others need its shares.

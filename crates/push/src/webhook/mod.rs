@@ -15,6 +15,7 @@ pub(crate) mod secrets;
 pub(crate) mod sender;
 pub(crate) mod settings;
 pub(crate) mod signature;
+mod spare;
 pub(crate) mod standing;
 pub(crate) mod target;
 

@@ -165,6 +165,7 @@ impl Sender {
             Ok(responded) => responded,
             Err(failure) => return failed(failure),
         };
+        target.on_response(tokio::time::Instant::now());
         if is_open {
             capacity.keep_idle(target, stream, permit.slot, &self.idle);
         }

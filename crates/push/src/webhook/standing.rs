@@ -54,6 +54,13 @@ impl Lane {
         whole / 16 * sixteenths
     }
 
+    pub(super) fn is_first(self) -> bool {
+        matches!(
+            self,
+            Self::PromptFirst | Self::DoubtfulFirst | Self::UntriedFirst
+        )
+    }
+
     pub(super) fn is_prompt(self) -> bool {
         matches!(self, Self::PromptFirst | Self::PromptFurther)
     }

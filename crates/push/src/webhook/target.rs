@@ -1,6 +1,7 @@
 //! Where a subscription's requests go, what all of them say, and to whom they are charged.
 
-use std::sync::Arc;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -9,6 +10,7 @@ use hyper::header::{ACCEPT, AUTHORIZATION, HOST, HeaderValue, USER_AGENT};
 use hyper::{HeaderMap, Request, Uri, http};
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
+use tokio::time::Instant;
 
 use pilgrimage_messaging::budget::Holder;
 
@@ -26,6 +28,11 @@ pub(crate) struct Target {
     pub(crate) holder: Holder,
     /// All of the owner's subscriptions with this origin. They are likely to hang together, so they share a turn.
     pub(super) by_origin: Holder,
+    /// The same for the loans of their first requests, which pass those of further requests.
+    pub(super) first_by_origin: Holder,
+    /// A hash of the subscription's topics.
+    pub(super) topics: u64,
+    responded_at: Mutex<Option<Instant>>,
 }
 
 impl Target {
@@ -48,12 +55,38 @@ impl Target {
         let origin: Arc<str> = url.origin().ascii_serialization().into();
         Self {
             holder: owner.clone().task(name),
-            by_origin: owner.task(origin.clone()),
+            by_origin: owner.clone().task(origin.clone()),
+            first_by_origin: owner.task(format!("{origin}/first")),
+            topics: 0,
+            responded_at: Mutex::default(),
             resource: format!("{path}{query}").into(),
             url,
             origin,
             headers,
         }
+    }
+
+    /// For a subscription to these topics.
+    pub(crate) fn reading(mut self, topics: &impl Hash) -> Self {
+        let mut hasher = DefaultHasher::new();
+        topics.hash(&mut hasher);
+        self.topics = hasher.finish();
+        self
+    }
+
+    pub(super) fn on_response(&self, now: Instant) {
+        *self
+            .responded_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Some(now);
+    }
+
+    pub(super) fn has_responded_since(&self, time: Instant) -> bool {
+        Some(time)
+            < *self
+                .responded_at
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn is_tls(&self) -> bool {
