@@ -35,6 +35,7 @@ mod refusals;
 mod schemas;
 mod security;
 mod shared_requests;
+mod short_delays;
 mod sources;
 mod sqs;
 mod storage;

@@ -363,8 +363,15 @@ pub(crate) fn options() -> ClientOptions {
     }
 }
 
-fn say_warning(text: &str) {
-    output::warn(&output::printer::shown(text.as_bytes()));
+pub(crate) fn say_warning(text: &str) {
+    // Each request of a long input can get the same warning.
+    static LAST: std::sync::Mutex<String> = std::sync::Mutex::new(String::new());
+    let last = LAST
+        .lock()
+        .map(|mut it| std::mem::replace(&mut *it, text.to_owned()));
+    if !last.is_ok_and(|it| it == text) {
+        output::warn(&output::printer::shown(text.as_bytes()));
+    }
 }
 
 /// Says once that an answer is late: whoever waits is not to wonder.

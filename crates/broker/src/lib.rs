@@ -33,20 +33,21 @@ pub use pilgrimage_core::tasks::Verdict;
 pub use pilgrimage_core::types::Acks;
 pub use pilgrimage_messaging::coordinators::released;
 pub use pilgrimage_messaging::queues::{FairnessPatch, QueueChange, QueueControls, overdue_after};
+pub use pilgrimage_messaging::short_delays;
 pub use pilgrimage_messaging::topics::Alongside;
 pub use pilgrimage_messaging::{
     AbortTransactionError, Access, AccessError, Acquire, AuditEvent, AuthOptions, Authenticated,
     ByTopic, ClaimedKey, ConsumeError, DEAD_LETTER_HEADERS, DecodedRecord, Decoder, DelayedMessage,
-    DelayedPage, Elsewhere, FetchError, Fetched, FinishedMessages, FinishedOffsets, From,
+    DelayedPage, Elsewhere, Fate, FetchError, Fetched, FinishedMessages, FinishedOffsets, From,
     GroupDescription, GroupError, KafkaGroupError, KafkaGroups, KafkaTransactionError,
     KafkaTransactions, KeyWait, Lags, LedPartition, Listed, ListedGroup, ListedQueue, LocalReplica,
     LocalTopic, LocalTopics, Logins, LookupError, Message, MessageError, MoveStatus, MoveTask,
     MoveTasks, NextRead, OffsetReset, Once, OrderedAppend, OrderedBatch, Page, PartitionOffset,
     PartitionStatus, Passed, PassedAnswer, PassedRequest, Place, Placed, Poll, Polled, Portion,
     Produce, ProduceError, Produced, QueueDescription, QueueMessages, QueuePartition, Receiver,
-    RecordList, RecordRefusal, ResetOffsets, SESSION, Schemas, ScramLogin, SingleSignOn, Skipped,
-    Source, SqsEntry, SqsStore, TopicDescription, TopicSchemaError, Transacted, TransactionRequest,
-    budget, connections, gate, kafka_group_id, kafka_group_name,
+    RecordList, RecordRefusal, ResetOffsets, SESSION, Schemas, ScramLogin, Settled, SingleSignOn,
+    Skipped, Source, SqsEntry, SqsStore, Staged, TopicDescription, TopicSchemaError, Transacted,
+    TransactionRequest, budget, connections, gate, kafka_group_id, kafka_group_name,
 };
 pub use pilgrimage_messaging::{RecordCursor, report_corrupt};
 pub use pilgrimage_metadata::{EncryptionError, MasterKeys, ReplicaChange};

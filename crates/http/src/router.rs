@@ -34,9 +34,9 @@ use crate::AdmittedApp;
 use crate::codec::misplaced::RouteOptions;
 use crate::codec::response_encoding::Encoders;
 use crate::conditions::{self, Creations, Unmet};
-use crate::warnings::Warning;
+use crate::warnings::{SHORT_DELAY, Warning};
 use pilgrimage_broker::budget::{Holder, Share};
-use pilgrimage_broker::{Admission, Admitted, Authenticated};
+use pilgrimage_broker::{Admission, Admitted, Authenticated, short_delays};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::telemetry;
 use pilgrimage_core::types::Code;
@@ -276,7 +276,8 @@ impl Router {
             };
             Box::pin(publish::serve(app, resource, request)).right_future()
         };
-        Either::Left(Box::pin(gate.serve(peer, request, handler)))
+        let served = gate.serve(peer, request, handler);
+        Either::Left(Box::pin(short_delays::watch(served)))
     }
 
     async fn acquire(
@@ -423,10 +424,10 @@ impl Service<Request<Body>> for Gated {
             }
             route.call(request).map(|Ok(response)| response)
         };
-        Box::pin(async move {
+        Box::pin(short_delays::watch(async move {
             let _parsed = parsed;
             Ok(gate.serve(peer, request, handler).await)
-        })
+        }))
     }
 }
 
@@ -496,6 +497,7 @@ impl GateInner {
         };
         if response.status().is_success() {
             warning.add_to(response.headers_mut());
+            Warning::when(short_delays::is_seen(), SHORT_DELAY).add_to(response.headers_mut());
         }
         self.meter.count(method.as_str(), response.status(), began);
         keep_while_streamed(response, stream)

@@ -27,6 +27,8 @@ pub(crate) const UNMARKED: &str = "the topics may still accept a key in several 
     reminder: repeat the request";
 pub(crate) const KEY_NOT_RESTING: &str = "whole_key put off only the messages themselves, because the queue is not \
     fair; set fair=true";
+pub(crate) const SHORT_DELAY: &str = "deliver-after has no unit, so it counts milliseconds, not seconds; add a unit, \
+    as in 90s or 90ms";
 const LETTERS_REMAIN: &str =
     "dead letters remain: redrive again, and discard those that cannot be sent";
 

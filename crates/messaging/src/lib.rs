@@ -27,6 +27,7 @@ pub mod peer_server;
 pub mod queues;
 mod read;
 pub mod schemas;
+pub mod short_delays;
 pub mod topics;
 pub mod transactions;
 pub mod write;
@@ -60,7 +61,8 @@ pub use schemas::Schemas;
 pub use topics::{MoveStatus, PartitionStatus, SqsEntry, SqsStore, TopicDescription};
 pub use transactions::{FinishedMessages, Transacted, TransactionRequest};
 pub use write::{
-    Elsewhere, Once, Passed, PassedAnswer, PassedRequest, Placed, Produce, Produced, RecordList,
+    Elsewhere, Fate, Once, Passed, PassedAnswer, PassedRequest, Placed, Produce, Produced,
+    RecordList, Settled, Staged,
 };
 
 use pilgrimage_node::node::TopicError;

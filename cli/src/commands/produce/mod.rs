@@ -179,7 +179,7 @@ pub(crate) async fn run(args: ProduceArgs, target: &Target, output: Output) -> R
     let endpoint = target.endpoint()?;
     let (client, sending) = (
         endpoint.client(target::options())?,
-        endpoint.client(patient)?,
+        endpoint.client(patient)?.with_warnings(target::say_warning),
     );
     let begun = Instant::now();
     let summary = values(&args, &client, sending).await?;

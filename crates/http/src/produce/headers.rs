@@ -7,6 +7,7 @@ use utoipa::IntoParams;
 use crate::codec::cloudevents;
 use crate::error::ApiError;
 use pilgrimage_api::v1::HEADER_PREFIX;
+use pilgrimage_broker::short_delays;
 use pilgrimage_core::record::{Record, TRACEPARENT, TRACESTATE, TraceContext, says_when};
 use pilgrimage_core::types::{Code, limits};
 
@@ -31,6 +32,8 @@ impl CommonHeaders {
                 None if says_when(name) => (name, Bytes::copy_from_slice(value.as_bytes())),
                 None => continue,
             };
+            // A stream can respond before its first record.
+            short_delays::inspect(name, &value);
             kept.push((name.to_owned(), value));
         }
         Ok(Self(kept))
@@ -72,6 +75,10 @@ impl CommonHeaders {
 
     /// Appends them to the record's own headers.
     pub(crate) fn add_to(&self, record: &mut Record) {
+        // Those of a transaction are validated by another task.
+        for (name, value) in &record.headers {
+            short_delays::inspect(name, value);
+        }
         record.headers.extend_from_slice(&self.0);
     }
 }

@@ -8,7 +8,7 @@ use super::batching::Spread;
 use super::rehearse::{check_expects_empty, check_first_append};
 use super::retry_check::RetryCheck;
 use super::{Once, Produce, Writer, owned, validate};
-use crate::ProduceError;
+use crate::{ProduceError, short_delays};
 use pilgrimage_core::record::{
     Batch, Codec, Fingerprint, Key, hash_key, largest_compressed_in, partition_for_key,
 };
@@ -140,10 +140,17 @@ impl Writer {
             let turn = self.reads.decompression.take(largest).await;
             let prepare = move || {
                 let _turn = turn;
-                prepared(batches, found.as_deref(), &settings, key, now, compress)
+                short_delays::watch_blocking(|| {
+                    prepared(batches, found.as_deref(), &settings, key, now, compress)
+                })
             };
             match bulk::spawn(prepare).await {
-                Ok(batches) => batches?,
+                Ok((batches, has_short_delay)) => {
+                    if has_short_delay {
+                        short_delays::report();
+                    }
+                    batches?
+                }
                 Err(_) => return Err(TopicError::Closing.into()),
             }
         };

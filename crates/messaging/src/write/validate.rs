@@ -1,7 +1,7 @@
 //! Record validation. Every write path (records, batches, streamed lists, transactions) calls this module
 //! before it appends anything.
 
-use crate::{ProduceError, RecordRefusal};
+use crate::{ProduceError, RecordRefusal, short_delays};
 use pilgrimage_core::record::{Batch, InvalidRecord, Record, RedrivenCopy};
 use pilgrimage_core::types::{Partition, Timestamp, TopicName, TopicSettings};
 use pilgrimage_node::node::{Topic, UnknownPartition};
@@ -61,8 +61,12 @@ pub(super) fn batch(
     now: Timestamp,
 ) -> Result<Batch, ProduceError> {
     let admitted = batch.admit(settings, now, |record| {
-        let mut names = record.headers().map(|(name, _)| name);
-        match topic.filter(|_| names.any(RedrivenCopy::is_header)) {
+        let mut is_marked = false;
+        for (name, value) in record.headers() {
+            short_delays::inspect(name, value);
+            is_marked |= RedrivenCopy::is_header(name);
+        }
+        match topic.filter(|_| is_marked) {
             Some(topic) => Ok(no_copy(topic, &record.to_stored().record)?),
             None => Ok(()),
         }
@@ -109,5 +113,8 @@ fn content(
         return record.check_readable_due(settings, now);
     }
     record.check(settings.max_record_bytes)?;
+    for (name, value) in &record.headers {
+        short_delays::inspect(name, value);
+    }
     record.check_due(settings, now)
 }
