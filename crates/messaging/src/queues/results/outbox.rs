@@ -135,8 +135,11 @@ coordinator_request!(
         last.extend(found.map(|(key, it)| (Lane::of_key(key), it.id)));
         if !last.is_empty() {
             context.hasten_copies();
-            // Only the end of the wait must rest on a commit.
-            context.defer();
+            // The first response waits for a commit. If a failover lost a transaction that it names, the older ones of
+            // that lane would pass for copied.
+            if matches!(awaited, Awaited::Transactions(_)) {
+                context.defer();
+            }
         }
         Ok(last.into_values().collect())
     }
