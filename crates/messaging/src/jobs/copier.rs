@@ -1,6 +1,5 @@
 //! Copies results from a coordinator's outbox to their topics, each once and in order. No partition waits for another.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -11,6 +10,7 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{JobError, Jobs};
+use crate::queues::results::copies::{Findings, Portion, Schedule, Search};
 use crate::queues::results::outbox::{self, Awaited, FindUncopiedResults, Lane};
 use crate::read::keys::partitions_of;
 use crate::transactions::completion::decided_topic;
@@ -19,7 +19,7 @@ use pilgrimage_core::record::PartOf;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{Acks, Capability, GroupName, Partition, TopicName};
-use pilgrimage_node::coordinator::{Context, Coordinator, Transaction};
+use pilgrimage_node::coordinator::{Context, Coordinator};
 use pilgrimage_node::partition::AppendRequest;
 
 /// How long results gather, unless a request waits for them. An earlier copy would delay the next job by a flush.
@@ -55,94 +55,55 @@ struct Copier {
     partition: Partition,
 }
 
-/// The oldest transactions of a lane, with their keys.
-type Batch = Vec<(u128, Transaction)>;
-
 enum Event {
-    /// The outbox has these batches. With the time at which the search was due, if it has skipped a busy lane.
-    Found(BTreeMap<Lane, Batch>, Option<Instant>),
+    /// A search has ended, or failed.
+    Searched(Option<Findings<Instant>>),
     /// A copy has ended. With whether its lane has more to copy.
     Copied(Lane, bool),
-}
-
-fn earlier(one: Option<Instant>, other: Option<Instant>) -> Option<Instant> {
-    one.into_iter().chain(other).min()
 }
 
 impl Copier {
     async fn run(&self) {
         let mut stored = self.coordinator.announcements();
         let mut hastened = self.coordinator.hastened_copies();
-        let (mut busy, mut running) = (BTreeSet::new(), FuturesUnordered::new());
-        // When the next search is due, and when it was for the lanes that are busy.
-        let (mut due, mut postponed) = (None, None);
-        let (mut is_searching, mut has_freed) = (false, false);
+        let (mut schedule, mut running) = (Schedule::new(), FuturesUnordered::new());
         loop {
-            let search = OptionFuture::from(due.filter(|_| !is_searching).map(sleep_until));
+            let search = OptionFuture::from(schedule.next_search().map(sleep_until));
             tokio::select! {
-                changed = stored.changed(), if due.is_none() => match changed {
-                    Ok(()) => due = Some(Instant::now() + COPY_DELAY),
+                changed = stored.changed(), if schedule.is_idle() => match changed {
+                    Ok(()) => schedule.plan_search(Instant::now() + COPY_DELAY),
                     Err(_) => return,
                 },
                 // In the past, because a timer for the present would wait for the next millisecond.
-                Ok(()) = hastened.changed() => due = Some(Instant::now() - COPY_DELAY),
-                () = sleep(POLL_INTERVAL).then(|()| self.coordinator.chores()), if due.is_none() => {
-                    due = Some(Instant::now());
+                Ok(()) = hastened.changed() => schedule.plan_search(Instant::now() - COPY_DELAY),
+                () = sleep(POLL_INTERVAL).then(|()| self.coordinator.chores()), if schedule.is_idle() => {
+                    schedule.plan_search(Instant::now());
                 }
                 Some(()) = search => {
                     stored.mark_unchanged();
-                    (is_searching, has_freed) = (true, false);
-                    running.push(self.search(busy.clone(), due.take()).boxed());
+                    running.push(self.search(schedule.begin_search()).boxed());
                 }
                 Some(event) = running.next() => match event {
-                    Event::Found(batches, skipped) => {
-                        is_searching = false;
-                        for (lane, batch) in batches {
-                            busy.insert(lane);
-                            running.push(self.copy(lane, batch).boxed());
-                        }
-                        // A skipped lane may have become free during the search, and then nothing else would wake it.
-                        match std::mem::take(&mut has_freed) {
-                            true => due = earlier(due, skipped),
-                            false => postponed = earlier(postponed, skipped),
+                    Event::Searched(findings) => {
+                        for (lane, portion) in schedule.on_searched(findings) {
+                            running.push(self.copy(lane, portion).boxed());
                         }
                     }
-                    Event::Copied(lane, has_more) => {
-                        has_freed = busy.remove(&lane);
-                        due = earlier(earlier(due, has_more.then(Instant::now)), postponed.take());
-                    }
+                    Event::Copied(lane, has_more) => schedule.on_copied(lane, has_more, Instant::now()),
                 },
             }
         }
     }
 
-    /// Its response waits for a commit, so nothing is copied that a new coordinator would not have.
-    async fn search(&self, busy: BTreeSet<Lane>, due: Option<Instant>) -> Event {
-        let found = self.coordinator.ask(move |context| {
-            let (mut batches, mut skipped, mut bytes) = (BTreeMap::<Lane, Batch>::new(), None, 0);
-            for (key, transaction) in context.unfinished_in(outbox::KEYS) {
-                let lane = Lane::of_key(key);
-                if busy.contains(&lane) {
-                    skipped = due;
-                    continue;
-                }
-                let batch = batches.entry(lane).or_default();
-                if batch.is_empty() {
-                    bytes = 0;
-                }
-                if bytes < copy_bytes() {
-                    bytes += outbox::bytes_of(transaction);
-                    batch.push((key, transaction.clone()));
-                }
-            }
-            Event::Found(batches, skipped)
-        });
-        found.await.unwrap_or(Event::Found(BTreeMap::new(), None))
+    async fn search(&self, search: Search<Instant>) -> Event {
+        let size = threshold("copied_result_bytes", 1, COPY_BYTES);
+        let findings = (self.coordinator).ask(move |context| search.run(context, size));
+        Event::Searched(findings.await.ok())
     }
 
-    async fn copy(&self, lane: Lane, batch: Batch) -> Event {
-        let is_full = copy_bytes() <= batch.iter().map(|it| outbox::bytes_of(&it.1)).sum();
-        let copied = self.append_and_remove(batch).await;
+    async fn copy(&self, lane: Lane, portion: Portion) -> Event {
+        let is_full = portion.is_full;
+        let copied = self.append_and_remove(portion).await;
         if let Err(error) = &copied {
             tracing::warn!(%error, "results are committed, but not yet written to their topic");
             sleep(RETRY_BACKOFF).await;
@@ -150,12 +111,11 @@ impl Copier {
         Event::Copied(lane, is_full || copied.is_err())
     }
 
-    async fn append_and_remove(&self, batch: Batch) -> Result<(), GroupError> {
+    async fn append_and_remove(&self, portion: Portion) -> Result<(), GroupError> {
         let Some(jobs) = self.jobs.upgrade() else {
             return Ok(());
         };
-        let appends = Vec::from_iter(batch.iter().flat_map(|it| &it.1.appends));
-        for run in appends.chunk_by(|a, b| (a.topic, a.partition) == (b.topic, b.partition)) {
+        for run in portion.appends() {
             // A deleted topic takes its results with it.
             if let Some(topic) = decided_topic(&jobs.node, run[0].topic).await? {
                 let request = AppendRequest {
@@ -168,14 +128,9 @@ impl Copier {
                 appending.await.map_err(ProduceError::from)?;
             }
         }
-        let copied = Vec::from_iter(batch.iter().map(|(key, it)| (*key, it.id)));
-        let removing = self.coordinator.ask(move |context| {
-            for (key, id) in copied {
-                outbox::remove(context, key, id);
-            }
-        });
+        let removing = self.coordinator.ask(portion.removal());
         (removing.await).map_err(|lost| GroupError::Denied(lost.into()))?;
-        for (_, transaction) in batch {
+        for (_, transaction) in portion.transactions {
             let complete = PartOf {
                 coordinator: self.partition,
                 transaction: transaction.id,
@@ -184,10 +139,6 @@ impl Copier {
         }
         Ok(())
     }
-}
-
-fn copy_bytes() -> usize {
-    threshold("copied_result_bytes", 1, COPY_BYTES)
 }
 
 impl Jobs {

@@ -19,21 +19,21 @@ use pilgrimage_engine::queue::{Action, LockLost, Reservation, Token};
 /// level 7.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct AcknowledgeAndReserve(
-    Vec<(Token, Action)>,
-    Reserve,
+    pub(super) Vec<(Token, Action)>,
+    pub(super) Reserve,
     /// From cluster level 9.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    Option<StoreResults>,
+    pub(super) Option<StoreResults>,
 );
 
 /// A response that does not wait for a commit.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Applied {
-    state_id: u64,
+    pub(super) state_id: u64,
     results: Vec<Result<(), LockLost>>,
-    reserved: Result<Reservation, Nothing>,
+    pub(super) reserved: Result<Reservation, Nothing>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    stored: Vec<ResultOutcome>,
+    pub(super) stored: Vec<ResultOutcome>,
 }
 
 coordinator_request!(
@@ -63,7 +63,7 @@ coordinator_request!(
 
 /// Commits the deferred changes, and returns whether the coordinator still has this state. From cluster level 7.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct CommitDeferred(u64);
+pub(crate) struct CommitDeferred(pub(super) u64);
 
 coordinator_request!(
     CommitDeferred,

@@ -3,8 +3,11 @@
 //! The coordinator accepts the jobs and puts their results into its [`outbox`] in one proposal. A result is durable from
 //! then on, and is copied to the topic `QUEUE.results` a moment later.
 
+pub(crate) mod copies;
 pub(crate) mod outbox;
 pub(crate) mod records;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
