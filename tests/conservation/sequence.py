@@ -99,6 +99,8 @@ COMPLETING_JOBS = [
     ("await_jobs", {"kills": True}),
     ("complete_jobs", {"kills": False}),
 ]
+# A queue is deleted while its workers run.
+DELETING = [("store_results", {}), ("cancel_job", {}), ("delete_beside_worker", {}), ("work", {"protocol": "http", "count": 200})]
 
 
 class Step(NamedTuple):
@@ -149,6 +151,9 @@ def generate(seed: int) -> list[Step]:
     insert(steps, RUNNING_JOBS, random.choice(QUEUES), random)
     insert(steps, LIMITING_JOBS, random.choice(QUEUES), random, LIMITED_GAPS)
     insert(steps, COMPLETING_JOBS, random.choice(QUEUES), random)
+    for queue in ("orders", "audit"):
+        insert(steps, DELETING, queue, random, LIMITED_GAPS)
+    insert(steps, [("write_lines", {})] * 4, None, random)
     return steps
 
 

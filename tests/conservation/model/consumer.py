@@ -35,15 +35,19 @@ class Consumer:
             self.start_at(topic, start, now)
 
     def start_at(self, topic: str, start: Start, now: float) -> None:
-        log = self.logs[topic]
         self.forget_positions(topic)
-        for record in log:
+        for record in self.logs[topic]:
             self.owe_again(record)
+        self.skip_to(topic, start, now)
+
+    def skip_to(self, topic: str, start: Start, now: float) -> None:
+        log = self.logs[topic]
+        for record in log:
             if start == "latest":
                 if not any(it.id <= record.id and it.shares_partition(record) for it in log.open):
                     self.excuse([record], Rule.START)
                     if record.is_committed and record.position and not log.may_be_hidden(record):
-                        self.finished[record, record.position] = now
+                        self.finished.setdefault((record, record.position), now)
             elif start != "earliest" and (record.timestamp or 0) < start:
                 self.excuse([record], Rule.START)
 

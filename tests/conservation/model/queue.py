@@ -51,6 +51,8 @@ class Queue(Consumer):
         super().__init__(name, logs)
         self.settings = dict(settings)
         self.leases: list[Lease] = []
+        # From cluster level 9, the topics that it has left, and in which finished messages stay finished.
+        self.former_topics: set[str] = set()
         # The most deliveries that a message of each record may have spent.
         self.attempts: dict[Record, int] = {}
         # How often each message may have been snoozed, and how many of those snoozes have certainly spent no delivery.
@@ -99,23 +101,39 @@ class Queue(Consumer):
         return True
 
     def follow(self, topics: Iterable[str], start: Start, now: float) -> None:
+        for topic in self.former_topics.intersection(topics):
+            self.resume_at(topic, start, now)
         super().follow(topics, start, now)
         if urgent := self.settings.get("urgent"):
             self.settings["urgent"] = [it for it in urgent if it in self.topics]
 
+    def resume_at(self, topic: str, start: Start, now: float) -> None:
+        """It delivers the unfinished messages of a former topic from `start` on. Retention has not waited for them."""
+        self.former_topics.remove(topic)
+        self.topics.add(topic)
+        self.forget_deliveries(topic)
+        for record in self.logs[topic]:
+            for rule in record.removable:
+                self.excuse([record], rule)
+        self.skip_to(topic, start, now)
+
     def forget_positions(self, topic: str) -> None:
         super().forget_positions(topic)
-        self.leases = [it for it in self.leases if it.record.topic != topic]
+        self.forget_deliveries(topic)
         self.cancelled = {it for it in self.cancelled if it.topic != topic}
+        self.cancelled_jobs = {it for it in self.cancelled_jobs if it[0].topic != topic}
+        self.results = {message: it for message, it in self.results.items() if message[0].topic != topic}
+
+    def forget_deliveries(self, topic: str) -> None:
+        self.leases = [it for it in self.leases if it.record.topic != topic]
         self.paused = {message: it for message, it in self.paused.items() if message[0].topic != topic}
         self.rests = {record: until for record, until in self.rests.items() if record.topic != topic}
-        self.cancelled_jobs = {it for it in self.cancelled_jobs if it[0].topic != topic}
-        for table in (self.snoozes, self.free_snoozes, self.results):
+        for table in (self.snoozes, self.free_snoozes):
             for message in [it for it in table if it[0].topic == topic]:
                 del table[message]
 
     def start_at(self, topic: str, start: Start, now: float) -> None:
-        """After a reset, or when a topic returns, it delivers every record from `start` on again, except for the cancelled ones."""
+        """After a reset, or when a topic that it has forgotten returns, it delivers every record from `start` on again, except for the cancelled ones."""
         cancelled = self.cancelled
         certain = {(record, at): since for (record, at), since in self.finished.items() if record in cancelled and at == record.position}
         super().start_at(topic, start, now)

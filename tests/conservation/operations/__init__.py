@@ -2,6 +2,7 @@
 
 from operations import (  # noqa: F401
     completions,
+    deletion,
     draining,
     fairness,
     groups,

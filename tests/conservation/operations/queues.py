@@ -127,6 +127,8 @@ def change_topics(world: World, queue: str, topics: list[str], start: str | int)
         raise Skip
     start = world.start(topics[0], start)
     world.http.call("PUT", world.path(queue), {"topics": topics, "start": start_text(start)})
+    if queue not in SUBSCRIPTIONS and world.level() >= 9:
+        model.former_topics |= model.topics - set(topics)
     model.follow(topics, start, time.time())
 
 
