@@ -12,6 +12,7 @@ pub mod record {
         Fingerprint, Format, HEADER_LEN, Header, HeaderError, InvalidRecord, Key, MAGIC,
         MAX_TIMESTAMP, Mark, PartOf, Producer, Record, RecordRef, Records, Sent, StoredRecord,
         assign, flags, hash_key, is_marked, murmur2, partition_for_key, split_batches,
+        well_formed_json,
     };
 
     /// Encryption of values in the producer with AES-256-GCM, so that nodes see only ciphertext.

@@ -50,8 +50,15 @@ def test_an_integer_too_long_for_int_does_not_block_its_page(client, http, name)
     assert values(client, name) == [10**5000]
 
 
+def test_half_of_a_surrogate_pair_is_replaced(client, name):
+    client.publish(name, {"text": "a\ud83d"}, key="a\ud83d")
+    with client.producer(name) as producer:
+        producer.send("b\ude00", key="a\ud83d")
+    assert values(client, name) == [{"text": "a\ufffd"}, "b\ufffd"]
+
+
 def test_bad_arguments_are_refused_before_any_request(client, name):
-    for value, options in [(float("nan"), {}), ("\ud800", {}), (1, {"delay": "soon"}), (1, {"delay": -1}), (1, {"idempotency_key": "é"})]:
+    for value, options in [(float("nan"), {}), (1, {"delay": "soon"}), (1, {"delay": -1}), (1, {"idempotency_key": "é"})]:
         with pytest.raises(ValueError):
             client.publish(name, value, **options)
     for value, options in [({1}, {}), (1, {"key": 7}), (1, {"kye": "a"}), (1, {"headers": {"a": 1}})]:

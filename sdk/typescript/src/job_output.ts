@@ -14,7 +14,7 @@ const LINGER = 50;
 /** How long a handler that awaits only its progress can keep requests and renewals from running. */
 const YIELD_INTERVAL = 20;
 
-/** Replaces the halves of surrogate pairs, which remain when text is cut inside an emoji. A node would refuse them. */
+/** Replaces the halves of surrogate pairs, which remain when text is cut inside an emoji. An older node would refuse them. */
 export const wellFormed = (json: string): string => json.replace(/\\(?:\\|(ud[89a-f]..))/g, (escape, half) => (half ? "\ufffd" : escape));
 
 interface Batch {

@@ -51,7 +51,7 @@ describe("the batching producer", () => {
     test(`bad records fail alone (${topic})`, async () => {
       await client.topics.create(topic, { partitions: 1, maxRecordBytes: 100 });
       const producer = new Client(node.url, { fetch }).producer(topic, { linger: "1h" });
-      const sends = [[0], ["x".repeat(200)], [1], [-1, { partition: 9 }], [2], ["\ud800"], [3], [-2, { timestamp: 1_800_000_000 }], [4]];
+      const sends = [[0], ["x".repeat(200)], [1], [-1, { partition: 9 }], [2], [-3, { headers: { "": "nameless" } }], [3], [-2, { timestamp: 1_800_000_000 }], [4]];
       const deliveries = await Promise.all(sends.map(([value, options]) => producer.send(value, options)));
       await assert.rejects(producer.flush(), { retryable: false });
       assert.deepEqual((await outcomes(deliveries)).map((outcome) => outcome === "stored"), range(9).map((index) => index % 2 === 0));

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use pilgrimage::api::v1::record_of_line;
-use pilgrimage::record::{Format, InvalidRecord, Record, partition_for_key};
+use pilgrimage::record::{Format, InvalidRecord, Record, partition_for_key, well_formed_json};
 
 use super::InputFormat;
 use super::encoded::BY_ENCODED_KEY;
@@ -77,8 +77,12 @@ impl Maker {
             _ if std::str::from_utf8(&value).is_ok() => Format::Text,
             _ => Format::Binary,
         };
+        if format == Format::Json {
+            value = well_formed_json(value);
+        }
         if let Some(name) = &self.key_field {
-            key = Some(key_of(&value, name).map_err(|why| at_line(number, why))?);
+            let object = well_formed_json(value.clone());
+            key = Some(key_of(&object, name).map_err(|why| at_line(number, why))?);
         }
         let record = Record {
             key,

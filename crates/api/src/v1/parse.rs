@@ -9,7 +9,9 @@ use serde::Deserialize;
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use pilgrimage_core::record::{Format, InvalidRecord, Record, check_json, check_millis};
+use pilgrimage_core::record::{
+    Format, InvalidRecord, Record, check_json, check_millis, well_formed_json,
+};
 use pilgrimage_core::types::{Partition, Timestamp, limits, parse_date};
 
 /// A record and the partition that it asks for.
@@ -260,7 +262,7 @@ fn tokens(json: &[u8]) -> impl Iterator<Item = u8> {
 
 /// The text of `value_verbatim`.
 fn verbatim_of(body: &Bytes, raw: &RawValue) -> Result<Bytes, Refused> {
-    let text = text_of(body, raw.get(), "value_verbatim")?;
+    let text = well_formed_json(text_of(body, raw.get(), "value_verbatim")?);
     match serde_json::from_slice::<&RawValue>(&text) {
         Ok(_) => Ok(text),
         Err(_) => Err("value_verbatim must be a string that contains JSON".into()),
@@ -300,7 +302,7 @@ impl WireRecord<'_> {
             ),
             (Some(value), Some(base64)) => {
                 // An exact page has both: a JSON value and its stored text.
-                let stored = decode_base64(body, base64.get(), "value_base64")?;
+                let stored = well_formed_json(decode_base64(body, base64.get(), "value_base64")?);
                 let is_same = serde_json::from_slice::<&RawValue>(&stored).is_ok()
                     && tokens(&stored).eq(tokens(value.get().as_bytes()));
                 if !is_same {
@@ -337,10 +339,12 @@ impl WireRecord<'_> {
 }
 
 /// Takes the one record that `line`, a slice of itself, consists of: a [`NewRecord`](super::NewRecord).
+/// Half of a surrogate pair becomes U+FFFD.
 ///
 /// # Errors
 /// Why it is none, for whoever wrote it.
 pub fn record_of_line(line: &Bytes) -> Result<Addressed, String> {
+    let line = &well_formed_json(line.clone());
     let wire: WireRecord<'_> = serde_json::from_slice(line).map_err(|error| {
         // The parser counts lines from this one, its caller from the first.
         let (why, at) = (plain(&error), error.column());

@@ -9,7 +9,8 @@ use super::header::{Codec, HEADER_LEN, Header, HeaderError, flags};
 use super::mark::{Extension, Key, Sent};
 use super::payload::{RecordRef, Records};
 use super::{
-    InvalidRecord, RecordShape, TransactionTag, check_due, check_due_on_append, check_record, kafka,
+    Format, InvalidRecord, REPLACEMENT_ESCAPE, RecordShape, TransactionTag, check_due,
+    check_due_on_append, check_record, kafka, replace_half_surrogates,
 };
 use crate::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId, TopicSettings, limits};
 
@@ -157,7 +158,7 @@ impl Batch {
     }
 
     /// A client's batch as it is appended to a topic with these `settings` at `now`. It must pass
-    /// [`check`](Self::check), and each record must pass `also`.
+    /// [`check`](Self::check), and each record must pass `also`. Half of a surrogate pair in a JSON value is replaced.
     #[doc(hidden)]
     pub fn admit(
         self,
@@ -166,22 +167,32 @@ impl Batch {
         also: impl Fn(&RecordRef<'_>) -> Result<(), InvalidRecord>,
     ) -> Result<Self, BatchError> {
         let mut lacks_mark = false;
-        self.check_with(settings.max_record_bytes, |record| {
+        let checked = self.check_with(settings.max_record_bytes, |record| {
             lacks_mark |= record.lacks_lookalike_mark();
             check_due_on_append(record.headers(), record.timestamp, settings, now)?;
             also(record)
-        })?;
-        match lacks_mark {
-            true => self.with_lookalikes_marked(),
-            false => Ok(self),
+        });
+        match checked {
+            Err(BatchError::Record {
+                source: InvalidRecord::HalfSurrogate,
+                ..
+            }) => self.corrected()?.admit(settings, now, also),
+            Err(error) => Err(error),
+            Ok(()) if lacks_mark => self.corrected(),
+            Ok(()) => Ok(self),
         }
     }
 
-    fn with_lookalikes_marked(&self) -> Result<Self, BatchError> {
+    /// The same batch with its lookalikes marked, and its JSON values well formed.
+    fn corrected(&self) -> Result<Self, BatchError> {
         let (unpacked, header) = (self.unpack()?, self.unassigned_header());
         let (mut payload, mut scratch) = (Vec::new(), Vec::new());
         for record in Records::new(&unpacked.payload, &header) {
             let record = record?;
+            let json = record.value.filter(|_| record.format == Format::Json);
+            let replaced = json.and_then(|it| replace_half_surrogates(it, REPLACEMENT_ESCAPE));
+            let mut record: RecordRef<'_> = record;
+            record.value = replaced.as_deref().or(record.value);
             let time_delta = record.timestamp.0.wrapping_sub(header.base_timestamp.0);
             record.put_marked(&mut payload, &mut scratch, record.offset.0, time_delta);
         }

@@ -41,7 +41,7 @@ pub use expansion::{largest_compressed, largest_compressed_in, largest_sparse};
 pub use gaps::count_records;
 pub use gaps::with_records;
 pub use header::{Codec, HEADER_LEN, Header, HeaderError, MAGIC, flags};
-pub use json::check_json;
+pub use json::{REPLACEMENT_ESCAPE, check_json, replace_half_surrogates, well_formed_json};
 pub use lineage::{Lineage, RecordId};
 pub use mark::{Extension, Fingerprint, Key, Mark, PartOf, Sent, hash_key, is_marked};
 pub use partitioner::{murmur2, partition_for_key};
@@ -159,6 +159,14 @@ impl Record {
                 .iter()
                 .map(|(name, value)| name.len() + value.len())
                 .sum::<usize>()
+    }
+
+    /// Applies [`well_formed_json`] to a JSON value.
+    #[doc(hidden)]
+    pub fn make_well_formed(&mut self) {
+        if self.format == Format::Json {
+            self.value = self.value.take().map(well_formed_json);
+        }
     }
 
     /// Refuses a record that has an invalid delivery time, or one beyond its topic's retention.

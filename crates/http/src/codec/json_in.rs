@@ -11,7 +11,7 @@ use super::growth::Keep;
 use crate::error::ApiError;
 use pilgrimage_api::v1::ProducerStamp;
 use pilgrimage_api::v1::parse::{self, Addressed, WireRecord, plain};
-use pilgrimage_core::record::{Format, Record};
+use pilgrimage_core::record::{Format, Record, well_formed_json};
 use pilgrimage_core::types::{Code, limits};
 
 /// Takes the one record that `line`, a slice of itself, consists of.
@@ -21,6 +21,7 @@ pub(crate) fn record_of_line(line: &Bytes) -> Result<Addressed, ApiError> {
 
 /// The record whose value is the JSON text of `line`.
 pub(crate) fn value_of_line(line: &Bytes) -> Result<Addressed, ApiError> {
+    let line = &well_formed_json(line.clone());
     let invalid = |why| ApiError::new(Code::InvalidBody, format!("the line is not JSON: {why}"));
     let value: &RawValue = serde_json::from_slice(line).map_err(|error| invalid(plain(&error)))?;
     let record = Record {

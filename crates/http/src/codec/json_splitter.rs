@@ -16,6 +16,7 @@ use pilgrimage_api::v1::{Addressed, ProducerStamp};
 use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::{ProduceError, RecordList};
 use pilgrimage_core::copy::append;
+use pilgrimage_core::record::well_formed_json;
 use pilgrimage_core::types::{Partition, limits};
 
 /// What a list is written as.
@@ -93,7 +94,7 @@ pub(crate) async fn read_into(
         }
         while let Some(element) = splitter.next(&mut piece) {
             let index = list.count();
-            let (named, record) = form.element(index, &element)?;
+            let (named, record) = form.element(index, &well_formed_json(element))?;
             if let Err(error) = list.add_record(&(named.or(partition), record)).await {
                 let is_its_partition =
                     named.is_some() && matches!(error, ProduceError::Partition(_));

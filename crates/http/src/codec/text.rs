@@ -3,6 +3,7 @@
 use bytes::{Buf, Bytes};
 
 use crate::error::ApiError;
+use pilgrimage_core::record::well_formed_json;
 use pilgrimage_core::types::Code;
 
 const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
@@ -61,8 +62,9 @@ impl TextDecoder {
             units = whole;
         }
         self.pending = piece[2 * units.len()..].to_vec();
-        let text: Result<String, _> = char::decode_utf16(units.iter().copied().map(unit)).collect();
-        text.map(Bytes::from).map_err(|_| invalid())
+        let chars = char::decode_utf16(units.iter().copied().map(unit));
+        let text = chars.map(|it| it.unwrap_or(char::REPLACEMENT_CHARACTER));
+        Ok(text.collect::<String>().into())
     }
 
     /// Checks that the body did not end inside a character.
@@ -71,11 +73,11 @@ impl TextDecoder {
     }
 }
 
-/// A whole body as UTF-8.
+/// A whole JSON body as UTF-8, with U+FFFD for each half of a surrogate pair.
 pub(crate) fn as_utf8(body: Bytes) -> Result<Bytes, ApiError> {
     let mut decoder = TextDecoder::default();
     let text = decoder.feed(body)?;
-    decoder.finish().map(|()| text)
+    decoder.finish().map(|()| well_formed_json(text))
 }
 
 fn invalid() -> ApiError {
@@ -118,12 +120,14 @@ mod tests {
 
     #[test]
     fn broken_utf16_is_refused() {
-        for body in [
-            &b"\xff\xfea"[..],
-            b"\xff\xfe\x00\xd8",
-            b"\xff\xfe\x00\xdca\x00",
-        ] {
+        for body in [&b"\xff\xfea"[..], b"\xff\xfe\x00\xd8"] {
             assert!(as_utf8(Bytes::from_static(body)).is_err(), "{body:?}");
         }
+    }
+
+    #[test]
+    fn half_of_a_surrogate_pair_in_utf16_is_replaced() {
+        let body = Bytes::from_static(b"\xff\xfe\x00\xdca\x00\x3d\xd8b\x00");
+        assert_eq!(as_utf8(body).unwrap(), "\u{fffd}a\u{fffd}b");
     }
 }

@@ -19,6 +19,7 @@ use crate::auth::caller::Caller;
 use crate::codec::content_encoding::is_compressed;
 use crate::codec::growth::Growth;
 use crate::codec::json_in::{Listed, record_of_line, too_many};
+use crate::codec::text::as_utf8;
 use crate::error::ApiError;
 use crate::extract::{Params, expect_json, group_name, parse};
 use crate::produce::copies::place_by_key;
@@ -120,6 +121,7 @@ pub(crate) async fn transact(
     expect_json(&parts.headers)?;
     let max = limits::JSON_BODY_BYTES;
     let (bytes, _share) = app.read_body(&parts.headers, body, max).await?;
+    let bytes = as_utf8(bytes)?;
     let common = CommonHeaders::without_event(&parts.headers)?;
     let mut growth = Growth::new(&app, common.size());
     // The records are copied out of the body, and into the coordinator's state and log.

@@ -15,6 +15,7 @@ use crate::produce::idempotency::once;
 use pilgrimage_api::v1::{JobId, JobProgress, JobResult, Problem};
 use pilgrimage_broker::Once;
 use pilgrimage_broker::jobs::{Completion, results_topic};
+use pilgrimage_core::record::well_formed_json;
 use pilgrimage_core::types::{GroupName, limits};
 
 const MAX_VALUES: usize = 10_000;
@@ -46,6 +47,7 @@ async fn read<T: DeserializeOwned>(
     let (bytes, _share) = app
         .read_body(&parts.headers, body, limits::TRANSACTION_BYTES)
         .await?;
+    let bytes = well_formed_json(bytes);
     let mut growth = Growth::new(app, 0);
     // A value is copied out of the body and into a batch, and a result into the coordinator's state and log.
     growth.reserve_copies(4 * bytes.len())?;

@@ -7,7 +7,7 @@ use super::binding::{binding, subject};
 use super::lookup::{Resolver, Schemas};
 use super::{Enforcement, Part, headers_of};
 use crate::{FetchError, TopicError};
-use pilgrimage_core::record::Record;
+use pilgrimage_core::record::{REPLACEMENT_ESCAPE, Record, replace_half_surrogates};
 use pilgrimage_core::types::TopicName;
 use pilgrimage_metadata::View;
 use pilgrimage_render::Decoded;
@@ -54,7 +54,11 @@ impl Decoder<'_> {
         let mut decode = |part: Part, data: Option<&'r [u8]>, resolver: &mut Resolver| {
             let framed = Framed::parse(data?, part.header(headers())).ok()??;
             let (id, schema) = resolver.resolve(self.schemas, framed.schema).ok()?;
-            Some((*id, framed.decode(schema).ok()?))
+            let json = framed.decode(schema).ok()?;
+            match replace_half_surrogates(json.as_bytes(), REPLACEMENT_ESCAPE) {
+                Some(replaced) => Some((*id, String::from_utf8(replaced).ok()?)),
+                None => Some((*id, json)),
+            }
         };
         Decoded {
             key: decode(Part::Key, key, keys),

@@ -70,6 +70,7 @@ impl Transactions {
     ) -> Result<CheckedRecords<'a>, GroupError> {
         let (mut sum, mut refusal, mut bytes) = (Fingerprint::default(), None, 0);
         for (name, (indexes, records)) in &mut topics {
+            records.iter_mut().for_each(|it| it.1.make_well_formed());
             let checked = self
                 .enforcement
                 .check_records(name, std::mem::take(records), encode);

@@ -88,7 +88,8 @@ _encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",",
 
 
 def to_json(value: object) -> bytes:
-    return _encode(value).encode()
+    # Half of a surrogate pair has no UTF-8. As an escape, it is replaced by the node.
+    return _encode(value).encode(errors="backslashreplace")
 
 
 def from_json(text: bytes) -> Any:
