@@ -10,8 +10,8 @@ use tokio_util::io::ReaderStream;
 use super::lane::Destination;
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
-    BATCHES, HEADER_PREFIX, NDJSON, Problem, ProduceRequest, Produced, ProducedBatches, Published,
-    StreamAck,
+    BATCHES, DeadLetterAck, HEADER_PREFIX, NDJSON, Problem, ProduceRequest, Produced,
+    ProducedBatches, Published, StreamAck,
 };
 use pilgrimage_core::record::Batch;
 use pilgrimage_core::types::{Acks, Offset, Partition, Timestamp, TopicName};
@@ -261,6 +261,33 @@ impl Client {
         chunks: impl Stream<Item = Result<Bytes, ClientError>> + Send + 'static,
         options: &ProduceOptions,
     ) -> Result<StreamAck, ClientError> {
+        self.stream_lines(topic, None, chunks, options).await
+    }
+
+    /// As [`Client::produce_ndjson`], but a line that `topic` refuses does not end the stream. It is stored in the topic
+    /// `dead_letter`, with the reason in the header `refused-reason`.
+    ///
+    /// # Errors
+    /// As [`Client::produce_ndjson`], for causes that are not one line's.
+    pub async fn produce_ndjson_with_dead_letters(
+        &self,
+        topic: &TopicName,
+        dead_letter: &TopicName,
+        lines: impl AsyncRead + Send + 'static,
+        options: &ProduceOptions,
+    ) -> Result<DeadLetterAck, ClientError> {
+        let chunks = ReaderStream::with_capacity(lines, 64 * 1024).map_err(ClientError::from);
+        self.stream_lines(topic, Some(dead_letter), chunks, options)
+            .await
+    }
+
+    async fn stream_lines<T: serde::de::DeserializeOwned>(
+        &self,
+        topic: &TopicName,
+        dead_letter: Option<&TopicName>,
+        chunks: impl Stream<Item = Result<Bytes, ClientError>> + Send + 'static,
+        options: &ProduceOptions,
+    ) -> Result<T, ClientError> {
         let key = match &options.idempotency {
             Idempotency::Key(key) => Some(key.clone()),
             // The stream is gone once it is sent: only the program itself could send it again.
@@ -270,6 +297,10 @@ impl Client {
             .request(Method::POST, &path(topic))
             .under(key)
             .with(|request| {
+                let request = match dead_letter {
+                    Some(name) => request.query(&[("dead_letter", name.as_str())]),
+                    None => request,
+                };
                 options
                     .apply(self, request)
                     .header(CONTENT_TYPE, NDJSON)

@@ -182,6 +182,8 @@ pub const SCHEDULE_RECORDS: &str = "pilgrimage_schedule_records_total";
 pub const SCHEDULE_SKIPPED: &str = "pilgrimage_schedule_skipped_total";
 /// Schedules on this node that cannot write.
 pub const SCHEDULES_FAILING: &str = "pilgrimage_schedules_failing";
+/// Lines of NDJSON streams that this node has stored in a dead-letter topic.
+pub const DEAD_LETTERED_LINES: &str = "pilgrimage_dead_lettered_lines_total";
 /// Requests to sources that this node has served, by result.
 pub const SOURCE_REQUESTS: &str = "pilgrimage_source_requests_total";
 /// Messages of queues and subscriptions that were cancelled through this node.

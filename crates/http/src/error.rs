@@ -11,6 +11,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::auth::gate::AuditDetail;
+use super::produce::ndjson::LineRange;
 use pilgrimage_api::v1::{PROBLEM, Problem, RefusalCause};
 use pilgrimage_broker::budget::Exhausted;
 use pilgrimage_broker::jobs::JobError;
@@ -42,6 +43,19 @@ pub(super) struct ProblemMembers {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false, inline)]
     stored: Vec<StoredRecord>,
+    /// In an NDJSON stream of which only some partitions have stored their records: the lines beyond `acknowledged`
+    /// that are stored, as pairs of a first and a last line, counted from 1.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false, value_type = Vec<Vec<u64>>)]
+    stored_lines: Vec<LineRange>,
+    /// In an NDJSON stream: the lines beyond `acknowledged` that may be stored, in the same form. Lines that neither
+    /// list has are not stored.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false, value_type = Vec<Vec<u64>>)]
+    unknown_lines: Vec<LineRange>,
+    /// In an NDJSON stream with `dead_letter`: the number of lines that are stored in that topic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dead_lettered: Option<u64>,
     /// In a transaction: the topic in whose list `record` counts.
     #[serde(skip_serializing_if = "Option::is_none")]
     topic: Option<String>,
@@ -177,6 +191,21 @@ impl ApiError {
     pub(super) fn with_lines(mut self, line: Option<u64>, acknowledged: u64) -> Self {
         self.0.line = line;
         self.0.acknowledged = Some(acknowledged);
+        self
+    }
+
+    /// In a stream of lines: those beyond the acknowledged ones that are stored, and those that may be.
+    pub(super) fn with_later_lines(
+        mut self,
+        stored: Vec<LineRange>,
+        unknown: Vec<LineRange>,
+    ) -> Self {
+        (self.2.stored_lines, self.2.unknown_lines) = (stored, unknown);
+        self
+    }
+
+    pub(super) fn with_dead_letters(mut self, count: Option<u64>) -> Self {
+        self.2.dead_lettered = count;
         self
     }
 

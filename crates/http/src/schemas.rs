@@ -162,6 +162,12 @@ pub(super) fn add_later_fields(document: &mut OpenApi) {
         .property("kafka_listeners", named);
     let carried =
         ObjectBuilder::new().property("acknowledge", Ref::from_schema_name("AcknowledgeRequest"));
+    let dead_letters = ObjectBuilder::new()
+        .schema_type(Type::Integer)
+        .description(Some(
+            "With `dead_letter`, the number of acknowledged lines that are stored in that topic.",
+        ));
+    let dead_letters = ObjectBuilder::new().property("dead_lettered", dead_letters);
     for (name, mut more) in [
         ("ClusterNode", kafka.into()),
         ("Finding", FindingDetails::schema()),
@@ -185,6 +191,7 @@ pub(super) fn add_later_fields(document: &mut OpenApi) {
         ("RecordPage", gaps.into()),
         ("Redriven", RedriveOutcome::schema()),
         ("Release", ReleaseWithReason::schema()),
+        ("StreamAck", dead_letters.into()),
     ] {
         if let (Some(object), Some(more)) = (
             schemas.get_mut(name).and_then(own_fields),

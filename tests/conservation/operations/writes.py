@@ -1,5 +1,6 @@
 """Writes over each protocol, their retries, and a writer that runs beside the next step."""
 
+import json
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -9,7 +10,7 @@ from confluent_kafka import KafkaError, Producer
 from drivers import sqs
 from drivers.http import COMPRESSORS, Http, Refused, to_json
 from drivers.kafka import CODECS
-from drivers.waiting import NotYet
+from drivers.waiting import NotYet, eventually
 from model.records import Outcome, Position, Record, Seen
 from model.rules import require
 from world import LONG_DELAY, PERCENTS, SQS_QUEUES, TOPICS, World, pick
@@ -20,6 +21,7 @@ from operations.registry import operation
 # `keys` is the number of keys that the records cycle through, and a `size` of None makes tombstones.
 SHAPE = {"topic": TOPICS, "count": [1, 2, 5, 12, 30], "keys": [0, 1, 3, 3, 30, 1000], "size": [None, 10, 10, 300, 1500], "delay": [0] * 8 + [1, LONG_DELAY]}
 HEADERS = [None] * 6 + ["dead-letter-queue", "dead-letter-queue", "dead-letter-topic"]
+REFUSED_LINES = "refused-lines"
 
 
 def new_records(
@@ -60,6 +62,32 @@ def write_http(world: World, **shape: Any) -> object:
 
     send()
     world.retries.append((records, send))
+    return records[0]
+
+
+@operation(0, **SHAPE | {"delay": [0]})
+def write_lines(world: World, topic: str, **shape: Any) -> object:
+    """Streams records between bad lines. That stores nothing at first, and with a dead-letter topic each line once, although it is retried."""
+    records = new_records(world, topic, **shape)
+    bad = [json.dumps({"value": it.id, "partition": 1000}) if it.id % 2 else f"not JSON {it.id}" for it in records]
+    body = "\n".join(line for record, other in zip(records, bad, strict=True) for line in (json.dumps(to_json(record)), other)).encode()
+
+    def send(query: str) -> Any:
+        headers = {"content-type": "application/x-ndjson", "idempotency-key": f"lines-{records[0].id}{query}"} | world.http.credentials
+        return eventually(lambda: world.http.exchange("POST", f"/v1/topics/{topic}/records{query}", body, headers))
+
+    with suppress(Refused):
+        require(False, "a stream with bad lines was accepted", send(""))
+    for _ in range(2):
+        response = send(f"?dead_letter={REFUSED_LINES}")
+        require((response["acknowledged"], response["dead_lettered"]) == (2 * len(bad), len(bad)), "a stream miscounted its lines", response)
+    for record in records:
+        record.commit(time.time())
+    letters = [it.value for partition in world.http.partitions(REFUSED_LINES) for it in world.http.read(REFUSED_LINES, partition["partition"])]
+    require([it for it in letters if it in bad] == bad, "a refused line was lost or stored twice", bad, letters)
+    # Only a read tells the positions.
+    world.update_model()
+    read(world, topic)
     return records[0]
 
 

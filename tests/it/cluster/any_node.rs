@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use pilgrimage::api::v1::{
-    AcknowledgeRequest, AcquireRequest, ConsumeMessage, PollRequest, QueuePatch,
+    AcknowledgeRequest, AcquireRequest, ConsumeMessage, NDJSON, PollRequest, QueuePatch,
 };
 use pilgrimage::client::{ProduceOptions, Publish, Read};
 use pilgrimage::types::{GroupName, Partition, TopicName, TopicPatch};
+use reqwest::Method;
+use serde_json::{Value, json};
 
 use crate::support::cluster::Cluster;
 use crate::support::{Node, wait_for, wait_until};
@@ -309,4 +311,51 @@ async fn consumers_go_on_with_the_partitions_that_have_a_leader() {
         .await
         .unwrap();
     assert_eq!(next.records.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_stores_no_line_behind_one_whose_partition_is_unavailable() {
+    let mut cluster = Cluster::start().await;
+    let (api, topic) = (cluster.caller(0), "logs".parse().unwrap());
+    let settings = json!({"partitions": 3, "replication_factor": 1, "min_insync_replicas": 1});
+    api.create("logs", settings).await;
+    let send = async |partitions: &[u32], key: Option<&str>| {
+        let line = |it: &u32| format!("{}\n", json!({"value": 1, "partition": it}));
+        let body = String::from_iter(partitions.iter().map(line));
+        let key = key.map(|it| ("idempotency-key", it));
+        let headers = Vec::from_iter([("content-type", NDJSON)].into_iter().chain(key));
+        let path = "/v1/topics/logs/records";
+        api.send(Method::POST, path, &headers, body).await.json()
+    };
+    assert_eq!(send(&[0, 1, 2], Some("first")).await["acknowledged"], 3);
+    let mut leaders = Vec::new();
+    for partition in 0..3 {
+        leaders.push(cluster.leader(&topic, partition).await);
+    }
+    let led_by = |node| leaders.iter().position(|it| *it == node).unwrap() as u32;
+    let (here, there, lost) = (led_by(0), led_by(1), led_by(2));
+    cluster.kill(&[2]);
+
+    let mut partitions = [here, there].repeat(2500);
+    partitions[1500] = lost;
+    let (problem, retry) = tokio::join!(send(&partitions, None), send(&[0, 1, 2], Some("first")));
+    let listed =
+        |problem: &Value| ["stored_lines", "unknown_lines", "line"].map(|it| problem[it].clone());
+    assert_eq!(
+        listed(&problem),
+        [Value::Null, Value::Null, Value::Null],
+        "{problem}"
+    );
+    let mut stored = 0;
+    for partition in [here, there] {
+        let path = format!("/v1/topics/logs/partitions/{partition}/records?limit=1");
+        stored += api.get(&path).await.ok()["high_watermark"]
+            .as_u64()
+            .unwrap()
+            - 1;
+    }
+    assert_eq!(problem["acknowledged"], stored, "{problem}");
+    assert!(stored <= 1500, "{problem}");
+    // The first attempt has stored its lines, so its retry must not be called refused.
+    assert_eq!(retry["outcome"], "unknown", "{retry}");
 }

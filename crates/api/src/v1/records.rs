@@ -11,6 +11,7 @@ use utoipa::openapi::{ArrayBuilder, RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
 use super::ProducerStamp;
+use crate::fields::{Fields, macro_rules_derive};
 
 /// One record to produce.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
@@ -176,6 +177,18 @@ pub struct StreamAck {
     pub durability: Ack,
     /// Whether the body has ended and everything in it is acknowledged.
     pub done: bool,
+}
+
+/// The response to an NDJSON produce request that names a `dead_letter` topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[macro_rules_derive(Fields!)]
+#[non_exhaustive]
+pub struct DeadLetterAck {
+    /// The response that any stream gets. Its count includes the dead letters.
+    #[serde(flatten)]
+    pub stream: StreamAck,
+    /// Number of acknowledged lines that are stored in the dead-letter topic.
+    pub dead_lettered: u64,
 }
 
 /// A record that was read.

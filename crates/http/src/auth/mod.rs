@@ -6,4 +6,4 @@ pub(super) mod credentials;
 pub(super) mod gate;
 pub(super) mod session;
 pub(super) mod tokens;
-mod watched;
+pub(super) mod watched;

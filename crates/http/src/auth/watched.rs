@@ -26,6 +26,11 @@ use pilgrimage_core::types::Outcome;
 /// How often a request is checked again while no data flows. Data is checked piece by piece.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Marks a response that reports on the request's body while that arrives. When the caller's rights end, the request's
+/// body fails, and the response must still say what was stored.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct EndsWithRequestBody;
+
 /// Calls the handler. A request body is checked piece by piece, so opening a request early gains nothing.
 pub(super) async fn call<F: Future<Output = Response<Body>>>(
     user: &Arc<Authenticated>,
@@ -36,7 +41,7 @@ pub(super) async fn call<F: Future<Output = Response<Body>>>(
     let request = request.map(|body| match body.is_end_stream() {
         true => body,
         // Not paced: the node would take that for a slow client.
-        false => Watched::wrap(body, user, false),
+        false => Watched::wrap(body, user, false, true),
     });
     let response = match operation == Operation::Read || is_redrive(&request) {
         true => Box::pin(while_allowed(user, handler(request))).await,
@@ -48,12 +53,13 @@ pub(super) async fn call<F: Future<Output = Response<Body>>>(
     }
     // Only streams slow down: the locks of an acquire would expire while its response is on the way.
     let is_stream = response.extensions().get::<WasWhole>().is_none();
+    let is_checked = response.extensions().get::<EndsWithRequestBody>().is_none();
     response.map(|body| match body.size_hint().exact() {
         Some(bytes) => {
             user.count_bytes(bytes);
             body
         }
-        None => Watched::wrap(body, user, is_stream),
+        None => Watched::wrap(body, user, is_stream, is_checked),
     })
 }
 
@@ -99,6 +105,7 @@ struct Watched {
     /// A response is made while it is sent, after the scope of its request has ended.
     holder: Holder,
     is_paced: bool,
+    is_checked: bool,
     /// When the byte quota allows the next piece.
     resume_at: Option<Instant>,
     /// Made when the body first waits; most never do.
@@ -106,15 +113,23 @@ struct Watched {
 }
 
 impl Watched {
-    fn wrap(body: Body, user: &Arc<Authenticated>, is_paced: bool) -> Body {
+    fn wrap(body: Body, user: &Arc<Authenticated>, is_paced: bool, is_checked: bool) -> Body {
         Body::new(Self {
             body,
             user: user.clone(),
             holder: Holder::current(),
             is_paced,
+            is_checked,
             resume_at: None,
             timer: None,
         })
+    }
+
+    fn recheck(&self) -> Result<(), BoxError> {
+        match self.is_checked {
+            true => recheck(&self.user).map_err(BoxError::from),
+            false => Ok(()),
+        }
     }
 
     /// Waits until the next check is due, and makes it.
@@ -133,7 +148,7 @@ impl Watched {
             if self.resume_at.is_some_and(is_over) {
                 self.resume_at = None;
             }
-            recheck(&self.user).map_err(BoxError::from)
+            self.recheck()
         })
     }
 }
@@ -157,7 +172,7 @@ impl hyper::body::Body for Watched {
         };
         // The end of a request body is checked too: only then is the request acted on.
         if frame.is_some() || !self.is_paced {
-            recheck(&self.user).map_err(BoxError::from)?;
+            self.recheck()?;
         }
         let data = frame
             .as_ref()

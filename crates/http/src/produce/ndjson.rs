@@ -1,157 +1,53 @@
 //! NDJSON bodies: one record per line, any number of lines, in constant memory.
 //!
-//! Lines are collected into groups; a group is appended when it is full or the body pauses. A few
-//! groups are in flight at once, passed to the broker in body order. With an idempotency key a pause
-//! does not end a group, so a retried body forms the same groups, each identified by the key and its
-//! first line.
+//! Lines are collected into groups; a group is validated and encoded when it is full or the body pauses, while earlier
+//! ones are appended. With an idempotency key a pause does not end a group, so a retried body forms the same groups,
+//! each identified by the key and its first line.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::future::Future;
-use std::pin::Pin;
+mod appends;
+mod dead_letters;
+mod lines;
+mod tally;
+
+pub(crate) use tally::LineRange;
 
 use axum::body::Body;
 use axum::http::header::{self, HeaderMap, HeaderValue};
 use axum::response::Response;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::stream::{FuturesOrdered, StreamExt, unfold};
+use futures_util::stream::unfold;
+use serde::Serialize;
 
+use self::appends::{Appends, Origin, Ready};
+use self::dead_letters::{RefusedLine, bundles, record_bytes};
+use self::lines::{Line, Lines, too_long, uncounted_bytes};
 use super::copies::place_by_key;
 use super::headers::{CommonHeaders, trace};
 use super::idempotency::put_replayed;
 use super::publish::{acknowledge, position, proof};
 use super::records::{ProduceParams, address};
 use crate::AdmittedApp;
+use crate::auth::watched::EndsWithRequestBody;
 use crate::codec::accept::prefers_to_json;
-use crate::codec::body::{Progress, flowing};
+use crate::codec::body::flowing;
 use crate::codec::content_encoding::is_compressed;
 use crate::codec::json_in::{record_of_line, value_of_line};
 use crate::codec::pieces::Pieces;
 use crate::error::ApiError;
-use pilgrimage_api::v1::{Ack, Addressed, NDJSON, Position, StreamAck};
-use pilgrimage_broker::budget::{Budget, DECODED_RECORD_BYTES, Share, header_memory};
-use pilgrimage_broker::{Once, Produce, ProduceError, Produced};
-use pilgrimage_core::record::TraceContext;
-use pilgrimage_core::types::{Acks, Code, Offset, Outcome, TopicName, limits};
+use crate::warnings::Warning;
+use pilgrimage_api::v1::{Ack, Addressed, DeadLetterAck, DeadLetterAckFields, NDJSON, StreamAck};
+use pilgrimage_broker::budget::{DECODED_RECORD_BYTES, Share, header_memory};
+use pilgrimage_broker::{Once, Produce, ProduceError, Staged};
+use pilgrimage_core::record::{TraceContext, hash_key};
+use pilgrimage_core::types::{Acks, Code, Offset, Outcome, Partition, TopicName};
 
 /// Bytes of lines after which a group is full.
 const GROUP_BYTES: usize = 1024 * 1024;
-/// Records after which a group is full.
-const GROUP_RECORDS: usize = 1000;
-/// Groups under way at once.
+/// Lines, apart from blank ones, after which a group is full.
+const GROUP_LINES: usize = 1000;
+/// Groups that wait or are appended at once.
 const GROUPS: usize = 4;
-
-/// Bytes of a line, and of a group, that are in no budget.
-fn uncounted_bytes(app: &AdmittedApp) -> usize {
-    match app.budgets.is_limited() {
-        true => 32 * 1024,
-        false => GROUP_BYTES,
-    }
-}
-
-/// Takes lines off a body.
-struct Lines {
-    pieces: Pieces,
-    /// The budget for request bodies, on the caller's account.
-    requests: Budget,
-    piece: Bytes,
-    /// The line that the piece begins in the middle of.
-    partial: BytesMut,
-    /// Memory for a partial line that has grown long.
-    share: Share,
-    admitted: usize,
-    /// Memory for the group that is being collected.
-    group_share: Share,
-    /// Memory for decompressing the body.
-    window_share: Share,
-    progress: Progress,
-    ended: bool,
-}
-
-impl Lines {
-    fn new(pieces: Pieces, requests: Budget) -> Self {
-        Self {
-            pieces,
-            requests,
-            piece: Bytes::new(),
-            partial: BytesMut::new(),
-            share: Share::default(),
-            admitted: 0,
-            group_share: Share::default(),
-            window_share: Share::default(),
-            progress: Progress::new(),
-            ended: false,
-        }
-    }
-
-    /// The next line without its end; none at the end of the body. Cancel-safe: all that was read
-    /// stays here.
-    async fn next(&mut self, app: &AdmittedApp) -> Result<Option<Bytes>, ApiError> {
-        loop {
-            if let Some(at) = self.piece.iter().position(|byte| *byte == b'\n') {
-                let end = self.piece.split_to(at + 1).slice(..at);
-                return Ok(Some(self.complete(end)));
-            }
-            if self.ended {
-                let rest = std::mem::take(&mut self.piece);
-                let line = self.complete(rest);
-                return Ok((!line.is_empty()).then_some(line));
-            }
-            if !self.piece.is_empty() {
-                let rest = std::mem::take(&mut self.piece);
-                self.partial.extend_from_slice(&rest);
-                self.admit_partial(app)?;
-            }
-            let next = self.progress.next(
-                &mut self.pieces,
-                self.admitted + self.group_share.bytes(),
-                &self.requests,
-            );
-            match next.await? {
-                Some(piece) => self.piece = piece,
-                None => self.ended = true,
-            }
-            self.admit_window(app)?;
-        }
-    }
-
-    fn admit_window(&mut self, app: &AdmittedApp) -> Result<(), ApiError> {
-        let (Some(budget), bytes @ 1..) = (&app.shared.zstd_windows, self.pieces.window_bytes())
-        else {
-            return Ok(());
-        };
-        budget
-            .of_caller()
-            .cover(&mut self.window_share, bytes)
-            .map_err(|_| {
-                let why = "other streams have all the memory for zstd windows; retry, or use gzip";
-                ApiError::new(Code::Overloaded, why)
-            })
-    }
-
-    fn admit_partial(&mut self, app: &AdmittedApp) -> Result<(), ApiError> {
-        if limits::JSON_BODY_BYTES < self.partial.len() {
-            let detail = format!("a line is longer than {} bytes", limits::JSON_BODY_BYTES);
-            return Err(ApiError::new(Code::TooLarge, detail));
-        }
-        self.admitted = self.partial.len().saturating_sub(uncounted_bytes(app));
-        Ok(self.requests.cover(&mut self.share, self.admitted)?)
-    }
-
-    fn complete(&mut self, end: Bytes) -> Bytes {
-        let mut line = if self.partial.is_empty() {
-            end
-        } else {
-            self.partial.extend_from_slice(&end);
-            (self.share, self.admitted) = (Share::default(), 0);
-            std::mem::take(&mut self.partial).freeze()
-        };
-        if line.last() == Some(&b'\r') {
-            line.truncate(line.len() - 1);
-        }
-        line
-    }
-}
 
 /// Lines that are appended together.
 #[derive(Default)]
@@ -159,27 +55,34 @@ struct Group {
     records: Vec<Addressed>,
     /// The line of each record, from 1.
     lines: Vec<u64>,
+    /// With a dead-letter topic, the text of those lines.
+    texts: Vec<Bytes>,
+    /// With a dead-letter topic, the lines that are no records.
+    refused: Vec<RefusedLine>,
     bytes: usize,
     /// Its bytes, and under a memory limit what its records have grown by.
     memory: usize,
-    /// Lines up to and with its last, counted from the first of the body.
-    last_line: u64,
 }
 
-struct Appended {
-    last_line: u64,
-    result: Result<Produced, Refused>,
+impl Group {
+    fn len(&self) -> usize {
+        self.records.len() + self.refused.len()
+    }
+
+    fn first_line(&self) -> Option<u64> {
+        let refused = self.refused.first().map(|it| it.number);
+        self.lines.first().copied().into_iter().chain(refused).min()
+    }
 }
 
 /// Why the body is not taken further, and the line that is to blame, if one is.
 type Refused = (ApiError, Option<u64>);
 
-type Appending = Pin<Box<dyn Future<Output = Appended> + Send>>;
-
-enum Event {
-    Line(Result<Option<Bytes>, ApiError>),
-    Appended(Appended),
-    Pause,
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Acknowledgement {
+    Plain(StreamAck),
+    WithDeadLetters(DeadLetterAck),
 }
 
 /// A body on its way into the log.
@@ -194,146 +97,108 @@ struct Intake {
     /// The idempotency key.
     key: Option<String>,
     lines: Lines,
+    /// Lines that were read to their end.
     line: u64,
     /// Records in the groups so far.
     records: usize,
     group: Group,
-    under_way: FuturesOrdered<Appending>,
-    /// Groups that ended while memory for the next one was waited for.
-    done: VecDeque<Appended>,
-    expected: Option<Offset>,
-    acknowledged: u64,
-    /// All that is acknowledged had been appended before.
-    replayed: bool,
-    /// Where the newest record of each partition stands since the last acknowledgement.
-    newest: BTreeMap<u32, Position>,
+    appends: Appends,
+    /// The lines that the client has been told of.
+    reported: u64,
     body_ended: bool,
-    /// Groups that may be under way at once.
+    /// Groups that may be pending at once.
     at_once: usize,
 }
 
 impl Intake {
-    /// Groups that may be under way: one where each depends on the one before, and where the first poll does
-    /// not put a group into the partitions' queues. With a key it may first be looked whether the group is
-    /// there already, and on their way to other nodes groups overtake each other.
-    fn most_under_way(&self) -> usize {
-        let waits = self.expected.is_some() || self.key.is_some();
-        match waits || !self.app.writer.leads_all(&self.topic) {
-            true => 1,
-            false => GROUPS,
+    /// Goes on until more is acknowledged. Returns whether all is.
+    async fn next_stretch(&mut self) -> Result<bool, ApiError> {
+        loop {
+            if let Some(refused) = self.appends.failure.take() {
+                return Err(self.problem(refused));
+            }
+            if self.reported < self.appends.tally.acknowledged {
+                self.reported = self.appends.tally.acknowledged;
+                return Ok(false);
+            }
+            if self.body_ended && self.appends.pending() == 0 {
+                self.appends.tally.acknowledged = self.line;
+                return Ok(true);
+            }
+            if let Err(refused) = self.step().await {
+                // The response must say how things stand when it is sent. An append that fails has the earlier lines.
+                while self.appends.pending() != 0 {
+                    self.appends.settle().await;
+                }
+                self.appends.failure.get_or_insert(refused);
+            }
         }
     }
 
-    async fn next_appended(&mut self) -> Option<Appended> {
-        match self.done.pop_front() {
-            Some(done) => Some(done),
-            None => self.under_way.next().await,
-        }
-    }
-
-    async fn next_event(&mut self) -> Event {
-        if let Some(done) = self.done.pop_front() {
-            return Event::Appended(done);
-        }
-        let room = self.under_way.len() < self.at_once;
-        if self.body_ended || !room {
-            return match self.under_way.next().await {
-                Some(appended) => Event::Appended(appended),
-                None => Event::Pause,
-            };
+    async fn step(&mut self) -> Result<(), Refused> {
+        if self.body_ended || self.at_once <= self.appends.pending() {
+            self.appends.settle().await;
+            return Ok(());
         }
         // The body goes first: its pauses are what ends a group early.
-        if let Some(line) = self.lines.next(&self.app).now_or_never() {
-            return Event::Line(line);
+        let line = match self.lines.next(&self.app).now_or_never() {
+            Some(line) => line,
+            None if self.key.is_none() && self.group.len() != 0 => return self.end_group().await,
+            None => tokio::select! {
+                line = self.lines.next(&self.app) => line,
+                () = self.appends.settle(), if self.appends.pending() != 0 => return Ok(()),
+            },
+        };
+        let blame = |error: ApiError| {
+            // A client leaves out the line that is named, so a lack of rights, memory or time names none.
+            let is_of_line = matches!(error.problem().code, Code::TooLarge | Code::InvalidBody);
+            (error, is_of_line.then_some(self.line + 1))
+        };
+        match line.map_err(blame)? {
+            Some(line) => self.add_line(line)?,
+            None => self.body_ended = true,
         }
-        if self.key.is_none() && !self.group.records.is_empty() {
-            return Event::Pause;
-        }
-        if self.under_way.is_empty() {
-            return Event::Line(self.lines.next(&self.app).await);
-        }
-        tokio::select! {
-            line = self.lines.next(&self.app) => Event::Line(line),
-            Some(appended) = self.under_way.next() => Event::Appended(appended),
-        }
-    }
-
-    /// Goes on until more is acknowledged; none once all is.
-    async fn next_stretch(&mut self) -> Result<Option<u64>, ApiError> {
-        loop {
-            let event = self.next_event().await;
-            let is_append = matches!(event, Event::Appended(_));
-            match self.on_event(event).await {
-                Ok(None)
-                    if self.body_ended
-                        && self.under_way.is_empty()
-                        && self.done.is_empty()
-                        && self.group.records.is_empty() =>
-                {
-                    return Ok(None);
-                }
-                Ok(None) => {}
-                Ok(Some(acknowledged)) => return Ok(Some(acknowledged)),
-                Err(refused) => return Err(self.give_up(refused, is_append).await),
-            }
+        if self.body_ended || GROUP_BYTES <= self.group.bytes || GROUP_LINES <= self.group.len() {
+            self.end_group().await
+        } else if uncounted_bytes(&self.app) < self.group.memory {
+            self.cover_group().await
+        } else {
+            Ok(())
         }
     }
 
-    async fn on_event(&mut self, event: Event) -> Result<Option<u64>, Refused> {
-        match event {
-            Event::Line(Ok(Some(line))) => {
-                self.line += 1;
-                if !line.iter().all(u8::is_ascii_whitespace) {
-                    let record = match self.params.values {
-                        true => value_of_line(&line),
-                        false => record_of_line(&line),
-                    };
-                    let mut record = record.map_err(|error| (error, Some(self.line)))?;
-                    if self.is_compacted {
-                        place_by_key(&mut record, &line);
-                    }
-                    self.group.memory += line.len() + self.common.size();
-                    if self.app.budgets.is_limited() {
-                        self.group.memory += DECODED_RECORD_BYTES + header_memory(&record.1);
-                    }
-                    self.common.add_to(&mut record.1);
-                    self.group.bytes += line.len() + self.common.size();
-                    self.group.records.push(record);
-                    self.group.lines.push(self.line);
+    fn add_line(&mut self, line: Line) -> Result<(), Refused> {
+        let number = self.line + 1;
+        self.line += u64::from(!line.continues);
+        let parsed = match &line.text {
+            _ if line.continues || line.from != 0 => Err(too_long()),
+            text if text.iter().all(u8::is_ascii_whitespace) => return Ok(()),
+            text if self.params.values => value_of_line(text),
+            text => record_of_line(text),
+        };
+        let (group, keeps_refused) = (&mut self.group, self.params.dead_letter.is_some());
+        group.bytes += line.text.len() + self.common.size();
+        group.memory += line.text.len() + self.common.size();
+        match parsed {
+            Ok(mut record) => {
+                if self.is_compacted {
+                    place_by_key(&mut record, &line.text);
                 }
-                self.group.last_line = self.line;
-                if GROUP_BYTES <= self.group.bytes || GROUP_RECORDS <= self.group.records.len() {
-                    self.append_group().await;
-                } else if uncounted_bytes(&self.app) < self.group.memory {
-                    self.cover_group().await?;
+                if self.app.budgets.is_limited() {
+                    group.memory += DECODED_RECORD_BYTES + header_memory(&record.1);
                 }
-                Ok(None)
+                self.common.add_to(&mut record.1);
+                group.records.push(record);
+                group.lines.push(number);
+                group.texts.extend(keeps_refused.then_some(line.text));
             }
-            Event::Line(Ok(None)) => {
-                self.body_ended = true;
-                self.append_group().await;
-                Ok(None)
+            Err(why) if keeps_refused => {
+                group.memory += DECODED_RECORD_BYTES + why.problem().detail.len();
+                group.refused.push(RefusedLine { number, line, why });
             }
-            Event::Line(Err(error)) => Err((error, Some(self.line + 1))),
-            Event::Pause => {
-                self.append_group().await;
-                Ok(None)
-            }
-            Event::Appended(appended) => self.on_appended(appended).map(Some),
+            Err(why) => return Err((why, Some(number))),
         }
-    }
-
-    fn on_appended(&mut self, appended: Appended) -> Result<u64, Refused> {
-        let appended_now = appended.result?;
-        self.replayed &= appended_now.replayed;
-        for placed in appended_now.places {
-            self.newest.insert(placed.partition.0, position(&placed));
-            if let Some(expected) = &mut self.expected {
-                *expected = Offset(placed.offset.0 + 1);
-            }
-        }
-        self.acknowledged = appended.last_line;
-        Ok(self.acknowledged)
+        Ok(())
     }
 
     /// Takes the memory of the group that is being collected.
@@ -346,151 +211,267 @@ impl Intake {
             .requests
             .cover(&mut lines.group_share, self.group.memory)
         {
-            Ok(()) => {}
+            Ok(()) => Ok(()),
             // A retry must form the same groups.
-            Err(error) if self.key.is_some() => return Err((error.into(), None)),
-            Err(_) => self.append_group().await,
+            Err(error) if self.key.is_some() => Err((error.into(), None)),
+            Err(_) => self.end_group().await,
         }
-        Ok(())
     }
 
     async fn take_memory(&mut self, bytes: usize) -> Share {
-        loop {
-            tokio::select! {
-                biased;
-                share = self.lines.requests.take(bytes) => break share,
-                // What is under way has memory, too, and gives it back only while somebody polls it.
-                Some(done) = self.under_way.next() => self.done.push_back(done),
-            }
-        }
+        self.appends.during(self.lines.requests.take(bytes)).await
     }
 
-    /// Hands the group to the broker. Its memory is taken first: that is where a client that sends
-    /// faster than the disk writes is slowed down.
-    async fn append_group(&mut self) {
-        let Group {
-            mut records,
-            lines,
-            bytes,
-            memory,
-            last_line,
-        } = std::mem::take(&mut self.group);
-        if records.is_empty() {
-            return;
-        }
+    /// Validates and encodes the group, and queues its append. Its memory is taken first: that is where a client that
+    /// sends faster than the disk writes is slowed down.
+    async fn end_group(&mut self) -> Result<(), Refused> {
+        let mut group = std::mem::take(&mut self.group);
+        let Some(first_line) = group.first_line() else {
+            return Ok(());
+        };
+        let (bytes, memory) = (group.bytes, group.memory);
         self.app.count_written(|| bytes);
-        self.at_once = self.most_under_way();
-        // The next line might not fit beside a very long one.
-        if self.lines.requests.size() / 8 < memory {
-            self.at_once = 1;
-        }
-        address(&mut records, &self.params);
+        // A key or a condition makes each group depend on the one before, and a line might not fit beside a very long one.
+        let is_alone = self.key.is_some()
+            || self.params.expected_offset.is_some()
+            || self.lines.requests.size() / 8 < memory;
+        self.at_once = if is_alone { 1 } else { GROUPS };
         let mut share = std::mem::take(&mut self.lines.group_share).split(memory);
         // The line that fills a group usually exceeds its share by little.
         if share.bytes() + share.bytes() / 4 < memory {
             drop(share);
             share = self.take_memory(memory).await;
         }
-        let (app, topic) = (self.app.clone(), self.topic.clone());
-        let before = self.records;
-        self.records += records.len();
-        // Not as a part of the append: a check on another thread would let groups overtake each other.
-        let checked = {
-            let checking = app
-                .enforcement
-                .check_records(&topic, records, self.params.encode);
-            let mut checking = std::pin::pin!(checking);
-            loop {
-                tokio::select! {
-                    biased;
-                    checked = &mut checking => break checked,
-                    Some(done) = self.under_way.next() => self.done.push_back(done),
-                }
-            }
-        };
-        if !checked.as_ref().is_ok_and(|valid| valid.refusal.is_none()) {
-            // No later line may be appended.
-            self.at_once = 1;
-        }
-        let checked =
-            checked.map(|checked| checked.traced(self.trace.clone()).compressed(self.compress));
-        let first_line = lines.first().copied().unwrap_or_default();
+        let after_last = self.appends.tally.last.map(|it| Offset(it.offset.0 + 1));
+        let expected = self.params.expected_offset.map(Offset);
         let how = Produce {
             acks: self.params.acks.acks(),
-            expected: self.expected,
+            expected: expected.map(|first| after_last.unwrap_or(first)),
             once: match &self.key {
                 // No header can contain a line break, so no other request has this key.
                 Some(key) => Once::Key(format!("{key}\n{first_line}")),
                 None => Once::No,
             },
         };
-        let mut appending: Appending = Box::pin(async move {
-            let result = match checked {
-                Ok(checked) => {
-                    let produced = app.writer.produce_checked(&topic, checked, &how, None);
-                    produced.await
-                }
-                Err(error) => Err(error),
-            };
-            drop(share);
-            let result = result.map_err(|mut error| {
-                let line = match &mut error {
-                    ProduceError::Record { index, .. } => {
-                        let line = lines.get(*index).copied();
-                        *index += before;
-                        line
-                    }
-                    _ => None,
-                };
-                (ApiError::from(error), line)
-            });
-            Appended { last_line, result }
-        });
-        // The first poll puts the group into the partitions' queues: groups keep the body's order.
-        match appending.as_mut().now_or_never() {
-            Some(done) => self.under_way.push_back(Box::pin(std::future::ready(done))),
-            None => self.under_way.push_back(appending),
-        }
-        // A handover may have begun meanwhile, and then the group is not in the queues yet.
-        self.at_once = self.at_once.min(self.most_under_way());
-    }
-
-    /// Waits for what is under way, so that the answer tells how things stand when it is sent.
-    async fn give_up(&mut self, (error, line): Refused, failed_in_log: bool) -> ApiError {
-        let error = error.in_topic(self.topic.as_str());
-        let mut later = false;
-        let mut in_order = !failed_in_log;
-        while let Some(appended) = self.next_appended().await {
-            let problem = appended
-                .result
-                .as_ref()
-                .err()
-                .map(|(error, _)| error.problem());
-            later |= problem.is_some_and(|problem| problem.outcome != Outcome::Refused);
-            if in_order {
-                in_order = self.on_appended(appended).is_ok();
-            } else {
-                later |= appended.result.is_ok();
+        address(&mut group.records, &self.params);
+        let staged = match self.params.dead_letter {
+            Some(_) => self.stage_valid(&mut group, &how).await?,
+            None => Some(self.stage_all(&mut group, &how).await?),
+        };
+        let ready = Ready {
+            parts: Vec::from_iter(staged),
+            last_line: self.line,
+            bytes,
+            memory: vec![share],
+        };
+        match self.params.dead_letter.clone() {
+            Some(topic) if !group.refused.is_empty() => {
+                let pushed = Box::pin(self.push_with_dead_letters(ready, group.refused, &topic));
+                pushed.await.map_err(|error| (error, None))
+            }
+            _ => {
+                self.appends.push(ready);
+                Ok(())
             }
         }
-        let error = error.with_lines(line, self.acknowledged);
-        // Lines before or behind the one that failed are in the log: sending all again would double them.
-        if later || self.acknowledged != 0 {
-            error.with_outcome(Outcome::Unknown)
-        } else {
-            error
+    }
+
+    fn origin(&mut self, lines: Vec<u64>) -> Origin {
+        let before = self.records;
+        self.records += lines.len();
+        Origin {
+            lines,
+            before,
+            are_dead_letters: false,
         }
     }
 
-    fn stretch(&mut self, durability: Ack, done: bool) -> StreamAck {
-        let positions = std::mem::take(&mut self.newest).into_values().collect();
-        StreamAck {
-            acknowledged: self.acknowledged,
-            positions,
-            durability,
-            done,
+    /// Stages all records of the group, or none.
+    async fn stage_all(
+        &mut self,
+        group: &mut Group,
+        how: &Produce,
+    ) -> Result<(Staged, Origin), Refused> {
+        let origin = self.origin(std::mem::take(&mut group.lines));
+        let (records, mut culprit) = (std::mem::take(&mut group.records), None);
+        let (app, topic, params) = (&self.app, &self.topic, &self.params);
+        let (trace, compress) = (self.trace.clone(), self.compress);
+        let staging = async {
+            let checked = app.enforcement.check_records(topic, records, params.encode);
+            let mut checked = checked.await?.traced(trace).compressed(compress);
+            let staged = app.writer.stage(topic, &mut checked, how).await;
+            if let Err(error @ ProduceError::Partition(unknown)) = &staged
+                && !is_about_request(error, params)
+            {
+                let mut named = checked.records.iter().map(|(named, _)| *named);
+                culprit = named.position(|it| it == Some(unknown.partition));
+            }
+            staged
+        };
+        match self.appends.during(staging).await {
+            Ok(staged) => Ok((staged, origin)),
+            Err(error) => {
+                let (error, line) = origin.blame(error);
+                Err((error, line.or(culprit.map(|index| origin.lines[index]))))
+            }
         }
     }
+
+    /// Stages the records that the topic takes, and adds the lines of the others to the group's refused ones.
+    async fn stage_valid(
+        &mut self,
+        group: &mut Group,
+        how: &Produce,
+    ) -> Result<Option<(Staged, Origin)>, Refused> {
+        let storing = (self.params.encode, self.trace.clone(), self.compress);
+        let records = std::mem::take(&mut group.records);
+        let staging = self
+            .app
+            .writer
+            .stage_valid(&self.topic, records, storing, how);
+        let staged = self.appends.during(staging).await;
+        let (staged, mut refusals) = staged.map_err(|error| (error.into(), None))?;
+        let mut valid = Vec::with_capacity(group.lines.len());
+        let lines = group.lines.drain(..).zip(group.texts.drain(..));
+        for (index, (number, text)) in lines.enumerate() {
+            let Some(error) = refusals.remove(&index) else {
+                valid.push(number);
+                continue;
+            };
+            let why = match &error {
+                _ if is_about_request(&error, &self.params) => return Err((error.into(), None)),
+                ProduceError::Record { source, .. } => {
+                    ApiError::new(error.code(), source.to_string())
+                }
+                _ => error.into(),
+            };
+            let line = Line {
+                text,
+                from: 0,
+                continues: false,
+            };
+            group.refused.push(RefusedLine { number, line, why });
+        }
+        group.refused.sort_by_key(|it| it.number);
+        Ok(staged.map(|staged| (staged, self.origin(valid))))
+    }
+
+    /// Queues a group with its refused lines. The rest of a very long one follows in further appends.
+    async fn push_with_dead_letters(
+        &mut self,
+        mut ready: Ready,
+        refused: Vec<RefusedLine>,
+        topic: &TopicName,
+    ) -> Result<(), ApiError> {
+        let (app, last_line) = (&self.app, ready.last_line);
+        let record_bytes = self.appends.during(record_bytes(app, topic)).await?;
+        let start = refused.first().map(|it| (it.number, it.line.from));
+        let (first_line, from) = start.unwrap_or_default();
+        let sent: usize = refused.iter().map(|it| it.line.text.len()).sum();
+        let bundles = bundles(refused, &self.topic, record_bytes);
+        app.count_written(|| {
+            bundles
+                .iter()
+                .map(|it| it.bytes)
+                .sum::<usize>()
+                .saturating_sub(sent)
+        });
+        for (index, bundle) in bundles.into_iter().enumerate() {
+            let how = Produce {
+                acks: self.params.acks.acks(),
+                expected: None,
+                once: self.key.as_ref().map_or(Once::No, |key| {
+                    // Streams to several topics may have the same key.
+                    let stream =
+                        u128::from_le_bytes(hash_key(format!("{}\n{key}", self.topic).as_bytes()));
+                    Once::Key(format!("{stream:x}\n{first_line}\n{from}\n{index}"))
+                }),
+            };
+            let staging = async {
+                let checked = app.enforcement.check_records(topic, bundle.records, false);
+                let mut checked = checked.await?.compressed(self.compress);
+                if let Some(refusal) = checked.refusal.take() {
+                    return Err(refusal);
+                }
+                checked.fingerprint = Some(bundle.fingerprint.finish());
+                app.writer.stage(topic, &mut checked, &how).await
+            };
+            let staged = self.appends.during(staging).await?;
+            let origin = Origin {
+                lines: bundle.lines,
+                before: 0,
+                are_dead_letters: true,
+            };
+            ready.parts.push((staged, origin));
+            ready.last_line = bundle.unfinished.map_or(last_line, |line| line - 1);
+            ready.bytes += bundle.bytes;
+            ready.memory.push(self.lines.requests.charge(bundle.bytes));
+            self.appends.push(std::mem::take(&mut ready));
+        }
+        Ok(())
+    }
+
+    /// The problem that ends the stream, with what is stored all the same.
+    fn problem(&mut self, (error, line): Refused) -> ApiError {
+        let tally = std::mem::take(&mut self.appends.tally);
+        let dead_letters = self.params.dead_letter.as_ref().map(|_| tally.dead_letters);
+        let error = (error.in_topic(self.topic.as_str()))
+            .with_lines(line, tally.acknowledged)
+            .with_later_lines(tally.stored, tally.unknown)
+            .with_dead_letters(dead_letters);
+        // Sending the whole body again would double lines.
+        match tally.has_effect {
+            true => error.with_outcome(Outcome::Unknown),
+            false => error,
+        }
+    }
+
+    /// What the acknowledged lines are proof of: the less, if they are in two topics.
+    fn durability(&self) -> Result<Ack, ApiError> {
+        let of = |topic| proof(&self.app, topic, self.params.acks);
+        let has_letters = self.appends.tally.dead_letters != 0;
+        let letters = self.params.dead_letter.as_ref().filter(|_| has_letters);
+        match (of(&self.topic), letters) {
+            (Ok(Ack::Fsync), Some(letters)) => of(letters),
+            // Nothing was appended to the topic, so it need not exist.
+            (Err(_), Some(letters)) if self.records == 0 => of(letters),
+            (Err(_), None) if self.line == 0 => Ok(Ack::Fsync),
+            (proof, _) => proof,
+        }
+    }
+
+    fn acknowledgement(&mut self, done: bool) -> Result<(Ack, Acknowledgement), ApiError> {
+        let durability = self.durability().map_err(|it| self.problem((it, None)))?;
+        let tally = &mut self.appends.tally;
+        let stream = StreamAck {
+            acknowledged: tally.acknowledged,
+            positions: std::mem::take(&mut tally.newest)
+                .values()
+                .map(position)
+                .collect(),
+            durability,
+            done,
+        };
+        let acknowledgement = match self.params.dead_letter {
+            Some(_) => {
+                let dead_lettered = tally.dead_letters;
+                Acknowledgement::WithDeadLetters(
+                    DeadLetterAckFields {
+                        stream,
+                        dead_lettered,
+                    }
+                    .into(),
+                )
+            }
+            None => Acknowledgement::Plain(stream),
+        };
+        Ok((durability, acknowledgement))
+    }
+}
+
+/// Whether the partition that a record lacks is the one that the request names for all of them.
+fn is_about_request(error: &ProduceError, params: &ProduceParams) -> bool {
+    matches!(error, ProduceError::Partition(it) if Some(it.partition) == params.partition.map(Partition))
 }
 
 /// Appends the lines of a body.
@@ -508,48 +489,45 @@ pub(crate) async fn produce(
             "lines with expected_offset need an acknowledgement: use acks=all or acks=leader",
         ));
     }
+    if let Some(dead_letter) = &params.dead_letter {
+        // Fail on the first request, and not on the first bad line.
+        record_bytes(&app, dead_letter).await?;
+    }
     let pieces = Pieces::of_text(headers, body)?.paid_by(app.user.as_ref());
-    let lines = Lines::new(pieces, app.requests());
     let mut intake = Intake {
         common: CommonHeaders::without_event(headers)?,
         trace: trace(headers),
         compress: is_compressed(headers),
         is_compacted: app.enforcement.is_compacted(&topic).await?,
+        lines: Lines::new(pieces, app.requests(), params.dead_letter.is_some()),
+        appends: Appends::new(app.clone(), params.acks.acks(), key.is_none()),
         app,
         topic,
         key,
-        lines,
         line: 0,
         records: 0,
         group: Group::default(),
-        under_way: FuturesOrdered::new(),
-        done: VecDeque::new(),
-        expected: params.expected_offset.map(Offset),
         params,
-        acknowledged: 0,
-        replayed: true,
-        newest: BTreeMap::new(),
+        reported: 0,
         body_ended: false,
         at_once: 1,
     };
     if prefers_to_json(headers, NDJSON) {
         return Ok(answer_along(intake));
     }
-    while intake.next_stretch().await?.is_some() {}
-    intake.acknowledged = intake.line;
-    let durability = durability_of(&intake)?;
-    let ack = intake.stretch(durability, true);
+    while !intake.next_stretch().await? {}
+    let (durability, ack) = intake.acknowledgement(true)?;
     let mut response = acknowledge(durability, &ack);
-    put_replayed(&mut response, intake.replayed && intake.key.is_some());
-    Ok(response)
-}
-
-fn durability_of(intake: &Intake) -> Result<Ack, ApiError> {
-    match proof(&intake.app, &intake.topic, intake.params.acks) {
-        // Nothing was appended, so that the topic need not exist; and nothing can be lost.
-        Err(_) if intake.line == 0 => Ok(Ack::Fsync),
-        proof => proof,
+    let tally = &intake.appends.tally;
+    put_replayed(&mut response, !tally.is_new && intake.key.is_some());
+    if let (Some(topic), count @ 1..) = (&intake.params.dead_letter, tally.dead_letters) {
+        let text = format!(
+            "refused lines are stored in topic {topic}: {count} of {}",
+            intake.line
+        );
+        Warning(Some(text)).add_to(response.headers_mut());
     }
+    Ok(response)
 }
 
 /// Answers line by line while the body still comes in.
@@ -557,13 +535,9 @@ fn answer_along(intake: Intake) -> Response {
     let answers = unfold(Some(intake), |intake| async {
         let mut intake = intake?;
         let stretch = intake.next_stretch().await;
-        let done = matches!(stretch, Ok(None));
-        if done {
-            intake.acknowledged = intake.line;
-        }
-        let answer = stretch.and_then(|_| Ok(intake.stretch(durability_of(&intake)?, done)));
+        let answer = stretch.and_then(|done| Ok((intake.acknowledgement(done)?.1, done)));
         let (mut line, go_on) = match &answer {
-            Ok(ack) => (serde_json::to_vec(ack), !done),
+            Ok((ack, done)) => (serde_json::to_vec(ack), !done),
             Err(error) => (Ok(error.to_json()), false),
         };
         if let Ok(line) = &mut line {
@@ -572,6 +546,7 @@ fn answer_along(intake: Intake) -> Response {
         Some((line.map(Bytes::from), go_on.then_some(intake)))
     });
     let mut response = Response::new(flowing(answers));
+    response.extensions_mut().insert(EndsWithRequestBody);
     response
         .headers_mut()
         .insert(header::CONTENT_TYPE, HeaderValue::from_static(NDJSON));

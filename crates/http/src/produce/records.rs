@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use axum::body::Body;
+use axum::extract::FromRequestParts;
 use axum::http::{HeaderMap, HeaderName, Request};
 use axum::response::Response;
 use bytes::Bytes;
@@ -16,7 +17,7 @@ use super::idempotency::{OnceHeaders, once, put_replayed};
 use super::ndjson;
 use super::publish::{AcksParam, acknowledge, acknowledge_holding, append, position, proof};
 use crate::AdmittedApp;
-use crate::auth::caller::scope;
+use crate::auth::caller::{Caller, scope};
 use crate::codec::cloudevents;
 use crate::codec::content_encoding::is_compressed;
 use crate::codec::growth::Growth;
@@ -57,13 +58,17 @@ pub(crate) struct ProduceParams {
     #[serde(default)]
     #[param(required = false)]
     pub(crate) encode: bool,
+    /// For NDJSON: a topic that stores each refused line with its reason, while the stream goes on. It needs `write`,
+    /// and must neither have a schema nor be compacted.
+    #[param(value_type = Option<String>)]
+    pub(crate) dead_letter: Option<TopicName>,
 }
 
 /// Appends records, atomically per partition.
 ///
 /// `application/json` is one request of up to 100,000 records. `application/x-ndjson`, one record per line,
 /// has no length limit and is acknowledged at its end; with `Accept: application/x-ndjson`, also chunk by
-/// chunk while it arrives. CloudEvents come singly or in batches. `application/vnd.pilgrimage.batches` is
+/// chunk while it arrives. A refused line ends the stream, unless it has a `dead_letter` topic. CloudEvents come singly or in batches. `application/vnd.pilgrimage.batches` is
 /// binary batches in the log's format.
 ///
 /// The headers `Pilgrimage-Header-NAME`, `deliver-after` and `deliver-at` are added to every record. With binary
@@ -99,7 +104,7 @@ pub(crate) async fn produce(
     _: Direct,
     Topic(topic): Topic,
     Params(mut params): Params<ProduceParams>,
-    request: Request<Body>,
+    mut request: Request<Body>,
 ) -> Result<Response, ApiError> {
     let (kind, named) = (records_type(request.headers()), params.partition);
     if params.values && kind.as_deref() != Some(NDJSON) {
@@ -111,6 +116,13 @@ pub(crate) async fn produce(
         return Err(ApiError::invalid(
             "binary batches are stored as they are: encode=true needs JSON or NDJSON",
         ));
+    }
+    if let Some(dead_letter) = &params.dead_letter {
+        check_dead_letter(dead_letter, &topic, &params, kind.as_deref())?;
+        let (mut parts, body) = request.into_parts();
+        let caller = Caller::from_request_parts(&mut parts, &app.shared).await?;
+        Box::pin(caller.require_write(&app.features, dead_letter)).await?;
+        request = Request::from_parts(parts, body);
     }
     let request = match place(&app, &topic, &mut params, kind.as_deref(), request).await? {
         ControlFlow::Break(answer) => return Ok(answer),
@@ -162,6 +174,24 @@ pub(crate) async fn produce(
         other => Err(not_taken(other, "application/json")),
     };
     produced.map_err(|error| error.in_topic(topic.as_str()))
+}
+
+fn check_dead_letter(
+    dead_letter: &TopicName,
+    topic: &TopicName,
+    params: &ProduceParams,
+    kind: Option<&str>,
+) -> Result<(), ApiError> {
+    let why = if kind != Some(NDJSON) {
+        format!("needs the header \"content-type: {NDJSON}\"")
+    } else if dead_letter == topic {
+        "must name another topic than the one that is written".to_owned()
+    } else if params.expected_offset.is_some() {
+        "cannot be combined with expected_offset".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::invalid(format!("dead_letter {why}")))
 }
 
 /// Has the leader do it if the body is long and one leader is right for it. Lines, and lists for several leaders, go on

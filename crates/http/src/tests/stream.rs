@@ -2,12 +2,69 @@
 
 use std::fmt::Write;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 use super::{Answer, Node, PATIENCE};
 use pilgrimage_api::v1::NDJSON;
 use pilgrimage_core::types::limits;
+
+pub(super) async fn create(node: &Node, topic: &str, settings: Value) {
+    let (path, body) = (format!("/v1/topics/{topic}"), settings.to_string());
+    let headers = [("content-type", "application/json")];
+    let created = node.ask("PUT", &path, &headers, body.as_bytes()).await;
+    assert_eq!(created.status, 201, "{created:?}");
+}
+
+/// All records of a topic.
+pub(super) async fn stored(node: &Node, topic: &str) -> Vec<Value> {
+    let (mut all, mut from) = (Vec::new(), "earliest".to_owned());
+    loop {
+        let path = format!("/v1/topics/{topic}/records?from={from}&limit=100000");
+        let mut page = node.get(&path).await.json();
+        match page["records"].as_array_mut().unwrap() {
+            records if records.is_empty() => return all,
+            records => all.append(records),
+        }
+        from = page["next"].as_str().unwrap().to_owned();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_stream_has_stored_exactly_the_lines_that_it_acknowledges() {
+    let node = Node::start().await;
+    let large = json!({"key": "k", "value": "x".repeat(5000)}).to_string();
+    let causes = [
+        large.as_str(),
+        r#"{"key":"k","value":1,"partition":9}"#,
+        r#"{"key":"k","value":1,"timestamp":-5}"#,
+        r#"{"value":"no key"}"#,
+        "nonsense",
+    ];
+    let line = |n: u64| json!({"key": n.to_string(), "value": n}).to_string();
+    for (index, bad) in causes.into_iter().enumerate() {
+        for (partitions, key) in [(1, None), (3, None), (3, Some(("idempotency-key", "k")))] {
+            let topic = format!("t-{index}-{partitions}-{}", key.is_some());
+            let settings =
+                json!({"partitions": partitions, "max_record_bytes": 4096, "cleanup": "compact"});
+            create(&node, &topic, settings).await;
+            let mut lines = Vec::from_iter((0..5000).map(line));
+            lines.insert(1500, bad.to_owned());
+            let headers = Vec::from_iter([("content-type", NDJSON)].into_iter().chain(key));
+            let (path, body) = (format!("/v1/topics/{topic}/records"), lines.join("\n"));
+            let problem = node
+                .ask("POST", &path, &headers, body.as_bytes())
+                .await
+                .json();
+            assert_eq!(problem["line"], 1501, "{problem}");
+            let records = stored(&node, &topic).await;
+            let mut values = Vec::from_iter(records.iter().map(|it| it["value"].as_u64().unwrap()));
+            values.sort_unstable();
+            let acknowledged = problem["acknowledged"].as_u64().unwrap();
+            assert_eq!(values, Vec::from_iter(0..acknowledged), "{problem}");
+        }
+    }
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_without_lines_succeeds_like_an_empty_list() {

@@ -11,10 +11,12 @@ use super::keys::{BatchPartition, key_refusal, missing_key};
 use super::lookup::{Resolver, Schemas};
 use super::{Enforcement, Part, headers_of};
 use crate::schemas::{SchemaCache, Stored};
+use crate::write::sifting::Refusals;
 use crate::{ProduceError, RecordRefusal};
 use pilgrimage_api::v1::Addressed;
 use pilgrimage_core::record::{
-    Batch, Fingerprint, Format, Record, TraceContext, largest_compressed_in,
+    Batch, Fingerprint, Format, REPLACEMENT_ESCAPE, Record, TraceContext, largest_compressed_in,
+    replace_half_surrogates,
 };
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, Partition, TopicName, TopicPartition, limits};
@@ -22,7 +24,7 @@ use pilgrimage_metadata::{Catalog, TopicEntry};
 use pilgrimage_node::node::{Topic, TopicError};
 use pilgrimage_schema::Registry;
 use pilgrimage_schema::wire::{self, Framed, SchemaKey};
-use pilgrimage_schema::{SubjectName, TopicSchema, Violation};
+use pilgrimage_schema::{Compiled, SubjectName, TopicSchema, Violation};
 
 /// Bytes and records of a request up to which it is checked on the async thread.
 pub(super) const INLINE_BYTES: usize = 4096;
@@ -137,7 +139,7 @@ impl<'a> Rule<'a> {
         let (id, schema) = self.resolver.resolve(schemas, key)?;
         let is_extended = || schemas.catalog.allows(Capability::ExtendedSchemas);
         let checked = match framed {
-            Some(framed) => framed.check(schema).map(|()| None),
+            Some(framed) => check_framed(schema, &framed, (data, header)).map(|()| None),
             None if encode && matches!(self.part, Part::Value) && is_extended() => {
                 as_json(data, format, |json| wire::encode_value(*id, schema, json)).map(Some)
             }
@@ -179,12 +181,31 @@ impl<'a> Rule<'a> {
 
 type Encoded = Result<Vec<(usize, Bytes)>, ProduceError>;
 
+/// Checks `framed`, which was parsed from `data` and `header`. In a JSON payload, half of a surrogate pair counts as U+FFFD.
+fn check_framed(
+    schema: &Compiled,
+    framed: &Framed<'_>,
+    (data, header): (&[u8], Option<&[u8]>),
+) -> Result<(), Violation> {
+    let json = matches!(schema, Compiled::Json(_)).then_some(data);
+    match json.and_then(|it| replace_half_surrogates(it, REPLACEMENT_ESCAPE)) {
+        Some(replaced) => Framed::parse(&replaced, header)?
+            .unwrap_or(*framed)
+            .check(schema),
+        None => framed.check(schema),
+    }
+}
+
 /// Calls `check` with the JSON that `data` stands for. Text can be JSON (`curl -d`) or a string (`"value":"a"`).
 pub(super) fn as_json<T>(
     data: &[u8],
     format: Format,
     check: impl Fn(&[u8]) -> Result<T, Violation>,
 ) -> Result<T, Violation> {
+    let check = |json: &[u8]| {
+        let replaced = replace_half_surrogates(json, REPLACEMENT_ESCAPE);
+        check(replaced.as_deref().unwrap_or(json))
+    };
     if format == Format::Json {
         return check(data);
     }
@@ -337,6 +358,38 @@ impl Enforcement {
                 ..Checked::exempt(records)
             }),
         }
+    }
+
+    /// Every record that does not match its topic's schema, or that lacks the key which a compacted topic needs.
+    #[boxed]
+    pub(crate) async fn refusals(
+        &self,
+        name: &TopicName,
+        records: &[Addressed],
+        encode: bool,
+    ) -> Result<Refusals, TopicError> {
+        let (topic, records) = (self.node.existing_topic(name).await?, records.to_vec());
+        let pass = move |schemas: &mut Schemas| {
+            let bound = binding(&schemas.catalog, topic.entry.id);
+            let mut rules = [Part::Key, Part::Value]
+                .map(|part| Rule::new(schemas, &topic.entry.name, &bound, part));
+            let mut refusals = Refusals::new();
+            for (index, (_, record)) in records.iter().enumerate() {
+                let parts = (
+                    record.key.as_deref(),
+                    record.value.as_deref(),
+                    record.format,
+                );
+                let violation = (rules.iter_mut().flatten())
+                    .find_map(|rule| rule.check(schemas, parts, headers_of(record), encode).err());
+                let lacks_key = topic.cleanup.compacts() && record.key.is_none();
+                let refusal = (violation.map(|it| it.at(index)))
+                    .or_else(|| lacks_key.then(|| key_refusal(&topic, index)));
+                refusals.extend(refusal.map(|it| (index, it)));
+            }
+            refusals
+        };
+        self.with_schemas(false, pass).await
     }
 
     /// Checks records against a topic and a catalog that exist only in a dry run.

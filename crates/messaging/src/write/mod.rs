@@ -10,13 +10,16 @@ pub(super) mod peer;
 pub(super) mod rehearse;
 pub(super) mod retry_check;
 mod retry_lookup;
+pub(super) mod sifting;
 mod sqs;
+mod staged;
 mod streamed;
 pub(super) mod streamed_leader;
 pub(super) mod validate;
 
 pub use forward::{Elsewhere, Passed, PassedAnswer, PassedRequest};
 pub use idempotence::{Once, Produce};
+pub use staged::{Fate, Settled, Staged};
 pub use streamed::RecordList;
 
 use std::sync::Arc;
@@ -27,6 +30,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use self::forward::Passing;
+use self::idempotence::Marking;
 use self::retry_check::RetryCheck;
 use self::validate::RecordLimit;
 use super::ProduceError;
@@ -88,6 +92,14 @@ pub struct Produced {
     pub replayed: bool,
 }
 
+/// A write whose records can be encoded.
+struct Prepared {
+    topic: Arc<Topic>,
+    marking: Marking,
+    retry: RetryCheck,
+    now: Timestamp,
+}
+
 /// Writes records, wherever their partitions are led.
 pub struct Writer {
     node: Arc<Node>,
@@ -120,9 +132,10 @@ impl Writer {
     pub async fn produce_once(
         &self,
         topic: &TopicName,
-        records: Vec<(Option<Partition>, Record)>,
+        mut records: Vec<(Option<Partition>, Record)>,
         how: &Produce,
     ) -> Result<Produced, ProduceError> {
+        records.iter_mut().for_each(|it| it.1.make_well_formed());
         let checked = self
             .enforcement
             .check_records(topic, records, false)
@@ -146,47 +159,19 @@ impl Writer {
     pub async fn produce_placing(
         &self,
         topic: &TopicName,
-        checked: Checked,
+        mut checked: Checked,
         how: &Produce,
         limit: Option<RecordLimit>,
         placed: &mut Vec<Option<Placed>>,
     ) -> Result<Produced, ProduceError> {
         let (acks, expected) = (how.acks, how.expected);
-        let Checked {
-            records,
-            fingerprint,
-            refusal,
-            was_missing,
-            trace,
-            compress,
-        } = checked;
-        let retry = RetryCheck::new(refusal, how.once != Once::No, acks)?;
-        how.once.check()?;
-        how.once
-            .check_named(records.iter().map(|(named, _)| *named))?;
-        self.check_space_anywhere()?;
-        let known = self.node.known_topic(topic).await?;
-        if known.is_none() {
-            self.check_first_write(topic, &records, how).await?;
-        }
-        let topic = match known {
-            Some(known) if !topic.is_internal() => known,
-            _ => self.topics.topic_for_produce(topic).await?,
-        };
-        if was_missing && let Some(refusal) = missing_key(&topic, &records) {
-            return Err(refusal);
-        }
-        let now = self.node.now();
-        let mark = |spread| match fingerprint {
-            Some(fingerprint) => how.once.marking_by(|| fingerprint, now, spread),
-            None => how.once.marking(&records, now, spread),
-        };
-        let spread = self.spread_of(&topic, &records, &how.once, now, mark);
-        let mut marking = mark(spread.await?);
-        (marking.limit, marking.trace) = (limit, trace);
-        marking.compress = compress;
-        let key = marking.extension.key.as_ref();
-        self.check_key(&topic, key).await?;
+        let Prepared {
+            topic,
+            marking,
+            retry,
+            now,
+        } = self.prepare(topic, &mut checked, how, limit).await?;
+        let (records, key) = (checked.records, marking.extension.key.as_ref());
         let mut single = batching::single(&topic, &records, now, &marking)?;
         let mut built = match single {
             Some(_) => Vec::new(),
@@ -243,6 +228,52 @@ impl Writer {
         Ok(Produced {
             replayed: replayed && !places.is_empty(),
             places,
+        })
+    }
+
+    /// Checks all that concerns the write as a whole, and finds or creates its topic.
+    async fn prepare(
+        &self,
+        topic: &TopicName,
+        checked: &mut Checked,
+        how: &Produce,
+        limit: Option<RecordLimit>,
+    ) -> Result<Prepared, ProduceError> {
+        let retry = RetryCheck::new(checked.refusal.take(), how.once != Once::No, how.acks)?;
+        let (records, fingerprint) = (&checked.records, checked.fingerprint);
+        how.once.check()?;
+        how.once
+            .check_named(records.iter().map(|(named, _)| *named))?;
+        self.check_space_anywhere()?;
+        let known = self.node.known_topic(topic).await?;
+        if known.is_none() {
+            self.check_first_write(topic, records, how).await?;
+        }
+        let topic = match known {
+            Some(known) if !topic.is_internal() => known,
+            _ => self.topics.topic_for_produce(topic).await?,
+        };
+        if checked.was_missing
+            && let Some(refusal) = missing_key(&topic, records)
+        {
+            return Err(refusal);
+        }
+        let now = self.node.now();
+        let mark = |spread| match fingerprint {
+            Some(fingerprint) => how.once.marking_by(|| fingerprint, now, spread),
+            None => how.once.marking(records, now, spread),
+        };
+        let spread = self.spread_of(&topic, records, &how.once, now, mark);
+        let mut marking = mark(spread.await?);
+        (marking.limit, marking.trace) = (limit, checked.trace.take());
+        marking.compress = checked.compress;
+        self.check_key(&topic, marking.extension.key.as_ref())
+            .await?;
+        Ok(Prepared {
+            topic,
+            marking,
+            retry,
+            now,
         })
     }
 
@@ -423,6 +454,16 @@ impl Writer {
         request: AppendRequest,
         acks: Acks,
     ) -> Result<Enqueued, AppendError> {
+        self.check_room(handle, &request)?;
+        self.enqueue_admitted(reservation, request, acks)
+    }
+
+    /// Refuses a request for which the disk or the memory is too full.
+    fn check_room(
+        &self,
+        handle: &PartitionHandle,
+        request: &AppendRequest,
+    ) -> Result<(), AppendError> {
         // Readers of the other partitions wait for the rest of a transaction, and it was accepted when
         // there was room.
         let is_part = |batch: &BytesMut| {
@@ -430,17 +471,28 @@ impl Writer {
             matches!(mark, Ok(Some(mark)) if mark.part_of.is_some())
                 || TransactionTag::of(batch).is_some_and(|tag| tag.marker.is_some())
         };
-        if self.node.space().is_short() && !request.batches.iter().all(is_part) {
+        // A request without batches asks whether one with batches would be refused.
+        let is_exempt = || !request.batches.is_empty() && request.batches.iter().all(is_part);
+        if self.node.space().is_short() && !is_exempt() {
             let partition = handle.name().clone();
             return Err(AppendError::NoSpace { partition });
         }
         // What an admin does about a shortage of memory is still audited.
         let is_refused =
             self.node.pressure() == Pressure::High && !handle.name().topic.is_internal();
-        if is_refused && !request.batches.iter().all(is_part) {
+        if is_refused && !is_exempt() {
             let partition = handle.name().clone();
             return Err(AppendError::MemoryPressure { partition });
         }
+        Ok(())
+    }
+
+    fn enqueue_admitted(
+        &self,
+        reservation: Reservation<'_>,
+        request: AppendRequest,
+        acks: Acks,
+    ) -> Result<Enqueued, AppendError> {
         let batches = request.batches.iter();
         self.node.space().spend(batches.map(BytesMut::len).sum());
         request

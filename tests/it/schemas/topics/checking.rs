@@ -122,6 +122,52 @@ async fn a_stream_keeps_its_order_and_stops_at_the_invalid_line() {
 }
 
 #[tokio::test]
+async fn a_stream_with_a_dead_letter_topic_goes_on_behind_invalid_lines() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    api.bound_topic("orders", order(&[])).await;
+    let line = |n| match n % 3 {
+        0 => "{\"id\":true}\n".to_owned(),
+        _ => format!("{{\"id\":{n}}}\n"),
+    };
+    let lines = std::io::Cursor::new(String::from_iter((0..1500).map(line)));
+    let (topic, bad) = ("orders".parse().unwrap(), "bad".parse().unwrap());
+    let path = format!("{RECORDS}?values=true&encode=true&dead_letter=bad");
+    let ack = api
+        .post_as(&path, NDJSON, lines.get_ref().clone())
+        .await
+        .ok();
+    assert_eq!([&ack["acknowledged"], &ack["dead_lettered"]], [1500, 500]);
+    assert_eq!(
+        (api.count("orders").await, api.count("bad").await),
+        (1000, 500)
+    );
+    assert!(api.read("bad").await.body.contains("field /id: "));
+
+    // Without `values`, none of them is a record.
+    let (client, options) = (node.client(), Default::default());
+    let sent = client.produce_ndjson_with_dead_letters(&topic, &bad, lines, &options);
+    let ack = sent.await.unwrap();
+    assert_eq!((ack.stream.acknowledged, ack.dead_lettered), (1500, 1500));
+}
+
+#[tokio::test]
+async fn half_of_a_surrogate_pair_matches_a_string_in_text_and_in_the_wire_format() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    let schema =
+        json!({"type": "object", "properties": {"text": {"type": "string", "maxLength": 2}}});
+    let schema = json!({"schemaType": "JSON", "schema": schema.to_string()});
+    let id = api.bound_topic("orders", schema).await;
+    let value = br#"{"text":"a\ud83d"}"#;
+    api.post_as(PUBLISH, "text/plain", &value[..]).await.ok();
+    let binary = "application/octet-stream";
+    api.post_as(PUBLISH, binary, framed(id, value)).await.ok();
+    let page = api.get(&format!("{RECORDS}?decode=true")).await.ok();
+    assert_eq!(page["records"][1]["value"], json!({"text": "a\u{fffd}"}));
+}
+
+#[tokio::test]
 async fn the_wire_format_is_checked_against_the_version_that_it_names() {
     let node = Node::start().await;
     let api = Caller::anonymous(&node);

@@ -40,6 +40,7 @@ async fn rights_are_not_gained_indirectly() {
 
     a_request_opened_before_a_revocation(&server.admin).await;
     an_upload_to_a_deleted_topic(&server.admin).await;
+    the_dead_letter_topic_of_a_stream(&server.admin).await;
     a_forged_dead_letter(&server.admin).await;
     the_queue_of_a_denied_topic(&server.admin).await;
     many_successful_logins(&server.anonymous()).await;
@@ -80,6 +81,35 @@ async fn an_upload_to_a_deleted_topic(admin: &Caller) {
         "{reply:?}"
     );
     admin.get("/v1/topics/short").await.expect(404);
+}
+
+async fn the_dead_letter_topic_of_a_stream(admin: &Caller) {
+    const PATH: &str = "/v1/topics/logs/records?values=true&dead_letter=bad-lines";
+    admin.topic("logs", &[]).await;
+    let shipper = admin.user("shipper", &[]).await;
+    admin.acl("shipper allow write topic logs").await;
+    let headers = [("content-type", "application/x-ndjson")];
+    let send = async || shipper.send(Method::POST, PATH, &headers, "x\n").await;
+    send().await.failed(403, "may not write topic bad-lines");
+    let right = admin.acl("shipper allow write topic bad-lines").await;
+    send().await.failed(403, "may not create topic bad-lines");
+    admin.topic("bad-lines", &[]).await;
+
+    let reporting = shipper.with_header("accept", "application/x-ndjson");
+    let (body, reply) = open(&reporting, Method::POST, PATH, "application/x-ndjson");
+    body.send("first\n").unwrap();
+    wait_until("the first line", || async {
+        admin.read("bad-lines").await.values() == ["first"]
+    })
+    .await;
+    admin.delete(&right).await.success();
+    let _ = body.send("second\n");
+    drop(body);
+    let reply = reply.await.unwrap();
+    let last: serde_json::Value = serde_json::from_str(reply.body.lines().last().unwrap()).unwrap();
+    let told = ["code", "acknowledged", "dead_lettered", "line"].map(|it| last[it].clone());
+    assert_eq!(json!(told), json!(["forbidden", 1, 1, null]));
+    assert_eq!(admin.read("bad-lines").await.values(), ["first"]);
 }
 
 async fn a_forged_dead_letter(admin: &Caller) {
