@@ -37,7 +37,7 @@ pub(super) fn spawn_worker(sim: &Sim, workload: Workload) {
         loop {
             let stalls = !leases.is_empty() && worker.sim.fault(10);
             let most = if stalls { 3 * LOCK_MS as usize } else { 20 };
-            worker.sim.sleep(most).await;
+            worker.sim.let_pass(most).await;
             leases = worker.finish_and_acquire(&leases).await;
         }
     });
@@ -135,7 +135,7 @@ impl Worker {
 
     /// A copy of a request that arrives at any time.
     async fn repeat(self, store: StoreResults) {
-        self.sim.sleep(2 * LOCK_MS as usize).await;
+        self.sim.let_pass(2 * LOCK_MS as usize).await;
         self.store(&store).await;
     }
 
@@ -161,7 +161,7 @@ impl Worker {
             match asking.await.filter(|_| !self.sim.fault(15)) {
                 Some(outcomes) if outcomes[0] == ResultOutcome::OutboxFull => {
                     self.sim.saw("full outbox");
-                    self.sim.sleep(200).await;
+                    self.sim.let_pass(200).await;
                 }
                 Some(outcomes) => return self.on_outcomes(store, &outcomes),
                 None => {}
@@ -320,7 +320,7 @@ async fn read(sim: &Sim, job: &Job) -> Option<()> {
                 break;
             }
             awaited = Awaited::Transactions(uncopied);
-            sim.sleep(100).await;
+            sim.let_pass(100).await;
         }
         sim.saw("read after a wait");
     }

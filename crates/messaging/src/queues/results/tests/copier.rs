@@ -69,7 +69,7 @@ impl Copier {
     async fn copy(self, lane: Lane, portion: Portion) {
         let has_failed = self.append_and_remove(&portion).await.is_none();
         if has_failed {
-            self.sim.sleep(100).await;
+            self.sim.let_pass(100).await;
         } else if portion.is_full {
             self.sim.saw("full portion");
         }
@@ -84,7 +84,7 @@ impl Copier {
             append(sim, (run[0].topic, run[0].partition), batches).await?;
         }
         if sim.fault(15) {
-            sim.sleep(1_000).await;
+            sim.let_pass(1_000).await;
         }
         sim.ask(Some(self.node), portion.removal()).await?;
         if epoch != sim.with(|it| it.epoch) {
@@ -96,7 +96,7 @@ impl Copier {
 
 /// An append that fails may have stored some of its batches, or may still store them.
 async fn append(sim: &Sim, place: Place, batches: Vec<Bytes>) -> Option<()> {
-    sim.sleep(20).await;
+    sim.let_pass(20).await;
     if sim.with(|it| it.ledger.logs[&place].is_unavailable) {
         sim.saw("unavailable partition");
         return None;
@@ -111,7 +111,7 @@ async fn append(sim: &Sim, place: Place, batches: Vec<Bytes>) -> Option<()> {
     if sim.fault(10) {
         let late = sim.clone();
         sim.spawn(None, async move {
-            late.sleep(1_000).await;
+            late.let_pass(1_000).await;
             late.with(|it| store(it, place, &batches));
             late.saw("appended late");
         });

@@ -137,8 +137,8 @@ impl Sim {
         self.with(|it| it.fault(chance))
     }
 
-    /// Sleeps for up to so many milliseconds.
-    pub(super) async fn sleep(&self, most: usize) {
+    /// Waits for up to so many milliseconds of simulated time.
+    pub(super) async fn let_pass(&self, most: usize) {
         let until = self.with(|it| it.time + it.rng.below(most) as u64);
         pause().await;
         while self.with(|it| it.time < until) {
