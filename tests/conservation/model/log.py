@@ -2,10 +2,14 @@
 
 from collections import defaultdict
 from collections.abc import Iterator
+from math import inf
 from typing import Any
 
 from model.records import Outcome, Record, Seen
 from model.rules import Rule, require
+
+# More than the log stores beside a record's value: its key and headers, a batch, a transaction's marker and two segment headers.
+RECORD_OVERHEAD = 1024
 
 
 class Log:
@@ -39,6 +43,8 @@ class Log:
     def recreate(self, partitions: int) -> None:
         self.settings: dict[str, Any] = {"cleanup": "delete", "partitions": partitions}
         self.has_grown = self.grew_during_write = False
+        # The newest bytes of each partition that every retention so far had to keep.
+        self.kept_bytes = inf
         self.first_id = max(self.records, default=0) + 1
         for record in self:
             record.removable.add(Rule.TRIM)
@@ -47,6 +53,7 @@ class Log:
     def configure(self, changes: dict[str, Any]) -> None:
         self.has_grown |= changes.get("partitions", 0) > self.settings["partitions"]
         self.settings |= changes
+        self.kept_bytes = min(self.kept_bytes, 0 if self.settings.get("retention_ms") else self.settings.get("retention_bytes") or inf)
         self.was_compacted |= self.compacts
         self.was_untiered |= changes.get("tiered") is False
 
@@ -113,6 +120,13 @@ class Log:
         absent = [it for it in self if it.is_committed and it.position and it.may_be_in(partition) and it not in found]
         lost = [it for it in absent if not (self.may_be_hidden(it) or self.may_be_gone(it, start))]
         require(not lost, "acknowledged records are missing", f"the log starts at {start}", lost)
+        expired = [it for it in absent if it.removable == {Rule.RETENTION} and it.position.offset < start]
+        require(not expired or self.may_exceed_size(expired[-1]), "retention kept less than its limit of size", f"the log starts at {start}", expired[-1:])
+
+    def may_exceed_size(self, record: Record) -> bool:
+        """Whether the records after it may fill the limit. The number of redriven copies is unknown."""
+        later = sum((it.size or 0) + RECORD_OVERHEAD for it in self if it.id > record.id and it.may_share_partition(record))
+        return self.kept_bytes <= later or any(it.redriven for it in self)
 
     def check_history(self, read: list[Seen]) -> None:
         """Checks that no record of a key follows one that was sent after its acknowledgement, whatever their partitions."""
