@@ -82,6 +82,7 @@ const HELP: &[(&str, &str)] = &[
     ),
     (CORRUPT_READS, "Reads refused for a checksum mismatch."),
     (DAMAGED_RANGES, "Ranges of records found corrupt."),
+    (DEAD_LETTERED_LINES, "Refused lines stored as dead letters."),
     (DISK_FREE, "Free bytes of the storage disk."),
     (DISK_TOTAL, "Size of the storage disk."),
     (DUPLICATES, "Produce requests recognised as retries."),
