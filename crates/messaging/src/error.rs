@@ -13,6 +13,9 @@ use pilgrimage_node::partition::{self, AppendError, ColdError, SequenceError};
 use pilgrimage_storage::ReadError;
 use pilgrimage_tier::StoreError;
 
+/// Why records are refused, by their index.
+pub(crate) type Refusals = std::collections::BTreeMap<usize, ProduceError>;
+
 /// Why one record was refused. A message may quote the record only after its first colon, because the part before it
 /// is logged.
 #[derive(Debug, Clone, thiserror::Error)]

@@ -77,6 +77,7 @@ export type Polled = Membership & {
 export type Problem = {
   acknowledged?: number | null;
   code: Code;
+  dead_lettered?: number | null;
   detail: string;
   end_offset?: number | null;
   line?: number | null;
@@ -93,9 +94,11 @@ export type Problem = {
   record: number;
   timestamp: number;
 }>;
+  stored_lines?: Array<Array<number>>;
   title: string;
   topic?: string | null;
   type: string;
+  unknown_lines?: Array<Array<number>>;
 };
 
 export type Produced = {

@@ -28,7 +28,7 @@ pub struct Topic {
     pub min_insync_replicas: u32,
     /// Age in milliseconds after which sealed segments are deleted; `null` = unlimited.
     pub retention_ms: Option<u64>,
-    /// Bytes of a partition above which its oldest sealed segments are deleted; `null` = unbounded.
+    /// The newest bytes that each partition keeps; `null` = unbounded.
     pub retention_bytes: Option<u64>,
     /// Bytes at which a segment is sealed.
     pub segment_bytes: u64,

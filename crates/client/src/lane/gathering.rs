@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::batch::{Gathered, Reply};
 use super::period::Period;
-use super::spread::Route;
+use super::spread::Travel;
 use super::{HOLD_MAX, Lane, record};
 use crate::{ClientError, Idempotency, LATE, ProduceOptions, Publish};
 use pilgrimage_api::v1::Published;
@@ -59,9 +59,9 @@ impl Lane {
         if turn.is_err()
             && !is_apart()
             && let Some(mut record) = record::encode(publish)
-            && let route @ (Route::Shared(_) | Route::First(_)) = self.route(publish).await
+            && let travel @ (Travel::Shared(_) | Travel::First { .. }) = self.travel(publish).await
         {
-            if let Route::Shared(Some(partition)) = route {
+            if let Travel::Shared(Some(partition)) = travel {
                 record.splice(..1, format!("{{\"partition\":{partition},").into_bytes());
             }
             let what = || format!("write to topic {}", self.to.topic);
@@ -82,10 +82,10 @@ impl Lane {
     }
 
     /// A queue delivers the jobs of one partition side by side, so they need no spreading.
-    async fn route(&self, publish: &Publish) -> Route<'_> {
+    async fn travel(&self, publish: &Publish) -> Travel<'_> {
         match (&publish.key, self.to.partition, &self.to.queue) {
-            (None, None, None) => self.spread.route().await,
-            _ => Route::Shared(None),
+            (None, None, None) => self.spread.travel().await,
+            _ => Travel::Shared(None),
         }
     }
 

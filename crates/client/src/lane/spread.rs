@@ -25,11 +25,13 @@ pub(super) struct Spread {
 }
 
 /// How a record without a key travels.
-pub(super) enum Route<'a> {
+pub(super) enum Travel<'a> {
     /// In a shared request, and to this partition if there are several.
     Shared(Option<u32>),
     /// In a shared request, whose response the other calls await.
-    First(Asking<'a>),
+    First {
+        _asking: Asking<'a>,
+    },
     Alone,
 }
 
@@ -59,27 +61,28 @@ impl Default for Spread {
 }
 
 impl Spread {
-    pub(super) async fn route(&self) -> Route<'_> {
+    pub(super) async fn travel(&self) -> Travel<'_> {
         if let Some(shared) = self.choose() {
             return shared;
         }
         if self.untold.is_running() {
-            return Route::Alone;
+            return Travel::Alone;
         }
         if let Ok(_others_wait) = self.asking.try_write() {
-            return Route::First(Asking {
+            let _asking = Asking {
                 spread: self,
                 _others_wait,
-            });
+            };
+            return Travel::First { _asking };
         }
         drop(timeout(PATIENCE, self.asking.read()).await);
-        self.choose().unwrap_or(Route::Alone)
+        self.choose().unwrap_or(Travel::Alone)
     }
 
-    fn choose(&self) -> Option<Route<'static>> {
+    fn choose(&self) -> Option<Travel<'static>> {
         let partitions = self.partitions.load(Ordering::Relaxed);
         let partition = (self.next.fetch_add(1, Ordering::Relaxed)).checked_rem(partitions)?;
-        Some(Route::Shared((1 < partitions).then_some(partition)))
+        Some(Travel::Shared((1 < partitions).then_some(partition)))
     }
 
     pub(super) fn on_response(&self, headers: &HeaderMap) {

@@ -139,7 +139,8 @@ capabilities! {
     8 TransactionOwners "A transactional id stores the user for whom it counts."
     8 UnmarkedCopies    "A leader marks its copies of a key's records as rewritten only if their batch was merged."
     8 TypedErrors       "Nodes send each other the internal form of an error, which names its cause."
-    9 ExtendedSnapshots "Producer snapshots with an overflow section, on disk, in the object store and for new replicas."
 
+    9 DeletedQueues     "What a deleted queue or a removed topic had finished."
+    9 ExtendedSnapshots "Producer snapshots with an overflow section, on disk, in the object store and for new replicas."
     9 QueuedResults     "A queue stores a job's result with its acceptance, and announces the jobs that have ended."
 }

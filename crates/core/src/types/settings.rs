@@ -108,7 +108,7 @@ pub struct TopicSettings {
     pub min_insync_replicas: u32,
     /// Age after which sealed segments are deleted; none = kept for ever.
     pub retention_ms: Option<u64>,
-    /// Size of a partition above which its oldest sealed segments are deleted; none = unbounded.
+    /// The newest bytes that each partition keeps; none = unbounded.
     pub retention_bytes: Option<u64>,
     /// Size at which a segment is sealed and the next one begins.
     pub segment_bytes: u64,
@@ -183,7 +183,7 @@ pub struct TopicPatch {
     #[serde(default, skip_serializing_if = "Option::is_none", with = "nullable")]
     #[schema(value_type = Option<u64>, minimum = 1)]
     pub retention_ms: Option<Option<u64>>,
-    /// Bytes of a partition above which its oldest sealed segments are deleted; `null` = unbounded.
+    /// The newest bytes that each partition keeps; `null` = unbounded.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "nullable")]
     #[schema(value_type = Option<u64>, minimum = 1)]
     pub retention_bytes: Option<Option<u64>>,

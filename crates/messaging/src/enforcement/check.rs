@@ -10,8 +10,8 @@ use super::key_forms::{Key, Keys, TopicKeys, has_one_form};
 use super::keys::{BatchPartition, key_refusal, missing_key};
 use super::lookup::{Resolver, Schemas};
 use super::{Enforcement, Part, headers_of};
+use crate::error::Refusals;
 use crate::schemas::{SchemaCache, Stored};
-use crate::write::sifting::Refusals;
 use crate::{ProduceError, RecordRefusal};
 use pilgrimage_api::v1::Addressed;
 use pilgrimage_core::record::{

@@ -1,20 +1,16 @@
 //! Separates the records that a topic refuses from those that it takes.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
-use std::collections::BTreeMap;
-
 use super::staged::Staged;
 use super::{Once, Produce, Writer, validate};
 use crate::enforcement::Checked;
+use crate::error::Refusals;
 use crate::{ProduceError, RecordRefusal};
 use pilgrimage_api::v1::Addressed;
 use pilgrimage_core::record::TraceContext;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::TopicName;
 use pilgrimage_node::node::TopicError;
-
-/// Why records are refused, by their index.
-pub(crate) type Refusals = BTreeMap<usize, ProduceError>;
 
 impl Writer {
     /// Stages the records that the topic takes, if there are any, and returns the refusals of the others. It fails only

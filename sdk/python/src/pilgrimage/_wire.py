@@ -13,6 +13,7 @@ class Problem(TypedDict):
 
     acknowledged: NotRequired[int | None]
     code: str
+    dead_lettered: NotRequired[int | None]
     detail: str
     end_offset: NotRequired[int | None]
     line: NotRequired[int | None]
@@ -24,9 +25,11 @@ class Problem(TypedDict):
     start_offset: NotRequired[int | None]
     status: int
     stored: NotRequired[list[dict[str, Any]]]
+    stored_lines: NotRequired[list[list[int]]]
     title: NotRequired[str]
     topic: NotRequired[str | None]
     type: NotRequired[str]
+    unknown_lines: NotRequired[list[list[int]]]
 
 
 class RefusedResult(TypedDict):

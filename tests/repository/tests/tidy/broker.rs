@@ -8,6 +8,7 @@ use super::source::{self, Source, find_word, first_word, line, names_after};
 const ROWS: &[(&str, u8)] = &[
     ("connections", 0),
     ("error", 0),
+    ("short_delays", 0),
     ("budget", 1),
     ("objects", 2),
     ("coordinators", 3),

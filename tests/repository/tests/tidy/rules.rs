@@ -187,6 +187,13 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     // A client's lanes, and the batch that each is gathering: its calls come from any thread, and it has no task of its own.
     ("crates/client/src/lane/mod.rs", 1),
     ("crates/client/src/lane/gathering.rs", 1),
+    // The call that learns a topic's partitions holds it, and the others wait for that.
+    ("crates/client/src/lane/spread.rs", 2),
+    // The charts of groups and of queues: the sampler adds points, and requests read them.
+    ("crates/messaging/src/consumers/history.rs", 3),
+    // The crowd of requests that is forming, and when an endpoint last responded: each request updates them.
+    ("crates/push/src/webhook/spare.rs", 2),
+    ("crates/push/src/webhook/target.rs", 2),
     // The list of running tasks.
     ("crates/core/src/tasks.rs", 1),
     // The entries of the Raft log: the leader reads them for each follower while it adds more.
@@ -213,8 +220,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/node/src/membership/restore/meeting.rs", 2),
     // Who holds what of a budget: every request takes its share, and returns it.
     ("crates/account/src/share.rs", 1),
-    // The receives that SQS clients may retry: each looks its id up, and adds it.
-    ("crates/sqs/src/calls/receive.rs", 1),
+    // The receives that SQS clients may retry, and the times of first receives: each receive looks them up, and adds its own.
+    ("crates/sqs/src/calls/receive.rs", 2),
     // The open client connections: each listener adds its own, and closes those of others.
     ("crates/messaging/src/budget/connections.rs", 2),
     // The memory of objects: all coordinators and all requests charge it, and must not share its last room.
