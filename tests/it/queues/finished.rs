@@ -3,7 +3,6 @@
 use serde_json::{Value, json};
 
 use super::jobs::submit;
-use super::timers::fully_replicated;
 use crate::support::Node;
 use crate::support::api::{Api, list};
 use crate::support::caller::Caller;
@@ -74,7 +73,7 @@ async fn a_worker_continues_a_deleted_queue_after_a_failover() {
         caller.create(topic, settings).await;
     }
     Api::of(&cluster.nodes[0]).put(QUEUE, json!({})).await;
-    fully_replicated(&cluster.nodes[0]).await;
+    cluster.in_sync("__groups", NODES).await;
     let coordinator = cluster.coordinator(&"t".parse().unwrap()).await;
     let api = &Api::of(&cluster.nodes[(coordinator + 1) % NODES]);
     for topic in ["t", "t.results", "t.dead-letters"] {
