@@ -367,7 +367,6 @@ async fn a_retry_is_recognised_after_any_change_of_the_settings_and_a_kill() {
         json!({"event_type_from": "/type", "key_from": "/id"}),
         json!({"event_type_from": "header:x-kind"}),
         json!({"id_from": "/id"}),
-        json!({"topic": "moved"}),
         json!({"id_from": "body"}),
         json!({"id_from": "/order", "event_type_from": ""}),
     ];
@@ -382,10 +381,15 @@ async fn a_retry_is_recognised_after_any_change_of_the_settings_and_a_kill() {
     node.kill();
     let node = Node::start_in(&dir.path().join("data"), &[]).await;
     let api = Caller::anonymous(&node);
-    for order in 0..8 {
+    for order in 0..7 {
         send_order(&api, order, "paid", "paid").await;
     }
-    for (topic, count) in [("orders", 5), ("moved", 3)] {
+    // Another topic gets the events that are sent again.
+    api.put(SOURCE, json!({"topic": "moved"})).await.expect(200);
+    for order in [0, 6, 0] {
+        send_order(&api, order, "paid", "paid").await;
+    }
+    for (topic, count) in [("orders", 7), ("moved", 2)] {
         let read = api.read(topic).await.ok();
         assert_eq!(read["records"].as_array().unwrap().len(), count);
     }

@@ -266,8 +266,13 @@ fn in_form(text: &str, pointer: &str) -> Option<String> {
 fn scalar_at(text: &str, pointer: &str) -> Option<String> {
     let replaced = replace_half_surrogates(text.as_bytes(), REPLACEMENT_ESCAPE);
     let replaced = replaced.and_then(|it| String::from_utf8(it).ok());
-    let json = json_at(replaced.as_deref().unwrap_or(text), pointer)?;
+    let readable = replaced.as_deref().unwrap_or(text);
+    let json = json_at(readable, pointer)?;
+    let start = json.as_ptr().addr().checked_sub(readable.as_ptr().addr())?;
+    let written = text.get(start..start + json.len())?;
     match json.bytes().next()? {
+        // Ids that differ only in half of a surrogate pair must stay different.
+        b'"' if written != json => Some(written.trim_matches('"').to_owned()),
         b'"' => serde_json::from_str::<String>(json)
             .ok()
             .filter(|it| !it.is_empty()),
@@ -353,7 +358,7 @@ mod tests {
             br#"{"\ud83d": 1, "id": "1", "a": {"b": "x\ud83d"}}"#,
         );
         assert_eq!(event.id(), Some("1"));
-        assert_eq!(event.record.key, Some(Bytes::from("x\u{fffd}")));
+        assert_eq!(event.record.key, Some(Bytes::from(r"x\ud83d")));
     }
 
     #[test]

@@ -18,7 +18,7 @@ use crate::{Result, SourceError, Sources};
 use pilgrimage_core::record::seal::random;
 use pilgrimage_core::record::{Record, StoredRecord, partition_for_key};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, FetchPosition, Partition, Timestamp, TopicName};
+use pilgrimage_core::types::{Capability, FetchPosition, Partition, Timestamp};
 use pilgrimage_messaging::{From, Once, Placed, Produce};
 use pilgrimage_node::node::Topic;
 
@@ -87,9 +87,7 @@ impl<'a> EventWrite<'a> {
             match self.look_up(key).await? {
                 Some(entry) if entry.is_stored(&topic) => return Ok(true),
                 Some(entry) => {
-                    let search = self
-                        .search(&self.of.topic, entry, &|it| self.is_this(it))
-                        .await;
+                    let search = self.search(entry, &|it| self.is_this(it)).await;
                     found = unless_retryable(search)?.map(|(place, _)| place);
                 }
                 None => {}
@@ -98,7 +96,7 @@ impl<'a> EventWrite<'a> {
         if !self.is_looked_up
             && found.is_none()
             && !self.of.former.is_empty()
-            && self.was_stored_earlier(key.as_deref()).await?
+            && self.was_stored_earlier(&topic, key.as_deref()).await?
         {
             return Ok(true);
         }
@@ -210,7 +208,6 @@ impl<'a> EventWrite<'a> {
 
     async fn read(
         &self,
-        topic: &TopicName,
         partition: Partition,
         at: FetchPosition,
         bytes: usize,
@@ -219,15 +216,13 @@ impl<'a> EventWrite<'a> {
         let read = self
             .sources
             .reader
-            .records_from(topic, partition, at, bytes);
+            .records_from(&self.of.topic, partition, at, bytes);
         Ok(memory.run(read).await?)
     }
 
     #[boxed]
     async fn is_at(&self, place: Placed) -> Result<bool> {
-        let (records, _) = self
-            .read(&self.of.topic, place.partition, place.offset.into(), 1)
-            .await?;
+        let (records, _) = self.read(place.partition, place.offset.into(), 1).await?;
         Ok(records.iter().any(|it| self.is_this(&it.record)))
     }
 
@@ -235,7 +230,6 @@ impl<'a> EventWrite<'a> {
     #[boxed]
     async fn search(
         &self,
-        topic: &TopicName,
         entry: Entry,
         is_sought: &(dyn Fn(&Record) -> bool + Sync),
     ) -> Result<Option<(Placed, Record)>> {
@@ -243,12 +237,16 @@ impl<'a> EventWrite<'a> {
             partition, time, ..
         } = entry;
         let from = From::Timestamp(Timestamp(time.0 - EARLY_MS));
-        let start = self.sources.reader.resolve(topic, partition, from).await?;
+        let start = self
+            .sources
+            .reader
+            .resolve(&self.of.topic, partition, from)
+            .await?;
         let later = time.0 + LATE_MS..self.sources.node.now().0;
         let scan = async {
             let mut at = FetchPosition::from(start);
             loop {
-                let (records, next) = self.read(topic, partition, at, READ_BYTES).await?;
+                let (records, next) = self.read(partition, at, READ_BYTES).await?;
                 if let Some(it) = records.iter().find(|it| is_sought(&it.record)) {
                     let place = Placed {
                         partition,

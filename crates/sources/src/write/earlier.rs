@@ -1,7 +1,5 @@
 //! Looks for an event among those that its source has stored with [former settings](crate::former).
 
-use std::sync::Arc;
-
 use futures_util::future::try_join_all;
 
 use super::{EventWrite, unless_retryable};
@@ -16,13 +14,14 @@ use pilgrimage_node::node::Topic;
 /// The request as a former reading knows it.
 struct Candidate<'a> {
     reading: &'a Reading,
-    topic: Arc<Topic>,
+    topic: &'a Topic,
     identity: Identity,
     key: String,
 }
 
 impl EventWrite<'_> {
-    fn candidates(&self) -> Vec<Candidate<'_>> {
+    /// Events in another topic do not count: an owner who has corrected the topic has them sent again.
+    fn candidates<'a>(&'a self, topic: &'a Topic) -> Vec<Candidate<'a>> {
         let (sources, body) = (
             self.sources,
             self.event.record.value.clone().unwrap_or_default(),
@@ -31,10 +30,9 @@ impl EventWrite<'_> {
             .of
             .former
             .iter()
-            .filter(|it| sources.ids.reaches(it.until));
+            .filter(|it| it.reading.topic == self.of.topic && sources.ids.reaches(it.until));
         Vec::from_iter(recent.filter_map(|former| {
             let (reading, name) = (&former.reading, self.of.name.as_str());
-            let topic = sources.node.find_topic(&reading.topic)?;
             let identity = Identity::of_request(name, &reading.settings(), self.headers, &body)?;
             let key = ids::entry_key(topic.entry.id, &ids::event_key(identity));
             Some(Candidate {
@@ -48,8 +46,12 @@ impl EventWrite<'_> {
 
     /// `own_key` is that of the event's entry under the present settings, which has led to no record.
     #[boxed]
-    pub(super) async fn was_stored_earlier(&self, own_key: Option<&str>) -> Result<bool> {
-        let mut candidates = self.candidates();
+    pub(super) async fn was_stored_earlier(
+        &self,
+        topic: &Topic,
+        own_key: Option<&str>,
+    ) -> Result<bool> {
+        let mut candidates = self.candidates(topic);
         candidates.retain(|it| Some(it.key.as_str()) != own_key);
         let entries = try_join_all(Vec::from_iter(
             candidates.iter().map(|it| self.look_up(&it.key)),
@@ -59,7 +61,7 @@ impl EventWrite<'_> {
             let Some(entry) = entry else { continue };
             if let Some(entry) = self.confirm(candidate, entry).await? {
                 // The next retry then needs no record, and a refusal of this event is no longer listed.
-                if let Some(key) = own_key.filter(|_| candidate.reading.topic == self.of.topic) {
+                if let Some(key) = own_key {
                     self.sources.ids.put_later(key.to_owned(), entry);
                 }
                 return Ok(true);
@@ -71,18 +73,18 @@ impl EventWrite<'_> {
     /// Where the event is stored, if the candidate's entry is this event's.
     async fn confirm(&self, candidate: &Candidate<'_>, entry: Entry) -> Result<Option<Entry>> {
         let (reading, own) = (candidate.reading, self.event.identity);
-        if entry.is_stored(&candidate.topic) && own.is_some_and(|it| candidate.identity.implies(it))
+        if entry.is_stored(candidate.topic) && own.is_some_and(|it| candidate.identity.implies(it))
         {
             return Ok(Some(entry));
         }
         let settings = reading.settings();
         let is_sought = |it: &Record| Identity::of(it, &settings) == Some(candidate.identity);
-        let found = self.search(&reading.topic, entry, &is_sought).await;
+        let found = self.search(entry, &is_sought).await;
         let Some((place, stored)) = unless_retryable(found)? else {
             return Ok(None);
         };
         let (entry, present) = (
-            Entry::of(&candidate.topic, place),
+            Entry::of(candidate.topic, place),
             (self.of.name.as_str(), &self.of.settings),
         );
         let is_retry = match reading.compare(&stored, present, (self.event, self.headers)) {
