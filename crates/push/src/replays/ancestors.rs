@@ -20,6 +20,8 @@ pub(super) struct Descendant {
     pub(super) contents: Option<Record>,
     /// Only replays of this generation or a later one take its place.
     pub(super) from_generation: u64,
+    /// With `latest_per_key`, the queue may have dropped an ancestor for it.
+    pub(super) may_replace: bool,
 }
 
 /// How far a replay has come with the ancestor that takes a descendant's place.
@@ -40,6 +42,7 @@ struct Ancestor {
     replayed: Replayed,
     is_admitted: bool,
     is_copy: bool,
+    may_be_replaced: bool,
 }
 
 impl Ancestor {
@@ -48,7 +51,7 @@ impl Ancestor {
         let has_met_filter = self.is_copy || filter_changed_at < Some(self.replayed.at);
         match self.replayed.progress {
             ReplayProgress::Sent => Some(Takeover::Complete),
-            _ if !self.is_admitted => None,
+            _ if !self.is_admitted || self.may_be_replaced => None,
             ReplayProgress::Pending => Some(Takeover::Pending),
             // An ancestor of its own has taken its place.
             ReplayProgress::Excluded => self.is_copy.then_some(Takeover::Complete),
@@ -131,6 +134,7 @@ impl Subscriptions {
                         replayed,
                         is_admitted: endpoint.selection.admits(key, &stored, &view),
                         is_copy: RedrivenCopy::of_record(key.topic, &stored.record).is_some(),
+                        may_be_replaced: descendant.may_replace,
                     };
                     found.push((index, ancestor));
                 }
@@ -147,7 +151,7 @@ mod tests {
     #[test]
     fn a_record_that_may_never_be_sent_takes_no_letters_place() {
         use ReplayProgress::{Excluded, Forgotten, Pending, Sent, Withdrawn};
-        let takeovers = |is_admitted, filter_changed_at| {
+        let takeovers = |is_admitted, may_be_replaced, filter_changed_at| {
             [Sent, Pending, Forgotten, Excluded, Withdrawn].map(|progress| {
                 let replayed = Replayed {
                     generation: 1,
@@ -158,16 +162,24 @@ mod tests {
                     replayed,
                     is_admitted,
                     is_copy: false,
+                    may_be_replaced,
                 };
                 ancestor.takeover(Some(Timestamp(filter_changed_at)))
             })
         };
         let (complete, pending) = (Some(Takeover::Complete), Some(Takeover::Pending));
         assert_eq!(
-            takeovers(true, 9),
+            takeovers(true, false, 9),
             [complete, pending, complete, None, None]
         );
-        assert_eq!(takeovers(true, 11), [complete, pending, None, None, None]);
-        assert_eq!(takeovers(false, 9), [complete, None, None, None, None]);
+        assert_eq!(
+            takeovers(true, false, 11),
+            [complete, pending, None, None, None]
+        );
+        assert_eq!(
+            takeovers(false, false, 9),
+            [complete, None, None, None, None]
+        );
+        assert_eq!(takeovers(true, true, 9), [complete, None, None, None, None]);
     }
 }

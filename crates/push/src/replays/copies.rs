@@ -41,15 +41,14 @@ impl Endpoint {
             let Some(replayed) = replayed else { continue };
             pending.is_replayed = true;
             pending.due = pending.due.max(replayed.at);
-            // The queue has already chosen one record of the key.
-            let is_latest = of.settings.latest_per_key && pending.key.is_some();
-            if let Some(lineage) = pending.lineage.as_deref().filter(|_| !is_latest) {
+            if let Some(lineage) = pending.lineage.as_deref() {
                 tokens.push(pending.message.token);
                 copies.push(Descendant {
                     topic: pending.message.topic.clone(),
                     lineage: *lineage,
                     contents: Some(pending.message.record.record.clone()),
                     from_generation: replayed.generation,
+                    may_replace: of.settings.latest_per_key && pending.key.is_some(),
                 });
             }
         }

@@ -103,6 +103,7 @@ impl Subscriptions {
                 lineage: it.lineage,
                 contents: it.contents,
                 from_generation: it.generation.map_or(0, |died| died.saturating_add(1)),
+                may_replace: false,
             }));
             let takeovers = self.takeovers(&endpoint, &letters).await?;
             // A later replay may have had another filter.
