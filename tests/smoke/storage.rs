@@ -2,11 +2,27 @@
 
 use std::fs;
 
+use reqwest::Method;
 use serde_json::json;
 
-use crate::support::Node;
-use crate::support::caller::Caller;
+use crate::support::caller::{Caller, Reply};
 use crate::support::shell::Shell;
+use crate::support::{Node, eventually, require};
+
+#[tokio::test]
+async fn a_lower_limit_of_size_applies_to_the_only_segment_of_a_node() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    api.topic("t", &["x".repeat(50_000).as_str(); 20]).await;
+    let limit = json!({"retention_bytes": 200_000});
+    let change = api.request(Method::PATCH, "/v1/topics/t").json(&limit);
+    Reply::to(change).await.success();
+    eventually("the oldest records to go", async || {
+        let left = api.read("t").await.values().len();
+        require((4..=6).contains(&left), left)
+    })
+    .await;
+}
 
 #[tokio::test]
 async fn compaction_keeps_the_latest_value_of_each_key() {

@@ -77,7 +77,9 @@ fn is_bounded(topic: &Topic) -> bool {
 fn may_delete(topic: &Topic) -> bool {
     let has_old = |log: &PartitionHandle| {
         let has_cold = || log.start() < log.reader().log_start();
-        log.role().leads && (1 < log.reader().stats().segments || has_cold())
+        let (stats, limit) = (log.reader().stats(), topic.entry.settings.retention_bytes);
+        let is_too_large = limit.is_some_and(|it| it < stats.bytes);
+        log.role().leads && (1 < stats.segments || is_too_large || has_cold())
     };
     is_bounded(topic) && topic.hosted().any(has_old)
 }
