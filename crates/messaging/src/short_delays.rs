@@ -6,21 +6,21 @@ use std::cell::Cell;
 
 use pilgrimage_core::record::DELIVER_AFTER;
 
-const HOUR_SECONDS: u32 = 3_600;
-const WEEK_SECONDS: u32 = 7 * 24 * HOUR_SECONDS;
+const FIVE_MINUTES: u32 = 300;
+const WEEK_SECONDS: u32 = 7 * 24 * 3_600;
 
 tokio::task_local! {
     static IS_SEEN: Cell<bool>;
 }
 
-/// Whether a delay has no unit, and is either under a second, or whole hours in seconds but no whole seconds.
+/// Whether a delay has no unit, and is either under a second, or a round time in seconds but none in milliseconds.
 fn looks_like_seconds(value: &[u8]) -> bool {
     let number = str::from_utf8(value)
         .ok()
         .and_then(|it| it.parse::<u32>().ok());
     number.is_some_and(|it| {
-        let is_hours = it.is_multiple_of(HOUR_SECONDS) && it <= WEEK_SECONDS;
-        (it < 1_000 || is_hours) && !it.is_multiple_of(1_000)
+        let is_round = it.is_multiple_of(FIVE_MINUTES) && it <= WEEK_SECONDS;
+        (1..1_000).contains(&it) || (is_round && !it.is_multiple_of(500))
     })
 }
 
@@ -58,7 +58,7 @@ mod tests {
     fn only_a_number_that_reads_like_seconds_is_noticed() {
         let is_noticed =
             |name: &str, value: &str| watch_blocking(|| inspect(name, value.as_bytes())).1;
-        for value in ["1", "90", "999", "3600", "86400", "604800"] {
+        for value in ["1", "90", "999", "1800", "3600", "86400", "604800"] {
             assert!(is_noticed("Deliver-After", value), "{value}");
         }
         for value in [
