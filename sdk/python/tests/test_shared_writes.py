@@ -65,6 +65,11 @@ def test_a_burst_is_stored_after_its_topic_was_deleted(node, client, name):
     assert sorted(values(client, name)) == list(range(16))
 
 
+def test_a_mock_with_a_fixed_response_serves_concurrent_calls(relay, name):
+    relay.intercept = lambda _: (200, {"records": [{"partition": 0, "offset": 7, "timestamp": 1}]})
+    assert together(relay.url, lambda shared: [shared.publish(name, n, key="k") for n in range(3)]) == [(0, 7, 1)] * 3
+
+
 def test_threads_gather_behind_a_request(relay, client, name, patient):
     has_come, may_go = relay.hold_first("records")
     with Client(relay.url) as shared, ThreadPoolExecutor(17) as pool:

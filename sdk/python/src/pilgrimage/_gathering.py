@@ -69,9 +69,12 @@ class Batch:
         self.trace = self._sent[0].trace if self._is_lone else {}
         self.records = [call.draft.encoded(None) if self._is_lone else call.shared_record() for call in self._sent]
 
-    def stored(self, results: Sequence[object]) -> None:
-        for call, result in zip(self._sent, results, strict=True):
+    def stored(self, results: Sequence[object]) -> bool:
+        """Returns whether each record has a result. Otherwise the response is that of a mock, which expects a request for each call."""
+        is_whole = len(results) == len(self._sent)
+        for call, result in zip(self._sent, results if is_whole else [ALONE] * len(self._sent), strict=True):
             self._settle(call, result)
+        return is_whole
 
     def fail(self, error: PilgrimageError) -> None:
         for call in list(self.calls):
@@ -124,7 +127,7 @@ class Lane:
     """The batches of one topic and route."""
 
     def __init__(self) -> None:
-        self.spread = Spread()
+        self.spread, self.is_mocked = Spread(), False
         self._gathering: Batch | None = None
         self._latest: Batch | None = None
         # When each has left, oldest first.
@@ -133,7 +136,7 @@ class Lane:
 
     def join(self, call: Call, now: float) -> Batch | None:
         """Returns `None` if the call must go alone."""
-        if not _can_share(call) or ((call.draft.is_bound or call.partition is not None) and self._is_troubled(now)):
+        if self.is_mocked or not _can_share(call) or ((call.draft.is_bound or call.partition is not None) and self._is_troubled(now)):
             return None
         batch = self._gathering = self._gathering or Batch()
         batch.calls[call], batch.leader = None, batch.leader or call

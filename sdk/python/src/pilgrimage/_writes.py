@@ -132,4 +132,4 @@ async def _lead(scope: Scope, lane: Lane, batch: Batch, send: Append, retry_for:
                 batch.fail(error)
     else:
         with scope.mutex:
-            batch.stored(results)
+            lane.is_mocked |= not batch.stored(results)
