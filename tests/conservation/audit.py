@@ -108,7 +108,7 @@ def discard_orphans(world: World, queue: Queue) -> None:
 def check_exits(world: World, queue: Queue) -> None:
     """The counts also include offsets that held no message, so the model knows only a lower bound."""
     if queue.name not in SUBSCRIPTIONS and world.level() >= 5:
-        exits, left = world.http.get(world.path(queue.name))["exits"], queue.entered - queue.accepted
+        exits, left = world.http.get(world.path(queue.name))["exits"], queue.entered - queue.accepted - queue.before_deletion
         expect(sum(exits.values()) >= len(left), "messages left a queue uncounted", queue.name, exits, len(left), left)
 
 

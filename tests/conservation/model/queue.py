@@ -67,6 +67,8 @@ class Queue(Consumer):
         self.lost_acquires = 0
         # The records that certainly became messages, and those that a consumer may have accepted.
         self.entered: set[Record] = set()
+        # A deleted queue takes its counts with it, and may have counted these.
+        self.before_deletion: set[Record] = set()
         self.accepted: set[Record] = set()
         # The records that may have been cancelled by their offset.
         self.cancelled: set[Record] = set()

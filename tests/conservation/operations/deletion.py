@@ -33,6 +33,7 @@ def delete_beside_worker(world: World, queue: str) -> object:
     model.settings, model.is_paused = defaults, False
     model.lost_acquires += world.http.unknown_outcomes - unknown
     model.former_topics.update(topics)
+    model.before_deletion = {record for log in world.logs.values() for record in log}
     model.follow(topics, "earliest", asked_at)
     leases = take_leases(world, model, deliveries(response), "http", LOCK, asked_at, time.time())
     alter_queue(world, queue, {"backoff": "10ms", "max_backoff": "100ms"})

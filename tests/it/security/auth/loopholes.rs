@@ -20,12 +20,17 @@ fn open(
     path: &str,
     kind: &str,
 ) -> (mpsc::UnboundedSender<&'static str>, JoinHandle<Reply>) {
+    open_request(caller.request(method, path).header("content-type", kind))
+}
+
+fn open_request(
+    request: reqwest::RequestBuilder,
+) -> (mpsc::UnboundedSender<&'static str>, JoinHandle<Reply>) {
     let (pieces, mut body) = mpsc::unbounded_channel();
     let body = stream::poll_fn(move |cx| {
         body.poll_recv(cx)
             .map(|piece| piece.map(Ok::<_, Infallible>))
     });
-    let request = caller.request(method, path).header("content-type", kind);
     (
         pieces,
         tokio::spawn(Reply::to(request.body(Body::wrap_stream(body)))),
@@ -95,8 +100,10 @@ async fn the_dead_letter_topic_of_a_stream(admin: &Caller) {
     send().await.failed(403, "may not create topic bad-lines");
     admin.topic("bad-lines", &[]).await;
 
-    let reporting = shipper.with_header("accept", "application/x-ndjson");
-    let (body, reply) = open(&reporting, Method::POST, PATH, "application/x-ndjson");
+    let request = (shipper.request(Method::POST, PATH))
+        .header("content-type", "application/x-ndjson")
+        .header("accept", "application/x-ndjson");
+    let (body, reply) = open_request(request);
     body.send("first\n").unwrap();
     wait_until("the first line", || async {
         admin.read("bad-lines").await.values() == ["first"]
