@@ -166,6 +166,9 @@ pub mod budgets {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("internals/key_reads.md"))]
 pub mod key_reads {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("internals/apply.md"))]
+pub mod apply {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("internals/object_store.md"))]
 pub mod object_store {}
 

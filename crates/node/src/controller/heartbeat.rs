@@ -68,6 +68,7 @@ ask!(Heartbeat, "/cluster/heartbeat", Control, HeartbeatAnswer);
 
 /// Whether the node that was asked is the controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "nearly every answer is a status")]
 pub enum HeartbeatAnswer {
     /// It is. The sender's clock is so many milliseconds behind cluster time.
     Heard(Option<i64>),
