@@ -29,7 +29,7 @@ LEFT_OUT = {
     "Another route or field does the same.": "publish get_key get_record produce?partition acquire?max acquire?lock acquire?wait acquire.topics",
     "Idempotency keys prevent duplicates.": "new_producer produce.producer produce?pilgrimage-producer-id produce?pilgrimage-producer-epoch produce?pilgrimage-producer-sequence",
     "A write returns only once it is durable.": "produce?acks",
-    "The clients use pages of JSON, and choose their size.": "produce?values " + reads("follow", "max_bytes"),
+    "The clients use pages of JSON, and choose their size.": "produce?values produce?dead_letter " + reads("follow", "max_bytes"),
     "They are for web pages.": reads("access_token", "trimmed", "lasteventid", "r") + " get_job?access_token get_job?lasteventid get_job?r",
     "The clients read from leaders.": reads("replica", "min_offset"),
     "These filters scan the log, and a program can apply its own.": reads("header", "json", "text"),
