@@ -29,7 +29,7 @@ def stored(client, topic):
 def patient(monkeypatch):
     """Calls gather for as long as a request is in flight."""
     monkeypatch.setattr("pilgrimage._gathering._PATIENCE", TIMEOUT)
-    monkeypatch.setattr("pilgrimage._spread._PATIENCE", TIMEOUT)
+    monkeypatch.setattr("pilgrimage._spread._FIRST_RESPONSE_TIMEOUT", TIMEOUT)
 
 
 def test_tasks_share_requests_of_up_to_a_thousand_records(relay, client, name):

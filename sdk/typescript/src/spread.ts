@@ -3,7 +3,7 @@
 import { after } from "./time.js";
 
 /** How long calls wait for the first response, which has the number of partitions. */
-const PATIENCE = 250;
+const FIRST_RESPONSE_TIMEOUT = 250;
 
 export class Spread {
   #partitions = 0;
@@ -33,7 +33,7 @@ export class Spread {
     }
     let release!: () => void;
     this.#firstResponse = new Promise((resolve) => (release = resolve));
-    const cancel = after(PATIENCE, release);
+    const cancel = after(FIRST_RESPONSE_TIMEOUT, release);
     try {
       return await sendAlone();
     } finally {

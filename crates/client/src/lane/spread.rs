@@ -11,7 +11,7 @@ use super::period::Period;
 use pilgrimage_api::v1::HEADER_PARTITION_COUNT;
 
 /// How long calls wait for the response that has the number of partitions.
-const PATIENCE: Duration = Duration::from_millis(250);
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long calls go alone after a response without it, as from a node of version 0.7.0.
 const ASK_AGAIN: Duration = Duration::from_secs(10);
 
@@ -75,7 +75,7 @@ impl Spread {
             };
             return Travel::First { _asking };
         }
-        drop(timeout(PATIENCE, self.asking.read()).await);
+        drop(timeout(FIRST_RESPONSE_TIMEOUT, self.asking.read()).await);
         self.choose().unwrap_or(Travel::Alone)
     }
 
@@ -92,7 +92,7 @@ impl Spread {
         }
     }
 
-    /// The topic has been created anew, with fewer partitions.
+    /// The topic has been created again, with fewer partitions.
     pub(super) fn forget(&self) {
         self.partitions.store(0, Ordering::Relaxed);
     }

@@ -5,7 +5,7 @@ import random
 from ._scopes import Signal
 
 # How long calls wait for the first response, which has the number of partitions.
-_PATIENCE = 0.25
+_FIRST_RESPONSE_TIMEOUT = 0.25
 
 
 class Spread:
@@ -22,7 +22,7 @@ class Spread:
     def pause(self, signal: Signal, now: float) -> float:
         """How long a call waits for the number of partitions. The first call goes at once, and gets that number for the others."""
         if self._wait_until is None:
-            self._wait_until = now + _PATIENCE
+            self._wait_until = now + _FIRST_RESPONSE_TIMEOUT
         elif not self.partitions and now < self._wait_until:
             self._waiting.append(signal)
             return self._wait_until - now
