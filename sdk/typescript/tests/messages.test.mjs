@@ -166,15 +166,21 @@ describe("single messages and trace context", () => {
 
   test("calls that share a request keep their own traces, also with an instrumented fetch, and tracing fails none", async () => {
     await client.topics.create("together", { maxRecordBytes: 2000 });
+    const sizes = [];
     const instrumented = (url, init) => {
+      sizes.push(JSON.parse(init.body).records.length);
       propagation.inject(context.active(), init.headers);
       return fetch(url, init);
     };
     const own = new Client(node.url, { fetch: instrumented });
     const publish = (value, options) => () => own.publish("together", value, options);
+    // A client with its own fetch shares requests only after two different responses.
+    for (const value of ["a", "b"]) await own.publish("together", value);
     const [first, , second] = await Promise.all([traced(publish(1)), publish(2)(), traced(publish(3)), traced(publish(4, { headers: { traceparent: "00-own" } }))]);
-    assert.deepEqual(await storedTraces("together"), [[first], [], [second], ["own"]]);
+    assert.equal(sizes.splice(0).at(-1), 4);
+    assert.deepEqual(await storedTraces("together"), [[], [], [first], [], [second], ["own"]]);
     await Promise.all([traced(publish("x".repeat(1960))), traced(publish(5))]);
+    assert.deepEqual(sizes, [2, 1, 1]);
   });
 
   test("each record of a batch has the trace of its send, and its handlers run in it", async () => {

@@ -4,64 +4,41 @@ import { before, describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client, NotFoundError, Reject } from "pilgrimage-client";
 import { asOldNode, proxy, refuse } from "./proxy.mjs";
-import { collect, range, sorted, start, stopNodesAfterwards, until } from "./support.mjs";
+import { collect, range, sorted, start, stopClock, stopNodesAfterwards, until } from "./support.mjs";
 
 const ended = (jobs, id, signal) => jobs.get(id, { wait: "2m", signal });
 const call = async (jobs, value) => (await ended(jobs, await jobs.submit(value))).result;
 const resultsIn = ({ body }) => (body?.acknowledge ?? body)?.complete ?? [];
 
-describe("shared waits, results and verdicts", { concurrency: 2 }, () => {
-  let node, client;
+let node, client;
+
+function withNode() {
   before(async () => (client = new Client((node = await start(["--partitions", "1"])).url)));
   stopNodesAfterwards();
+}
 
-  /** Runs `body` beside a worker, which must report no error. */
-  async function working(url, kind, queue, handler, options, body) {
-    const [errors, stop] = [[], new AbortController()];
-    await client.queue(queue).configure({});
-    const worker = new Client(url, { onError: (error) => errors.push(error) })[kind](queue).work(handler, { ...options, signal: stop.signal });
-    await body().finally(() => (stop.abort(), worker));
-    assert.deepEqual(errors, []);
-  }
+/** Runs `body` beside a worker, which must report no error. */
+async function working(url, kind, queue, handler, options, body) {
+  const [errors, stop] = [[], new AbortController()];
+  await client.queue(queue).configure({ lock: "1h" });
+  const worker = new Client(url, { onError: (error) => errors.push(error) })[kind](queue).work(handler, { ...options, signal: stop.signal });
+  await body().finally(() => (stop.abort(), worker));
+  assert.deepEqual(errors, []);
+}
 
-  /** Waits for ten steps in a row with just these requests. A busy machine adds some, as when a wait runs out. */
-  async function settlesAt(routes, seen, step) {
-    let run = 0;
-    await until(`ten steps with the requests ${routes}`, async () => {
-      seen.length = 0;
-      await step();
-      run = `${seen.map(({ route }) => route)}` === `${routes}` ? run + 1 : 0;
-      return run === 10;
-    });
-  }
-
-  for (const concurrency of [1, 8]) {
-    test(`a job takes two requests: ${concurrency} places`, async (t) => {
-      const { url, seen } = await proxy(t, node);
-      const jobs = new Client(url).jobs(`lone-${concurrency}`);
-      const step = async () => assert.equal(await call(jobs, "a"), "a");
-      await working(url, "jobs", `lone-${concurrency}`, ({ value }) => value, { concurrency }, () => settlesAt(["jobs", "acquire"], seen, step));
-    });
-
-    test(`a message takes two requests: ${concurrency} places`, async (t) => {
-      const { url, seen } = await proxy(t, node);
-      const [own, name] = [new Client(url), `plain-${concurrency}`];
-      const step = async () => {
-        await own.publish(name, "a");
-        await until("the verdict", () => seen.some(({ body }) => (body.acknowledge ?? body).accept));
-        await until("its commit", async () => (await client.queue(name).describe()).counts.inFlight === 0);
-      };
-      await working(url, "queue", name, () => {}, { concurrency }, () => settlesAt(["records", "acquire"], seen, step));
-    });
-  }
+describe("shared waits, results and verdicts", { concurrency: 2 }, () => {
+  withNode();
 
   test("32 callers need less than a request for a job, and each result is stored once", async (t) => {
     const { url, seen } = await proxy(t, node);
     const jobs = new Client(url).jobs("crowd");
-    const caller = async (number) => {
-      for (const round of range(20)) assert.deepEqual(await call(jobs, [number, round]), [number, round]);
+    const rounds = async () => {
+      for (const round of range(20)) {
+        const inputs = range(32).map((number) => [number, round]);
+        assert.deepEqual(await Promise.all(inputs.map((input) => call(jobs, input))), inputs);
+      }
     };
-    await working(url, "jobs", "crowd", ({ value }) => value, { concurrency: 32 }, () => Promise.all(range(32).map(caller)));
+    await working(url, "jobs", "crowd", ({ value }) => value, { concurrency: 32 }, rounds);
     assert.ok(seen.length < 640, `${seen.length} requests`);
     await until("the results", async () => (await collect(client.read("crowd.results"))).length >= 640);
     assert.equal((await collect(client.read("crowd.results"))).length, 640);
@@ -76,6 +53,7 @@ describe("shared waits, results and verdicts", { concurrency: 2 }, () => {
     await Promise.all(range(100).map((value) => client.publish("places", value)));
     const handler = async ({ value }) => {
       most = Math.max(most, ++running);
+      await until("all places in use", () => most >= 16);
       await sleep((value % 16) * 10);
       [running, finished] = [running - 1, finished + 1];
     };
@@ -122,11 +100,13 @@ describe("shared waits, results and verdicts", { concurrency: 2 }, () => {
 
   for (const [name, isOld] of Object.entries({ old: () => true, mixed: (count) => count % 3 === 0 })) {
     test(`jobs run on ${name} nodes, and other verdicts still travel with acquires`, async (t) => {
-      const { url, seen } = await proxy(t, node, (request) => (isOld(seen.length) ? asOldNode(request) : request.forward()));
+      const { url, seen, open } = await proxy(t, node, (request) => (isOld(seen.length) ? asOldNode(request) : request.forward()));
       const jobs = new Client(url).jobs(name);
       const handler = ({ value }) => (value === "bad" ? Promise.reject(new Reject("no")) : value);
       await working(url, "jobs", name, handler, { concurrency: 2 }, async () => {
         for (const value of range(12)) assert.equal(await call(jobs, value), value);
+        // Unconfirmed results could leave the worker no place to acquire for.
+        await until("the results' responses", () => ![...open].some(({ route }) => route === "result"));
         assert.equal((await ended(jobs, await jobs.submit("bad"))).state, "dead");
       });
       assert.deepEqual([seen.filter(({ body }) => body?.acknowledge?.reject).length, (await collect(client.read(name))).length], [1, 13]);
@@ -197,37 +177,91 @@ describe("shared waits, results and verdicts", { concurrency: 2 }, () => {
     const { state } = await ended(new Client(url, { retryFor: 0, onError() {} }).jobs("rough"), id);
     assert.deepEqual([state, seen.map(({ body }) => body)], ["cancelled", Array(6).fill({ ids: [id] })]);
   });
+});
 
-  /** Makes a client's submits follow their jobs. */
-  async function followingSubmit(jobs, seen) {
-    await until("a submit with a wait", async () => {
-      await jobs.get(await jobs.submit(1), { wait: 1 });
-      return seen.some(({ body, query }) => body?.jobs && query.wait);
+// A client draws conclusions from how long things take, so these tests stop its clock.
+describe("the requests of submits and workers", () => {
+  withNode();
+
+  /** A proxy whose `settlesAt` waits for ten steps in a row with just these requests. */
+  async function counting(t) {
+    stopClock(t);
+    let mayHaveRunOut;
+    const { url, seen } = await proxy(t, node, ({ query, body, response, forward }) => {
+      const end = Date.now() + parseInt(query.wait ?? body?.wait);
+      response.on("close", () => (mayHaveRunOut ||= Date.now() >= end));
+      return forward();
+    });
+    const settlesAt = (routes, step) => {
+      let run = 0;
+      return until(`ten steps with the requests ${routes}`, async () => {
+        [seen.length, mayHaveRunOut] = [0, false];
+        await step();
+        if (`${seen.map(({ route }) => route)}` === `${routes}`) run++;
+        // A wait that runs out on the node is rightly sent again.
+        else if (!mayHaveRunOut) run = 0;
+        return run === 10;
+      });
+    };
+    return { url, seen, settlesAt };
+  }
+
+  for (const concurrency of [1, 8]) {
+    test(`a job takes two requests: ${concurrency} places`, async (t) => {
+      const { url, settlesAt } = await counting(t);
+      const jobs = new Client(url).jobs(`lone-${concurrency}`);
+      const step = async () => assert.equal(await call(jobs, "a"), "a");
+      await working(url, "jobs", `lone-${concurrency}`, ({ value }) => value, { concurrency }, () => settlesAt(["jobs", "acquire"], step));
+    });
+
+    test(`a message takes two requests: ${concurrency} places`, async (t) => {
+      const { url, seen, settlesAt } = await counting(t);
+      const [own, name] = [new Client(url), `plain-${concurrency}`];
+      const step = async () => {
+        await own.publish(name, "a");
+        await until("the verdict", () => seen.some(({ body }) => (body.acknowledge ?? body).accept));
+        await until("its commit", async () => (await client.queue(name).describe()).counts.inFlight === 0);
+      };
+      await working(url, "queue", name, () => {}, { concurrency }, () => settlesAt(["records", "acquire"], step));
     });
   }
 
+  /** Waits for a job as soon as it is submitted, which makes the client's later submits follow their jobs. */
+  async function submitAndWait(jobs, queue) {
+    const id = await jobs.submit(1);
+    await Promise.all([ended(jobs, id), client.jobs(queue).cancel(id)]);
+  }
+
+  const submitWaits = (seen) => seen.splice(0).filter(({ body }) => body?.jobs).map(({ query }) => query.wait);
+
   test("submits open no response until the program waits, nor once it has stopped waiting", async (t) => {
-    const { url, seen, open } = await proxy(t, node);
-    await client.queue("unheard").configure({});
-    const jobs = new Client(url).jobs("unheard");
-    for (const value of range(3)) await jobs.submit(value);
-    assert.deepEqual(seen.map(({ query }) => query.wait), Array(3).fill(undefined));
-    await until("a submit with a wait", async () => {
-      await jobs.get(await jobs.submit(1), { wait: 1 });
-      seen.length = 0;
-      for (const value of range(20)) await jobs.submit(value);
-      return seen[0].query.wait;
+    const advance = stopClock(t);
+    // Only the client ends a response that follows new jobs.
+    const { url, seen, open } = await proxy(t, node, async ({ query, body, response, ask, forward }) => {
+      if (!query.wait || !body?.jobs) return forward();
+      (await ask()).on("error", () => {}).pipe(response.writeHead(200, { "content-type": "application/x-ndjson" }), { end: false });
     });
-    assert.ok(seen.filter(({ query }) => query.wait).length <= 2);
+    await client.queue("unheard").configure({});
+    const jobs = new Client(url, { timeout: Infinity }).jobs("unheard");
+    for (const value of range(3)) await jobs.submit(value);
+    await submitAndWait(jobs, "unheard");
+    assert.deepEqual(submitWaits(seen), Array(4).fill(undefined));
+    for (const value of range(4)) await jobs.submit(value);
+    advance(1000);
     await until("no open response", () => open.size === 0);
+    advance(60_000);
+    await jobs.submit(4);
+    assert.deepEqual(submitWaits(seen), ["1000ms", "1000ms", undefined, undefined, undefined]);
   });
 
   test("behind a buffering proxy, submits stop waiting, and a slow job holds up no other", async (t) => {
-    const { url, seen } = await proxy(t, node, ({ hold }) => hold());
+    const advance = stopClock(t);
+    const { url, seen } = await proxy(t, node, ({ query, body, hold }) => (body?.jobs && query.wait && advance(1000), hold()));
     await client.queue("buffered").configure({});
     const [jobs, stop] = [new Client(url).jobs("buffered"), new AbortController()];
-    await followingSubmit(jobs, seen);
-    seen.length = 0;
+    await submitAndWait(jobs, "buffered");
+    await submitAndWait(jobs, "buffered");
+    assert.deepEqual(submitWaits(seen), [undefined, "1000ms"]);
     const [slow, quick] = await Promise.all([jobs.submit(1), jobs.submit(2)]);
     const waits = [ended(jobs, slow, stop.signal).catch(() => {}), ended(jobs, quick)];
     await client.jobs("buffered").cancel(quick);

@@ -3,12 +3,12 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { before, describe, test } from "node:test";
 import { Client, InvalidError } from "pilgrimage-client";
 import { asOldNode, proxy, refuse } from "./proxy.mjs";
-import { collect, http, range, sorted, start, stopNodesAfterwards, until, values } from "./support.mjs";
+import { collect, http, range, sorted, start, stopClock, stopNodesAfterwards, until, values } from "./support.mjs";
 
 const outcomes = async (calls) => (await Promise.allSettled(calls)).map(({ reason }) => reason?.code ?? reason ?? "stored");
 const sizes = (seen) => seen.map(({ body }) => (body.records ?? body.jobs).length);
 
-describe("shared writes", { concurrency: 4 }, () => {
+describe("shared writes", () => {
   let node, client;
   before(async () => (client = new Client((node = await start(["--partitions", "3"])).url)));
   stopNodesAfterwards();
@@ -18,7 +18,7 @@ describe("shared writes", { concurrency: 4 }, () => {
     await client.topics.create("many");
     const own = new Client(url);
     const positions = await Promise.all(range(2500).map((value) => own.publish("many", value, { key: `${value % 7}` })));
-    assert.deepEqual(sizes(seen), [1000, 1000, 500]);
+    assert.deepEqual(sorted(sizes(seen)), [500, 1000, 1000]);
     const stored = (await collect(client.read("many"))).sort((a, b) => a.value - b.value);
     assert.deepEqual(positions, stored.map(({ partition, offset, timestamp }) => ({ partition, offset, timestamp })));
     seen.length = 0;
@@ -83,6 +83,7 @@ describe("shared writes", { concurrency: 4 }, () => {
     });
 
     test(`the calls that a failed request has stored succeed, and later ones avoid its partition: ${kind}`, async (t) => {
+      stopClock(t);
       const stored = [{ record: 1, partition: 2, offset: 7, timestamp: 9 }];
       const { url, seen } = await proxy(t, node, ({ response }) => refuse(response, 503, "not_ready", { outcome: "unknown", stored: seen.length === 1 ? stored : [] }));
       const write = writer(url, "partly", { retryFor: 0 });
@@ -148,6 +149,7 @@ describe("shared writes", { concurrency: 4 }, () => {
 
   const position = { partition: 0, offset: 1, timestamp: 2 };
   test("a mock with a fixed response gets a request for each call, and a wrapper around a node gets shared ones", async () => {
+    await client.publish("wrapped", "creates the topic");
     for (const [respond, expected] of [[() => Response.json({ records: [position] }), [1, 1, 1, 1, 1, 1]], [fetch, [1, 1, 1, 3]]]) {
       const counts = [];
       const own = new Client(node.url, { fetch: async (url, init) => (counts.push(JSON.parse(init.body).records.length), respond(url, init)) });

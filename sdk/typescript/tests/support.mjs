@@ -25,6 +25,14 @@ export async function until(what, holds) {
   }
 }
 
+/** Stops the clock by which clients measure, so the test must run alone. Timers still fire. Returns a function that advances it. */
+export function stopClock(t) {
+  let now = performance.now();
+  performance.now = () => now;
+  t.after(() => delete performance.now);
+  return (time) => (now += time);
+}
+
 export async function collect(records) {
   const all = [];
   for await (const record of records) all.push(record);
@@ -56,6 +64,8 @@ export async function serve(t, handle) {
       response.destroy();
     }
   });
+  // After a stall, it would close an idle connection just as a client uses it.
+  server.keepAliveTimeout = 0;
   await once(server.listen(0, "127.0.0.1"), "listening");
   t.after(() => {
     server.close();

@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import { before, describe, test } from "node:test";
 import { isDeepStrictEqual } from "node:util";
 import { Client, ConflictError, Reject, Retry, Snooze } from "pilgrimage-client";
-import { fill, intercepting, range, start, stopNodesAfterwards, until, values } from "./support.mjs";
+import { fill, http, intercepting, range, start, stopNodesAfterwards, until, values } from "./support.mjs";
 
 const table = JSON.parse(readFileSync("outcomes.json", "utf8")).filter((row) => row.clients.includes("typescript"));
 const inState = (state) => table.filter((row) => row.state === state);
@@ -122,6 +122,8 @@ describe("workers", { concurrency: 4 }, () => {
       const [name, stop, seen] = [`late-${maxDeliveries}`, new AbortController(), []];
       await client.queue(name).configure({ maxDeliveries, lock: "1h", backoff: "1m" });
       const fetch = intercepting(async ({ body }, forward) => {
+        // The worker waits only briefly for the settings.
+        if (!body) return Response.json({ max_deliveries: maxDeliveries });
         if (parseInt(body?.wait) > 0) await client.publish(name, "late").then(() => stop.abort());
         return forward();
       });
@@ -136,11 +138,16 @@ describe("workers", { concurrency: 4 }, () => {
       const [name, stop] = [`spared-${canSnooze}`, new AbortController()];
       const queue = client.queue(name);
       await queue.configure({ maxDeliveries: 2, lock: "1h" });
+      const snoozes = [];
+      // A worker that shuts down waits only briefly for the settings and the snooze, so both get a response at once.
       const fetch = intercepting(async ({ body }, forward) => {
-        if (parseInt(body?.wait) > 0) await client.publish(name, "late").then(() => stop.abort());
-        return body?.snooze && !canSnooze ? new Response("", { status: 400 }) : forward();
+        if (!body) return Response.json({ max_deliveries: 2 });
+        if (parseInt(body.wait) > 0) await client.publish(name, "late").then(() => stop.abort());
+        if (!body.snooze) return forward();
+        return canSnooze ? Response.json({ acknowledged: snoozes.push(body), lost: [] }) : new Response("", { status: 400 });
       });
       await new Client(node.url, { fetch }).queue(name).work(() => {}, { signal: stop.signal });
+      for (const body of snoozes) await http(node, "POST", `/v1/queues/${name}/acknowledge`, body);
       await queue.release((await queue.acquire({ wait: "30s" }))[0], { delay: 0 });
       await until("the next delivery or the dead letter", async () => (canSnooze ? await queue.acquire() : await queue.deadLetters()).length === 1);
     });
