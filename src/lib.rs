@@ -68,9 +68,10 @@ pub mod client {
     pub use pilgrimage_client::{
         Acks, BackupDownload, Batches, Client, ClientError, ClientOptions, ClientSecurity,
         Consumer, ConsumerError, Creation, Credentials, Follow, Idempotency, InvalidPosition,
-        JobEvent, JobEvents, JobOutcome, JobWorker, Jobs, LatestValue, ListTopics, Messages,
-        NO_MESSAGES, Next, PolledBatches, ProduceOptions, Producer, Publish, RawRecord, Read,
-        ReadBatches, RegistryClientError, RunningJob, Start, TraceOptions, Verdict, Worker,
+        JobEvent, JobEvents, JobOutcome, JobWorker, Jobs, LatestValue, ListJobs, ListTopics,
+        Messages, NO_MESSAGES, Next, PolledBatches, ProduceOptions, Producer, Publish, RawRecord,
+        Read, ReadBatches, RegistryClientError, RunningJob, Start, StopReason, TraceOptions,
+        Verdict, Worker,
     };
 }
 

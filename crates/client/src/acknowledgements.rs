@@ -1,5 +1,6 @@
 //! What a worker tells its queue, in a request of its own or with an acquire.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use reqwest::Method;
@@ -9,19 +10,20 @@ use super::queues::path;
 use super::worker::{Handled, span};
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
-    AcknowledgeRequest, Acknowledged, AcquireRequest, JobCompletion, Message, RefusedResult,
-    Reject, ReleaseWithReason, Renew, Snooze,
+    AcknowledgeRequest, JobCompletion, Message, RefusedResult, Reject, ReleaseWithReason, Snooze,
 };
 use pilgrimage_core::tasks::{Verdict, retry_while_locked};
 use pilgrimage_core::types::{GroupName, limits};
 
 /// Longest pause before the next delivery.
 const DELAY_MAX: Duration = Duration::from_millis(limits::QUEUE_DELAY_MS_MAX);
+/// As much of a stack trace as a node keeps.
+pub(super) const STACK_BYTES: usize = 8 * 1024;
 
 /// An `AcknowledgeRequest` with snoozes and results, whose releases can have reasons.
 #[derive(Default, Serialize)]
 pub(super) struct Acknowledgements {
-    /// It has no releases.
+    /// It has no releases and no renewals.
     #[serde(flatten)]
     others: AcknowledgeRequest,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -30,13 +32,35 @@ pub(super) struct Acknowledgements {
     snooze: Vec<Snooze>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     complete: Vec<JobCompletion>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    renew: Vec<Renewal>,
+}
+
+/// A `Renew` that can move the delivery's deadline.
+#[derive(Serialize)]
+struct Renewal {
+    token: String,
+    lock: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timeout: Option<String>,
+}
+
+/// An `Acknowledged` with the causes of lost renewals.
+#[derive(Deserialize)]
+pub(super) struct Receipt {
+    pub(super) acknowledged: usize,
+    pub(super) lost: Vec<String>,
+    #[serde(default)]
+    pub(super) cancelled: Vec<String>,
+    #[serde(default)]
+    pub(super) timed_out: Vec<String>,
 }
 
 /// An `AcquireRequest` with acknowledgements.
 #[derive(Serialize)]
-struct Exchange<'a> {
+struct Exchange<'a, A> {
     #[serde(flatten)]
-    acquire: &'a AcquireRequest,
+    acquire: &'a A,
     acknowledge: &'a Acknowledgements,
 }
 
@@ -46,6 +70,8 @@ pub(super) struct Exchanged {
     #[serde(default)]
     pub(super) refused: Vec<RefusedResult>,
     pub(super) messages: Vec<Message>,
+    #[serde(default)]
+    pub(super) last_attempts: HashSet<String>,
 }
 
 impl Acknowledgements {
@@ -55,21 +81,13 @@ impl Acknowledgements {
         for (token, handled) in told {
             match handled {
                 Some(handled) => request.add_verdict(token, handled),
-                None => request.others.renew.push(Renew {
-                    token,
-                    lock: span(lock),
-                }),
+                None => request.add_renewal(token, lock, None),
             }
         }
         request
     }
 
     pub(super) fn add_verdict(&mut self, token: String, handled: Handled) {
-        // What is out of bounds would be refused, and all the others with it.
-        let shortened = |mut reason: String| {
-            reason.truncate(reason.floor_char_boundary(limits::QUEUE_REASON_BYTES));
-            reason
-        };
         match handled {
             Ok(Verdict::Accept) => self.others.accept.push(token),
             Ok(Verdict::Release(pause)) => {
@@ -81,12 +99,23 @@ impl Acknowledgements {
                 let reason = shortened(reason);
                 self.others.reject.push(Reject { token, reason });
             }
-            Err(error) => {
-                let mut release = ReleaseWithReason::from(token);
-                release.reason = Some(shortened(error));
-                self.release.push(release);
-            }
+            Err(error) => self.add_failure(token, error, None),
         }
+    }
+
+    pub(super) fn add_failure(&mut self, token: String, reason: String, stack: Option<String>) {
+        let mut release = ReleaseWithReason::from(token);
+        (release.reason, release.stack) = (Some(shortened(reason)), stack.map(without_middle));
+        self.release.push(release);
+    }
+
+    pub(super) fn add_renewal(&mut self, token: String, lock: Duration, timeout: Option<Duration>) {
+        let (lock, timeout) = (span(lock), timeout.map(span));
+        self.renew.push(Renewal {
+            token,
+            lock,
+            timeout,
+        });
     }
 
     pub(super) fn add_snooze(&mut self, token: String, delay: Duration, whole_key: bool) {
@@ -105,7 +134,7 @@ impl Acknowledgements {
         client: &Client,
         queue: &GroupName,
         lock: Duration,
-    ) -> Result<Acknowledged, ClientError> {
+    ) -> Result<Receipt, ClientError> {
         let client = client.within(lock / 3);
         let acknowledge = || client.send_acknowledgements(queue, self);
         retry_while_locked(lock, ClientError::retryable, acknowledge).await
@@ -116,7 +145,7 @@ impl Acknowledgements {
         &self,
         client: &Client,
         queue: &GroupName,
-        acquire: &AcquireRequest,
+        acquire: &(impl Serialize + Sync),
         wait: Duration,
         lock: Duration,
     ) -> Result<Exchanged, ClientError> {
@@ -133,4 +162,21 @@ impl Acknowledgements {
             .json()
             .await
     }
+}
+
+/// A reason that is out of bounds would be refused, and all the others with it.
+fn shortened(mut reason: String) -> String {
+    reason.truncate(reason.floor_char_boundary(limits::QUEUE_REASON_BYTES));
+    reason
+}
+
+/// Keeps the beginning and the end of a long stack trace, because either may name the cause.
+fn without_middle(mut stack: String) -> String {
+    const GAP: &str = "\n...\n";
+    if STACK_BYTES < stack.len() {
+        let half = (STACK_BYTES - GAP.len()) / 2;
+        let middle = stack.floor_char_boundary(half)..stack.ceil_char_boundary(stack.len() - half);
+        stack.replace_range(middle, GAP);
+    }
+    stack
 }

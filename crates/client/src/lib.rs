@@ -59,6 +59,7 @@ mod jobs;
 mod kafka_transactions;
 mod keys;
 mod lane;
+mod level;
 mod messages;
 mod node;
 mod nodes;
@@ -93,7 +94,9 @@ pub use brokers::NO_MESSAGES;
 pub use error::ClientError;
 pub use exports::{api, record, types};
 pub use groups::{Consumer, ConsumerError};
-pub use jobs::{JobEvent, JobEvents, JobOutcome, JobWorker, Jobs, RunningJob};
+pub use jobs::{
+    JobEvent, JobEvents, JobOutcome, JobWorker, Jobs, ListJobs, RunningJob, StopReason,
+};
 pub use keys::LatestValue;
 pub use messages::Messages;
 use nodes::Nodes;
@@ -179,6 +182,7 @@ pub struct Client {
     warn: Option<fn(&str)>,
     coding: topic_schemas::Coding,
     lanes: Arc<lane::Lanes>,
+    level: Arc<level::ClusterLevel>,
 }
 
 impl Client {
@@ -273,6 +277,7 @@ impl Client {
             warn: None,
             coding: topic_schemas::Coding::default(),
             lanes: Arc::default(),
+            level: Arc::default(),
         })
     }
 
@@ -570,6 +575,7 @@ async fn attempt(
     let url = client.url();
     let sent = client.send(request, url).await;
     let response = sent.map_err(|error| ClientError::from_reqwest(&error, what, url, timeout))?;
+    client.level.on_response(response.headers());
     if response.status().is_success() {
         if let Some((warn, value)) = client.warn.zip(response.headers().get(v1::HEADER_WARNING)) {
             warn(&String::from_utf8_lossy(value.as_bytes()));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use reqwest::Method;
+use serde::de::DeserializeOwned;
 
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
@@ -28,6 +29,15 @@ impl Client {
         request: &AcquireRequest,
         wait: Duration,
     ) -> Result<Acquired, ClientError> {
+        self.send_acquire(queue, request, wait).await
+    }
+
+    pub(super) async fn send_acquire<T: DeserializeOwned>(
+        &self,
+        queue: &GroupName,
+        request: &(impl serde::Serialize + Sync),
+        wait: Duration,
+    ) -> Result<T, ClientError> {
         self.request(Method::POST, &path(queue, "/acquire"))
             .with(|call| self.with_value_options(call).json(request))
             .waiting(wait)
@@ -47,11 +57,11 @@ impl Client {
         self.send_acknowledgements(queue, request).await
     }
 
-    pub(super) async fn send_acknowledgements(
+    pub(super) async fn send_acknowledgements<T: DeserializeOwned>(
         &self,
         queue: &GroupName,
         request: &(impl serde::Serialize + Sync),
-    ) -> Result<Acknowledged, ClientError> {
+    ) -> Result<T, ClientError> {
         self.request(Method::POST, &path(queue, "/acknowledge"))
             .with(|call| call.json(request))
             .repeatable(true)

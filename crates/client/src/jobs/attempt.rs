@@ -1,22 +1,26 @@
 //! One delivery of a job: runs its handler under the lock, and tells the queue how it has ended.
 
+use std::convert::Infallible;
 use std::fmt::Display;
 use std::pin::pin;
 use std::sync::OnceLock;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use futures_util::TryFutureExt;
 use serde_json::value::RawValue;
+use tokio::sync::watch;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use super::acquire::Delivery;
+use super::deadline::Deadline;
 use super::worker::{Fault, Shutdown};
-use super::{JobOutcome, JobWorker, Jobs, RunningJob, progress};
-use crate::acknowledgements::Acknowledgements;
-use crate::worker::{EXCHANGE_LOCK_MIN, Handled};
+use super::{JobOutcome, JobWorker, Jobs, RunningJob, StopReason, progress};
+use crate::acknowledgements::{Acknowledgements, STACK_BYTES};
+use crate::worker::EXCHANGE_LOCK_MIN;
 use crate::{ClientError, unexpected};
-use pilgrimage_api::v1::{JobCompletionFields, JobId, Message};
+use pilgrimage_api::v1::{JobCompletionFields, JobId};
 use pilgrimage_core::tasks::{Panics, Verdict, retry_while_locked, under_lock};
-use pilgrimage_core::types::{Code, limits};
+use pilgrimage_core::types::{Capability, Code, limits};
 
 /// A renewal is how a worker learns of a cancellation, so even a long lock is renewed this often.
 const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(2);
@@ -24,6 +28,11 @@ const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 const CARRIED_RESULT_BYTES: usize = 256 * 1024;
 /// The most that an ending takes in a request, besides its result or reason.
 const ENDING_BYTES: usize = 512;
+/// How long a handler stays suspended while its worker finds out why the lock is lost.
+const CAUSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Gives the stack trace of a handler's error.
+pub(super) type StackOf<E> = fn(&E) -> Option<String>;
 
 /// What is left to tell the queue.
 #[derive(Clone)]
@@ -34,7 +43,11 @@ enum Ending {
     },
     /// The stored result has accepted the job.
     Stored,
-    Handled(Handled),
+    Handled(Verdict),
+    Failed {
+        reason: String,
+        stack: Option<String>,
+    },
     Snoozed {
         delay: Duration,
         whole_key: bool,
@@ -42,7 +55,7 @@ enum Ending {
 }
 
 /// A cancelled job keeps its slot until it is released.
-const LOST: Ending = Ending::Handled(Ok(Verdict::Release(None)));
+const LOST: Ending = Ending::Handled(Verdict::Release(None));
 const INTERRUPTED: Ending = Ending::Snoozed {
     delay: Duration::ZERO,
     whole_key: false,
@@ -53,6 +66,7 @@ pub(super) struct Unsettled {
     id: JobId,
     pub(super) token: String,
     pub(super) lock: Duration,
+    timeout: Option<Duration>,
     ending: Ending,
 }
 
@@ -66,11 +80,14 @@ impl Unsettled {
 
     /// The most that it adds to a request.
     pub(super) fn bytes(&self) -> usize {
+        // An escape has six bytes.
+        let escaped = |text: &str, max: usize| 6 * text.len().min(max);
         let text = match &self.ending {
             Ending::Result { value, .. } => value.get().len(),
-            // An escape has six bytes.
-            Ending::Handled(Err(reason) | Ok(Verdict::Reject(reason))) => {
-                6 * reason.len().min(limits::QUEUE_REASON_BYTES)
+            Ending::Handled(Verdict::Reject(reason)) => escaped(reason, limits::QUEUE_REASON_BYTES),
+            Ending::Failed { reason, stack } => {
+                escaped(reason, limits::QUEUE_REASON_BYTES)
+                    + escaped(stack.as_deref().unwrap_or_default(), STACK_BYTES)
             }
             _ => 0,
         };
@@ -102,7 +119,8 @@ impl Ending {
                 );
             }
             Self::Stored => {}
-            Self::Handled(handled) => request.add_verdict(token, handled),
+            Self::Handled(verdict) => request.add_verdict(token, Ok(verdict)),
+            Self::Failed { reason, stack } => request.add_failure(token, reason, stack),
             Self::Snoozed { delay, whole_key } => request.add_snooze(token, delay, whole_key),
         }
     }
@@ -114,7 +132,10 @@ struct Attempt<'a> {
     id: JobId,
     token: String,
     lock: Duration,
+    deadline: Deadline,
     lost: CancellationToken,
+    /// Why the lock is lost, if the node has said so.
+    cause: OnceLock<StopReason>,
     panics: Panics,
     /// A refusal that the following jobs would meet too.
     fatal: OnceLock<ClientError>,
@@ -125,24 +146,27 @@ pub(super) async fn run<W, E>(
     worker: &JobWorker,
     shutdown: &Shutdown,
     handler: &impl Fn(RunningJob) -> W,
-    message: Message,
+    stack_of: StackOf<E>,
+    delivery: Delivery,
 ) -> Ran
 where
     W: Future<Output = Result<JobOutcome, E>>,
     E: Display,
 {
     let invalid = |_| Fault::Error(unexpected("acquire", 200, b"a message's topic is invalid"));
-    let id = JobId::try_from(&message).map_err(invalid)?;
+    let message = &delivery.message;
+    let id = JobId::try_from(message).map_err(invalid)?;
     let (token, lock) = (
         message.token.clone(),
         Duration::from_millis(message.lock_ms),
     );
-    let mut attempt = Attempt::new(worker, shutdown, id, token, lock);
+    let deadline = Deadline::running(delivery.timeout, delivery.requested, Instant::now());
+    let mut attempt = Attempt::new(worker, shutdown, id, token, lock, deadline);
     let worked = under_lock(
-        vec![((), message)],
+        vec![((), delivery)],
         attempt.renewed_within(),
         attempt.can_be_carried(),
-        |message| attempt.work(handler, message),
+        |delivery| attempt.work(handler, stack_of, delivery),
         |mut told| attempt.acknowledge(told.pop().and_then(|((), ending)| ending)),
     );
     let (left, error) = match worked.await {
@@ -155,6 +179,7 @@ where
         id: attempt.id,
         token: attempt.token,
         lock,
+        timeout: attempt.deadline.timeout,
         ending,
     });
     let Some(fault) = fault else {
@@ -169,7 +194,8 @@ where
 
 /// Tells the queue an ending in requests of its own, which also show why an acquire's result was refused.
 pub(super) async fn settle(worker: &JobWorker, shutdown: &Shutdown, job: Unsettled) -> Ran {
-    let mut attempt = Attempt::new(worker, shutdown, job.id, job.token, job.lock);
+    let deadline = Deadline::storing(job.timeout);
+    let mut attempt = Attempt::new(worker, shutdown, job.id, job.token, job.lock, deadline);
     let acknowledged = under_lock(
         vec![((), job.ending)],
         attempt.renewed_within(),
@@ -188,6 +214,7 @@ impl<'a> Attempt<'a> {
         id: JobId,
         token: String,
         lock: Duration,
+        deadline: Deadline,
     ) -> Self {
         Self {
             worker,
@@ -195,7 +222,9 @@ impl<'a> Attempt<'a> {
             id,
             token,
             lock,
+            deadline,
             lost: CancellationToken::new(),
+            cause: OnceLock::new(),
             panics: Panics::default(),
             fatal: OnceLock::new(),
         }
@@ -218,7 +247,12 @@ impl<'a> Attempt<'a> {
         panic.or(refusal.map(Fault::Error))
     }
 
-    async fn work<W, E>(&self, handler: &impl Fn(RunningJob) -> W, message: Message) -> Ending
+    async fn work<W, E>(
+        &self,
+        handler: &impl Fn(RunningJob) -> W,
+        stack_of: StackOf<E>,
+        delivery: Delivery,
+    ) -> Ending
     where
         W: Future<Output = Result<JobOutcome, E>>,
         E: Display,
@@ -227,67 +261,113 @@ impl<'a> Attempt<'a> {
             return INTERRUPTED;
         }
         let (reporter, reports) = progress::buffer();
+        let (stop, stopped) = watch::channel(None);
         let job = RunningJob {
             id: self.id.clone(),
-            message,
+            message: delivery.message,
+            is_last_attempt: delivery.is_last_attempt,
             reporter: reporter.clone(),
+            stop: stopped,
         };
         let mut reporting = pin!(reports.send(&self.worker.jobs, &self.id, &self.token));
-        let timeout = self.worker.timeout;
-        let handled = tokio::select! {
-            biased;
-            () = self.lost.cancelled() => return LOST,
-            Err(error) = &mut reporting => return self.failed("progress", error),
-            handled = tokio::time::timeout(timeout, self.handle(handler, job)) => handled,
-            () = self.shutdown.grace_over.cancelled() => return INTERRUPTED,
+        let limit = self.worker.timeout;
+        let stop = move |reason: StopReason, ending: Ending| {
+            stop.send_replace(Some(reason));
+            ending
         };
+        let handled = {
+            // It outlives the `select!`, so that its destructors see why it was stopped.
+            let handling = pin!(self.handle(handler, stack_of, job));
+            tokio::select! {
+                biased;
+                () = self.lost.cancelled() => return stop(self.loss(), LOST),
+                Err(error) = &mut reporting => {
+                    let reason = self.stop_reason(error.code()).await;
+                    return stop(reason, self.failed("progress", error));
+                }
+                handled = timeout(limit, handling) => handled.unwrap_or_else(|_| {
+                    let reason = format!("the handler exceeded its time limit of {limit:?}");
+                    Err(stop(StopReason::Timeout, Ending::Failed { reason, stack: None }))
+                }),
+                () = self.shutdown.grace_over.cancelled() => {
+                    return stop(StopReason::Shutdown, INTERRUPTED);
+                }
+            }
+        };
+        drop(stop);
+        self.deadline.on_handler_end();
         // A job's events end with the job, so its progress must be stored first.
         reporter.finish();
         let has_progress = match reporting.await {
             Ok(has_progress) => has_progress,
             Err(error) => return self.failed("progress", error),
         };
-        Ending::Handled(match handled {
-            Ok(Ok(JobOutcome::Done(value))) => {
-                return match self.can_be_carried() && value.get().len() <= CARRIED_RESULT_BYTES {
+        match handled {
+            Ok(JobOutcome::Done(value)) => {
+                match self.can_be_carried() && value.get().len() <= CARRIED_RESULT_BYTES {
                     true => Ending::Result {
                         value,
                         has_progress,
                     },
                     false => self.store(&value).await,
-                };
+                }
             }
-            Ok(Ok(JobOutcome::Snooze { delay, whole_key })) => {
-                return Ending::Snoozed { delay, whole_key };
-            }
-            Ok(Ok(JobOutcome::Retry(delay))) => Ok(Verdict::Release(delay)),
-            Ok(Ok(JobOutcome::Reject(reason))) => Ok(Verdict::Reject(reason)),
-            Ok(Err(reason)) => Err(reason),
-            Err(_) => Err(format!(
-                "the handler exceeded its time limit of {timeout:?}"
-            )),
-        })
+            Ok(JobOutcome::Snooze { delay, whole_key }) => Ending::Snoozed { delay, whole_key },
+            Ok(JobOutcome::Retry(delay)) => Ending::Handled(Verdict::Release(delay)),
+            Ok(JobOutcome::Reject(reason)) => Ending::Handled(Verdict::Reject(reason)),
+            Err(failure) => failure,
+        }
     }
 
-    /// The handler's outcome, or the text of its error or panic.
+    /// The handler's outcome, or the failure that its error or panic is.
     async fn handle<W, E>(
         &self,
         handler: &impl Fn(RunningJob) -> W,
+        stack_of: StackOf<E>,
         job: RunningJob,
-    ) -> Result<JobOutcome, String>
+    ) -> Result<JobOutcome, Ending>
     where
         W: Future<Output = Result<JobOutcome, E>>,
         E: Display,
     {
-        // `Panics` passes on only a verdict, which cannot hold a result.
-        let outcome = OnceLock::new();
-        let keep = |it: JobOutcome| {
-            let _ = outcome.set(it);
-            Verdict::Accept
+        // `Panics` passes on only a verdict or a text, which cannot hold a result or a stack trace.
+        let kept = OnceLock::new();
+        let keep = &kept;
+        let work = |job: RunningJob| async move {
+            let handled = handler(job).await.map_err(|error| Ending::Failed {
+                // The alternate form includes the causes of an `anyhow` error.
+                reason: format!("{error:#}"),
+                stack: stack_of(&error).filter(|_| self.has_history()),
+            });
+            let _ = keep.set(handled);
+            Ok::<_, Infallible>(Verdict::Accept)
         };
-        let work = |job: RunningJob| handler(job).map_ok(keep);
-        self.panics.catch(&work, job).await?;
-        Ok(outcome.into_inner().unwrap_or(JobOutcome::Retry(None)))
+        let caught = self.panics.catch(&work, job).await;
+        caught.map_err(|reason| Ending::Failed {
+            reason,
+            stack: None,
+        })?;
+        kept.into_inner().unwrap_or(Ok(JobOutcome::Retry(None)))
+    }
+
+    fn has_history(&self) -> bool {
+        self.worker.jobs.client.level.allows(Capability::JobHistory)
+    }
+
+    fn loss(&self) -> StopReason {
+        self.cause.get().copied().unwrap_or(StopReason::LockLost)
+    }
+
+    /// Why the handler is stopped after its progress has failed with this code.
+    async fn stop_reason(&self, code: Option<Code>) -> StopReason {
+        if code != Some(Code::LockLost) {
+            return StopReason::ProgressFailed;
+        }
+        // Only the response to a renewal names the cause.
+        if self.has_history() {
+            let _ = timeout(CAUSE_TIMEOUT, self.acknowledge(None)).await;
+        }
+        self.loss()
     }
 
     async fn store_if_result(&self, ending: Ending) -> Ending {
@@ -307,7 +387,7 @@ impl<'a> Attempt<'a> {
                 if matches!(error.code(), Some(Code::InvalidRecord))
                     || error.status() == Some(413) =>
             {
-                Ending::Handled(Ok(Verdict::Reject(reason("result", &error))))
+                Ending::Handled(Verdict::Reject(reason("result", &error)))
             }
             Err(error) => self.failed("result", error),
         }
@@ -328,7 +408,10 @@ impl<'a> Attempt<'a> {
         if matches!(error.code(), Some(Code::Conflict | Code::RouteNotFound)) {
             let _ = self.fatal.set(error);
         }
-        Ending::Handled(Err(reason))
+        Ending::Failed {
+            reason,
+            stack: None,
+        }
     }
 
     /// Sends the ending, or without one a renewal.
@@ -337,10 +420,19 @@ impl<'a> Attempt<'a> {
         match ending {
             Some(Ending::Stored) => return Ok(1),
             Some(ending) => ending.add_to(&mut request, &self.id, &self.token),
-            None => request = Acknowledgements::new(vec![(self.token.clone(), None)], lock),
+            None => request.add_renewal(
+                self.token.clone(),
+                lock,
+                self.deadline.moved(Instant::now()),
+            ),
         }
         let Jobs { client, queue, .. } = &self.worker.jobs;
         let sent = request.send(client, queue, lock).await;
+        let _ = match &sent {
+            Ok(it) if !it.cancelled.is_empty() => self.cause.set(StopReason::Cancelled),
+            Ok(it) if !it.timed_out.is_empty() => self.cause.set(StopReason::Timeout),
+            _ => Ok(()),
+        };
         // An error is either final, or has lasted as long as the lock.
         if !sent.as_ref().is_ok_and(|it| it.lost.is_empty()) {
             self.lost.cancel();

@@ -21,7 +21,7 @@ const HEARTBEAT: Duration = Duration::from_secs(15);
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum JobEvent {
-    /// An attempt's progress begins, which voids all earlier progress.
+    /// An attempt has begun, which voids all earlier progress.
     Start {
         /// The number of the delivery.
         attempt: u32,
@@ -30,6 +30,20 @@ pub enum JobEvent {
     Progress(Box<RawValue>),
     /// The job has ended. This is the last event.
     End(Box<Job>),
+    /// The attempt has failed, was snoozed or has lost its lock. Only [`JobEvents::with_states`] gives it.
+    #[non_exhaustive]
+    Retrying {
+        /// The number of that delivery.
+        attempt: u32,
+        /// When the next is due, in milliseconds since 1970.
+        due: i64,
+    },
+    /// The attempt goes on, because its worker has renewed an expired lock. Only [`JobEvents::with_states`] gives it.
+    #[non_exhaustive]
+    Resumed {
+        /// The number of the delivery.
+        attempt: u32,
+    },
 }
 
 /// The events of one job, made by [`Jobs::events`]. After a broken connection it resumes without gaps or duplicates.
@@ -41,6 +55,9 @@ pub struct JobEvents {
     connection: Option<Connection>,
     comeback: Comeback,
     has_ended: bool,
+    has_states: bool,
+    /// The retry that the job waits for. A node repeats it on each connection.
+    retry: Option<Retry>,
 }
 
 #[derive(Debug)]
@@ -66,6 +83,12 @@ struct Started {
     attempt: u32,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
+struct Retry {
+    attempt: u32,
+    due: i64,
+}
+
 impl Jobs {
     /// Follows a job from its stored progress to its end.
     pub fn events(&self, id: &JobId) -> JobEvents {
@@ -76,11 +99,20 @@ impl Jobs {
             connection: None,
             comeback: Comeback::new(),
             has_ended: false,
+            has_states: false,
+            retry: None,
         }
     }
 }
 
 impl JobEvents {
+    /// Also gives [`JobEvent::Retrying`] and [`JobEvent::Resumed`]. A node of version 0.7.0 sends neither.
+    #[must_use]
+    pub fn with_states(mut self) -> Self {
+        self.has_states = true;
+        self
+    }
+
     /// Waits for the next event. None after [`JobEvent::End`]. It is safe to cancel.
     ///
     /// # Errors
@@ -129,6 +161,17 @@ impl JobEvents {
             b"start" => {
                 let Started { attempt } = parse(&what, 200, &data)?;
                 Some(JobEvent::Start { attempt })
+            }
+            b"retrying" if self.has_states => {
+                let retry @ Retry { attempt, due } = parse(&what, 200, &data)?;
+                self.comeback.note_contact();
+                let is_new = self.retry.replace(retry) != Some(retry);
+                is_new.then_some(JobEvent::Retrying { attempt, due })
+            }
+            b"resumed" if self.has_states => {
+                let Started { attempt } = parse(&what, 200, &data)?;
+                self.retry = None;
+                Some(JobEvent::Resumed { attempt })
             }
             b"progress" => Some(JobEvent::Progress(parse(&what, 200, &data)?)),
             b"end" => {

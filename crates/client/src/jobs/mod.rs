@@ -1,8 +1,12 @@
 //! Jobs: the messages of a queue, with an id, progress and a result.
 
+mod acquire;
 mod attempt;
 mod check;
+mod deadline;
 mod events;
+mod handler;
+mod list;
 mod places;
 mod progress;
 mod worker;
@@ -17,7 +21,9 @@ use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
 pub use self::events::{JobEvent, JobEvents};
-pub use self::worker::{JobOutcome, JobWorker, RunningJob};
+pub use self::handler::{JobOutcome, RunningJob, StopReason};
+pub use self::list::ListJobs;
+pub use self::worker::JobWorker;
 use super::keys::query_value;
 use super::lane::{Destination, Heard, Lane, REQUEST_WAIT_MAX};
 use super::queues::path;
@@ -25,7 +31,7 @@ use super::stream::Comeback;
 use super::worker::span;
 use super::{Client, ClientError, Idempotency, PAUSE_MIN, Publish, unexpected};
 use pilgrimage_api::v1::{
-    Acknowledged, IssuedToken, Job, JobId, JobList, JobProgress, JobProgressFields, JobResult,
+    Acknowledged, IssuedToken, Job, JobId, JobProgress, JobProgressFields, JobResult,
     JobResultFields, NewToken, RESULTS_SUFFIX, Snooze,
 };
 use pilgrimage_core::types::{Code, GroupName, TopicName};
@@ -110,6 +116,15 @@ impl Jobs {
         call.json().await
     }
 
+    /// As [`get`](Self::get), with the job's `input` or `input_base64`.
+    ///
+    /// # Errors
+    /// As [`get`](Self::get), and `invalid_request` from a node of version 0.7.0.
+    pub async fn get_with_input(&self, id: &JobId) -> Result<Job, ClientError> {
+        let call = self.client.request(Method::GET, &self.path(id, ""));
+        call.with(|it| it.query(&[("input", true)])).json().await
+    }
+
     /// Waits until a job has ended, or for `timeout`, and returns it. [`Duration::MAX`] sets no limit. Concurrent
     /// calls share requests.
     ///
@@ -168,20 +183,14 @@ impl Jobs {
         call.repeatable(true).json().await
     }
 
-    /// All running and retrying jobs, with their last errors and without their progress.
+    /// Submits a dead or cancelled job again, and returns the new job. The old one keeps its state, and names the new
+    /// one as `retried_as`. A second call returns the same new job.
     ///
     /// # Errors
-    /// `group_not_found`; any [`ClientError`].
-    pub async fn list(&self) -> Result<Vec<Job>, ClientError> {
-        let (path, mut all, mut token) = (path(&self.queue, "/jobs"), Vec::new(), None);
-        loop {
-            let page: JobList = self.client.page(&path, token).await?;
-            all.extend(page.jobs);
-            token = page.next_page_token;
-            if token.is_none() {
-                return Ok(all);
-            }
-        }
+    /// `conflict` for a job in another state, or below cluster level 9; otherwise as [`get`](Self::get).
+    pub async fn retry(&self, id: &JobId) -> Result<Job, ClientError> {
+        let call = self.client.request(Method::POST, &self.path(id, "/retry"));
+        call.repeatable(true).json().await
     }
 
     /// Issues a token with which a web page reads this job and nothing else. It is valid for 15 minutes by default.
@@ -341,28 +350,6 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_submit_whose_ids_break_off_is_retried_by_the_route_that_the_next_node_has() {
-        let published = r#"{"partition":0,"offset":1,"timestamp":2,"durability":"fsync"}"#;
-        let (client, seen) = peer(vec![
-            json("200 OK", "{\"ids\":["),
-            problem(Code::MethodNotAllowed),
-            problem(Code::GroupNotFound),
-            json("200 OK", published),
-        ])
-        .await;
-        let jobs = client.jobs(&"q".parse().unwrap());
-        let id = jobs.submit(&Publish::new("x")).await.unwrap();
-        assert_eq!(id.to_string(), ID);
-        let expected = [
-            "POST /v1/queues/q/jobs?topic=q HTTP/1.1",
-            "POST /v1/queues/q/jobs?topic=q HTTP/1.1",
-            "GET /v1/queues/q HTTP/1.1",
-            "POST /v1/topics/q/publish HTTP/1.1",
-        ];
-        assert_eq!(*seen.lock().unwrap(), expected);
-    }
-
-    #[tokio::test]
     async fn a_list_continues_after_an_empty_page() {
         let pages = [
             r#"{"jobs":[],"next_page_token":"t"}"#.to_owned(),
@@ -371,6 +358,49 @@ mod tests {
         let (client, _) = peer(pages.map(|it| json("200 OK", &it)).into()).await;
         let all = client.jobs(&"q".parse().unwrap()).list().await.unwrap();
         assert_eq!(Vec::from_iter(all.iter().map(|it| it.id.to_string())), [ID]);
+    }
+
+    #[tokio::test]
+    async fn a_page_is_the_first_that_has_jobs() {
+        let pages = [
+            r#"{"jobs":[],"next_page_token":"t"}"#.to_owned(),
+            format!(r#"{{"jobs":[{}],"next_page_token":"u"}}"#, job("done")),
+        ];
+        let (client, seen) = peer(pages.map(|it| json("200 OK", &it)).into()).await;
+        let which = ListJobs {
+            key: Some(b"\xff&".into()),
+            ..ListJobs::default()
+        };
+        let page = client
+            .jobs(&"q".parse().unwrap())
+            .list_page(&which)
+            .await
+            .unwrap();
+        assert_eq!(
+            (page.jobs.len(), page.next_page_token),
+            (1, Some("u".into()))
+        );
+        let lines = ["", "&page_token=t"]
+            .map(|it| format!("GET /v1/queues/q/jobs?state=all&key=%FF%26{it} HTTP/1.1"));
+        assert_eq!(*seen.lock().unwrap(), lines);
+    }
+
+    #[tokio::test]
+    async fn states_come_only_on_request_and_once_despite_a_reconnect() {
+        let retrying = "event: retrying\ndata: {\"attempt\":1,\"due\":5}\n\n";
+        let resumed = "event: resumed\ndata: {\"attempt\":1}\n\n";
+        let rest = format!("{retrying}{resumed}event: end\ndata: {}\n\n", job("done"));
+        let streams = [retrying, &rest, &rest].map(|it| answer("200 OK", "", it.as_bytes()));
+        let (client, _) = peer(streams.into()).await;
+        let (jobs, id) = (client.jobs(&"q".parse().unwrap()), ID.parse().unwrap());
+        let mut events = jobs.events(&id).with_states();
+        for expected in ["Retrying { attempt: 1, due: 5 }", "Resumed { attempt: 1 }"] {
+            let event = events.next().await.unwrap().unwrap();
+            assert_eq!(format!("{event:?}"), expected);
+        }
+        for mut events in [events, jobs.events(&id)] {
+            assert!(matches!(events.next().await, Ok(Some(JobEvent::End(_)))));
+        }
     }
 
     #[tokio::test]
@@ -395,6 +425,7 @@ mod tests {
                 JobEvent::Start { attempt } => format!("start {attempt}"),
                 JobEvent::Progress(value) => value.to_string(),
                 JobEvent::End(job) => format!("{:?}", job.state),
+                other => panic!("{other:?}"),
             });
         }
         assert_eq!(all, ["start 1", "12", "Done"]);

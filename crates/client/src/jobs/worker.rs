@@ -1,100 +1,30 @@
 //! A worker for long jobs: keeps its slots filled, and shuts down without spending deliveries.
 
 use std::any::Any;
-use std::fmt::Display;
+use std::fmt::{Debug, Display};
 use std::future::ready;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use futures_util::future::Either;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use serde::Serialize;
-use serde::de::{DeserializeOwned, Error};
-use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::attempt::Unsettled;
+use super::acquire::{AcquiredJobs, Delivery, JobAcquire};
+use super::attempt::{StackOf, Unsettled};
 use super::places::{Acquire, Places};
-use super::progress::Reporter;
-use super::{Jobs, attempt, span};
+use super::{JobOutcome, Jobs, RunningJob, attempt, span};
 use crate::ClientError;
-use crate::acknowledgements::{Acknowledgements, Exchanged};
+use crate::acknowledgements::Acknowledgements;
 use crate::stream::Comeback;
-use pilgrimage_api::v1::{AcquireRequest, JobId, Message};
+use pilgrimage_api::v1::{AcquireRequest, RefusedResult};
 
 /// The wait of an acquire. A shutdown awaits its response, because the jobs in it would otherwise lose a delivery.
 const ACQUIRE_WAIT: Duration = Duration::from_secs(2);
 const DEFAULT_GRACE: Duration = Duration::from_secs(20);
 /// How long the last requests may take after the grace period.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// What a handler has made of its job.
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub enum JobOutcome {
-    /// The job is done, and has this result. [`JobOutcome::result`] builds it.
-    Done(Box<RawValue>),
-    /// The delivery has failed. The next follows after this delay, or else after the queue's backoff.
-    Retry(Option<Duration>),
-    /// The job becomes a dead letter with this reason.
-    Reject(String),
-    /// The job is put off without spending a delivery.
-    Snooze {
-        /// The delay before its next delivery.
-        delay: Duration,
-        /// Whether the other jobs of its key wait too. That needs a fair queue.
-        whole_key: bool,
-    },
-}
-
-impl JobOutcome {
-    /// The job is done, with this value as its result.
-    ///
-    /// # Errors
-    /// [`ClientError::Encode`] if the value cannot be written as JSON.
-    pub fn result(value: &(impl Serialize + ?Sized)) -> Result<Self, ClientError> {
-        Ok(Self::Done(to_raw_value(value)?))
-    }
-}
-
-/// A job in the hands of its handler.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct RunningJob {
-    /// Its id.
-    pub id: JobId,
-    /// Its record, and the number of this attempt.
-    pub message: Message,
-    pub(super) reporter: Reporter,
-}
-
-impl RunningJob {
-    /// Its value. One that was submitted as text is a string.
-    ///
-    /// # Errors
-    /// If the value is no `T`, or is binary.
-    pub fn value<T: DeserializeOwned>(&self) -> Result<T, serde_json::Error> {
-        match &self.message.record.value {
-            Some(value) => serde_json::from_str(value.get()),
-            None if self.message.record.value_base64.is_some() => {
-                Err(Error::custom("the job's value is neither JSON nor text"))
-            }
-            None => serde_json::from_str("null"),
-        }
-    }
-
-    /// Reports a value to those who follow the job. It is sent in the background, and the call waits only while 1 MiB
-    /// is unsent. If the node refuses a value, the handler is dropped and the job released with that reason.
-    ///
-    /// # Errors
-    /// [`ClientError::Encode`] if the value cannot be written as JSON.
-    pub async fn progress(&self, value: &(impl Serialize + ?Sized)) -> Result<(), ClientError> {
-        let value = to_raw_value(value)?;
-        self.reporter.report(value).await;
-        Ok(())
-    }
-}
 
 /// Runs a handler for the jobs of a queue. Made by [`Jobs::worker`].
 #[derive(Debug, Clone)]
@@ -113,6 +43,9 @@ pub(super) struct Shutdown {
     pub(super) begun: CancellationToken,
     pub(super) grace_over: CancellationToken,
 }
+
+/// The jobs of an acquire, and the results that it has carried in vain.
+type Response = Result<(Vec<Delivery>, Vec<RefusedResult>), ClientError>;
 
 /// What ends a worker before its shutdown.
 pub(super) enum Fault {
@@ -141,6 +74,9 @@ impl JobWorker {
     }
 
     /// The time limit of a handler, after which it is dropped and its delivery has failed. By default there is none.
+    ///
+    /// From cluster level 9, the node ends the delivery five seconds later even if the worker hangs, provided that this
+    /// is within seven days.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
@@ -181,11 +117,45 @@ impl JobWorker {
         W: Future<Output = Result<JobOutcome, E>>,
         E: Display,
     {
+        self.work(shutdown, handler, |_| None).await
+    }
+
+    /// As [`run`](Self::run), and the `Debug` form of a handler's error becomes the job's `stack`. That of an `anyhow`
+    /// error has its causes and its backtrace. It needs the rights of `last_error`. Below cluster level 9, it is left out.
+    ///
+    /// # Errors
+    /// As [`run`](Self::run).
+    ///
+    /// # Panics
+    /// As [`run`](Self::run).
+    pub async fn run_with_stacks<W, E>(
+        &self,
+        shutdown: impl Future,
+        handler: impl Fn(RunningJob) -> W,
+    ) -> Result<(), ClientError>
+    where
+        W: Future<Output = Result<JobOutcome, E>>,
+        E: Display + Debug,
+    {
+        self.work(shutdown, handler, |error| Some(format!("{error:?}")))
+            .await
+    }
+
+    async fn work<W, E>(
+        &self,
+        shutdown: impl Future,
+        handler: impl Fn(RunningJob) -> W,
+        stack_of: StackOf<E>,
+    ) -> Result<(), ClientError>
+    where
+        W: Future<Output = Result<JobOutcome, E>>,
+        E: Display,
+    {
         let phase = Shutdown::default();
         let mut overdue = pin!(self.shut_down(shutdown, &phase));
         let (mut running, mut acquiring) = (FuturesUnordered::new(), FuturesUnordered::new());
         let mut places = Places::new(self.at_once, Instant::now());
-        let start = |message| Either::Left(attempt::run(self, &phase, &handler, message));
+        let start = |job| Either::Left(attempt::run(self, &phase, &handler, stack_of, job));
         let settle = |job| Either::Right(attempt::settle(self, &phase, job));
         let (mut is_first, mut has_news, mut fault) = (true, true, None);
         while has_news || !acquiring.is_empty() || !running.is_empty() {
@@ -253,7 +223,7 @@ impl JobWorker {
         acquire: Acquire,
         is_first: bool,
         phase: &Shutdown,
-    ) -> (Acquire, Result<Exchanged, ClientError>) {
+    ) -> (Acquire, Response) {
         let wait = if acquire.waits {
             ACQUIRE_WAIT
         } else {
@@ -274,13 +244,18 @@ impl JobWorker {
         let Jobs { client, queue, .. } = &self.jobs;
         let response = if acquire.endings.is_empty() {
             let acquired = self.acquire(&request, is_first, phase).await;
-            acquired.map(|messages| Exchanged {
-                lost: Vec::new(),
-                refused: Vec::new(),
-                messages,
-            })
+            acquired.map(|jobs| (jobs, Vec::new()))
         } else {
-            (endings.send_with(client, queue, &request, wait, shortest_lock)).await
+            let request = JobAcquire::new(self, &request);
+            let exchanged = endings
+                .send_with(client, queue, &request, wait, shortest_lock)
+                .await;
+            exchanged.map(|it| {
+                (
+                    request.deliveries(it.messages, &it.last_attempts),
+                    it.refused,
+                )
+            })
         };
         (acquire, response)
     }
@@ -291,14 +266,15 @@ impl JobWorker {
         request: &AcquireRequest,
         is_first: bool,
         phase: &Shutdown,
-    ) -> Result<Vec<Message>, ClientError> {
+    ) -> Result<Vec<Delivery>, ClientError> {
         let (Jobs { client, queue, .. }, mut comeback) = (&self.jobs, Comeback::new());
         while !phase.begun.is_cancelled() {
             let tried = if is_first {
                 self.jobs.check().await.map(|()| Vec::new())
             } else {
-                let acquired = client.acquire(queue, request, ACQUIRE_WAIT).await;
-                acquired.map(|it| it.messages)
+                let request = JobAcquire::new(self, request);
+                let acquired = client.send_acquire(queue, &request, ACQUIRE_WAIT).await;
+                acquired.map(|it: AcquiredJobs| request.deliveries(it.messages, &it.last_attempts))
             };
             let error = match tried {
                 Ok(messages) => return Ok(messages),
@@ -315,13 +291,11 @@ impl JobWorker {
 fn on_response(
     places: &mut Places,
     mut acquire: Acquire,
-    response: Result<Exchanged, ClientError>,
-) -> (Vec<Message>, Vec<Unsettled>, Result<(), Fault>) {
+    response: Response,
+) -> (Vec<Delivery>, Vec<Unsettled>, Result<(), Fault>) {
     places.on_response(&acquire);
     match response {
-        Ok(Exchanged {
-            refused, messages, ..
-        }) => {
+        Ok((messages, refused)) => {
             let is_refused = |job: &Unsettled| refused.iter().any(|it| it.token == job.token);
             acquire.endings.retain(is_refused);
             (messages, acquire.endings, Ok(()))

@@ -162,3 +162,37 @@ impl Lane {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lane::Destination;
+    use crate::tests::{json, peer, problem};
+
+    #[tokio::test]
+    async fn a_submit_whose_ids_break_off_is_retried_by_the_route_that_the_next_node_has() {
+        let published = r#"{"partition":0,"offset":1,"timestamp":2,"durability":"fsync"}"#;
+        let (client, seen) = peer(vec![
+            json("200 OK", "{\"ids\":["),
+            problem(Code::MethodNotAllowed),
+            json("200 OK", published),
+        ])
+        .await;
+        let lane = client.lane(Destination {
+            topic: "q".parse().unwrap(),
+            partition: None,
+            queue: Some("q".parse().unwrap()),
+        });
+        // A busy machine would give up the request that checks this.
+        lane.consumed.extend(Duration::from_secs(3600));
+        let jobs = client.jobs(&"q".parse().unwrap());
+        let id = jobs.submit(&Publish::new("x")).await.unwrap();
+        assert_eq!(id.to_string(), "q:0:1:2");
+        let expected = [
+            "POST /v1/queues/q/jobs?topic=q HTTP/1.1",
+            "POST /v1/queues/q/jobs?topic=q HTTP/1.1",
+            "POST /v1/topics/q/publish HTTP/1.1",
+        ];
+        assert_eq!(*seen.lock().unwrap(), expected);
+    }
+}

@@ -1,0 +1,70 @@
+//! Lists the jobs of a queue.
+
+use reqwest::Method;
+
+use super::Jobs;
+use crate::ClientError;
+use crate::keys::query_value;
+use crate::queues::path;
+use pilgrimage_api::v1::{Job, JobFilter, JobList};
+
+/// Which jobs [`Jobs::list_page`] returns. The default is the newest 100 in any state.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ListJobs {
+    /// Only jobs in one of these states, unless it is empty.
+    pub states: Vec<JobFilter>,
+    /// Only jobs with this key.
+    pub key: Option<Vec<u8>>,
+    /// The most jobs in the page, from 1 to 1,000.
+    pub limit: Option<usize>,
+    /// The `next_page_token` of the previous page, which had the same states and key.
+    pub page_token: Option<String>,
+}
+
+impl Jobs {
+    /// All running and retrying jobs, with their last errors and without their progress.
+    ///
+    /// # Errors
+    /// `group_not_found`; any [`ClientError`].
+    pub async fn list(&self) -> Result<Vec<Job>, ClientError> {
+        let (path, mut all, mut token) = (path(&self.queue, "/jobs"), Vec::new(), None);
+        loop {
+            let page: JobList = self.client.page(&path, token).await?;
+            all.extend(page.jobs);
+            token = page.next_page_token;
+            if token.is_none() {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// A page of jobs, the newest first, with their inputs, results and times. Any page may be short, but only the last
+    /// is empty.
+    ///
+    /// # Errors
+    /// `conflict` below cluster level 9, `invalid_request` from a node of version 0.7.0; any [`ClientError`].
+    pub async fn list_page(&self, which: &ListJobs) -> Result<JobList, ClientError> {
+        let states = match &which.states[..] {
+            [] => JobFilter::All.to_string(),
+            some => Vec::from_iter(some.iter().map(JobFilter::to_string)).join(","),
+        };
+        let mut path = path(&self.queue, &format!("/jobs?state={states}"));
+        if let Some(key) = &which.key {
+            path.push_str(&format!("&key={}", query_value(key)));
+        }
+        let mut token = which.page_token.clone();
+        loop {
+            let call = self.client.request(Method::GET, &path);
+            let call = call.with(|it| {
+                it.query(&[("limit", which.limit)])
+                    .query(&[("page_token", token)])
+            });
+            let page: JobList = call.json().await?;
+            if !page.jobs.is_empty() || page.next_page_token.is_none() {
+                return Ok(page);
+            }
+            token = page.next_page_token;
+        }
+    }
+}
