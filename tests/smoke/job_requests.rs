@@ -7,7 +7,7 @@ use crate::support::api::{Api, list};
 use crate::support::caller::{Caller, Reply};
 use crate::support::jobs::{
     ACKNOWLEDGE, ACQUIRE, Endings, JOBS, QUEUE, RESULTS, all_stored, complete, done, id_of, lines,
-    numbered, record, refusals, result, running, sorted, stored, take,
+    numbered, record, refusals, result, running, sorted, stored, take, untimed,
 };
 use crate::support::{ANY_PORT, Node, command, wait_until};
 
@@ -72,7 +72,7 @@ async fn a_result_is_committed_while_its_acquire_waits_and_is_in_its_topic_after
                 0 => endings.line().await.unwrap(),
                 _ => json!({"job": api.get(&job).await}),
             };
-            assert_eq!(told, done(&message));
+            assert_eq!(untimed(told), done(&message));
             records.push(record(&message));
             let page = api.caller.read(RESULTS).await;
             assert_eq!(page.values().len(), records.len());
@@ -107,7 +107,7 @@ async fn a_caller_learns_of_every_kind_of_ending_and_of_ids_that_name_no_job() {
 
     let mut expected = Vec::new();
     for id in &ids[..4] {
-        expected.push(json!({"job": api.get(&format!("{JOBS}/{id}")).await}));
+        expected.push(json!({"job": untimed(api.get(&format!("{JOBS}/{id}")).await)}));
     }
     let shown = |it: &Value| {
         json!([

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use crate::support::Node;
 use crate::support::api::Api;
 use crate::support::caller::{Caller, Reply};
+use crate::support::jobs::untimed;
 
 const QUEUE: &str = "/v1/queues/ai";
 
@@ -81,6 +82,7 @@ fn events(stream: &str) -> (Vec<String>, String) {
             "end {}",
             serde_json::from_str::<Value>(data).unwrap()["state"]
         ),
+        "retrying" => kind.into(),
         _ => format!("{kind} {data}"),
     });
     (
@@ -97,7 +99,7 @@ async fn a_caller_gets_the_result_that_is_stored_once_and_outlasts_its_record() 
     for value in [Value::Null, json!({"ok": true})] {
         let (id, job) = submit(&api, "ai", "ada").await;
         assert_eq!(
-            api.get(&job).await,
+            untimed(api.get(&job).await),
             json!({"id": id, "key": "ada", "state": "not_reached"})
         );
         let waiting = format!("{job}?wait=60s");
@@ -108,7 +110,7 @@ async fn a_caller_gets_the_result_that_is_stored_once_and_outlasts_its_record() 
                 .expect(204);
             let running =
                 json!({"id": id, "key": "ada", "state": "in_flight", "attempt": 1, "progress": 2});
-            assert_eq!(api.get(&format!("{job}?wait=1ms")).await, running);
+            assert_eq!(untimed(api.get(&format!("{job}?wait=1ms")).await), running);
             for _ in 0..2 {
                 finish(&api.caller, &job, &token, value.clone())
                     .await
@@ -121,9 +123,10 @@ async fn a_caller_gets_the_result_that_is_stored_once_and_outlasts_its_record() 
         let (awaited, ()) = tokio::join!(api.get(&waiting), work);
         let done = json!({"id": id, "key": "ada", "state": "done", "attempt": 1, "progress": 2, "result": value});
         assert_eq!(
-            [awaited, api.get(&job).await, cancel(&api, &job).await],
-            [(); 3].map(|()| done.clone())
+            [api.get(&job).await, cancel(&api, &job).await],
+            [(); 2].map(|()| awaited.clone())
         );
+        assert_eq!(untimed(awaited), done);
 
         api.delete("/v1/topics/ai").await;
         assert_eq!(api.get(&waiting).await["result"], value);
@@ -213,6 +216,7 @@ async fn a_stream_resumes_and_never_mixes_two_attempts() {
     );
 
     acknowledge(&api, json!({"release": [{"token": first, "delay": "0s"}]})).await;
+    stream.receive("event: retrying").await;
     let second = take(&api).await;
     // The page drops the first attempt's text before the second has any.
     stream.receive(r#"{"attempt":2}"#).await;
@@ -226,7 +230,10 @@ async fn a_stream_resumes_and_never_mixes_two_attempts() {
     stream.ends().await;
     let rest = [r#"start {"attempt":2}"#, r#"progress "x""#, r#"end "done""#].map(String::from);
     let all = [&begun[..], &rest].concat();
-    assert_eq!(events(&stream.received).0, all);
+    assert_eq!(
+        events(&stream.received).0,
+        [&begun[..], &["retrying".into()], &rest].concat()
+    );
 
     for (id, expected) in [("", &all[..]), (&position, &rest)] {
         let mut stream = api
@@ -280,11 +287,14 @@ async fn a_job_is_cancelled_in_any_state_and_then_takes_no_result() {
         assert_eq!(cancel(&api, job).await["state"], "cancelled");
     }
     stream.ends().await;
-    assert_eq!(events(&stream.received).0, [r#"end "cancelled""#]);
+    assert_eq!(
+        events(&stream.received).0,
+        [r#"start {"attempt":1}"#, r#"end "cancelled""#]
+    );
     let lost = json!({"acknowledged": 0, "lost": [token]});
     assert_eq!(
         acknowledge(&api, json!({"renew": [{"token": token, "lock": "1h"}]})).await,
-        lost
+        json!({"acknowledged": 0, "lost": [token], "cancelled": [token]})
     );
     // The cancelled job keeps its place until its worker has stopped, which a result shows.
     assert_eq!(take_all(&api).await, [""; 0]);

@@ -23,6 +23,8 @@ mod fairness;
 mod forgotten_producers;
 mod http_input;
 mod job_commands;
+mod job_history;
+mod job_lists;
 mod job_requests;
 mod jobs;
 mod kafka;

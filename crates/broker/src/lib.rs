@@ -73,8 +73,8 @@ pub mod subscriptions {
 /// What protocols name of jobs.
 pub mod jobs {
     pub use pilgrimage_messaging::jobs::{
-        Completed, Completion, Ending, FollowedJob, JobEndings, JobError, JobEvent, JobEvents,
-        results_topic,
+        Completed, Completion, Ending, Failure, FollowedJob, JobEndings, JobError, JobEvent,
+        JobEvents, JobQuery, JobTerms, results_topic,
     };
 }
 

@@ -78,6 +78,12 @@ impl Ranges {
         self.0.last()
     }
 
+    /// The last range that begins below `end`, cut off there.
+    pub(crate) fn last_below(&self, end: u64) -> Option<Range<u64>> {
+        let below = &self.0[..self.0.partition_point(|known| known.start < end)];
+        below.last().map(|it| it.start..it.end.min(end))
+    }
+
     /// The range that begins there.
     pub(crate) fn beginning_at(&self, start: u64) -> Option<&Range<u64>> {
         let at = self.0.partition_point(|known| known.start < start);

@@ -149,10 +149,11 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
             on(Describe, On::Any),
             messages::for_subscriptions("list_push_keys", routes!(fairness::list_queue_keys)),
         )
-        .on_list(on(Describe, On::Group), routes!(jobs::callers::list_jobs))
+        .on_list(on(Describe, On::Group), routes!(jobs::list::list_jobs))
         .on(on(Write, On::Any), routes!(jobs::submit::submit_jobs))
         .on_list(on(Describe, On::Job), routes!(jobs::callers::get_job))
         .on(on(Alter, On::Group), routes!(jobs::callers::cancel_job))
+        .on(on(Alter, On::Group), routes!(jobs::callers::retry_job))
         .on(
             on(Read, On::Group),
             routes!(jobs::workers::add_job_progress),

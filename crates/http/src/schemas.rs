@@ -10,6 +10,8 @@ use utoipa::openapi::schema::{
 use utoipa::openapi::{Object, OpenApi, Ref, RefOr};
 use utoipa::{IntoParams, PartialSchema, ToSchema};
 
+use super::consume::actions::{RejectBody, RenewBody};
+use super::consume::exchange::Losses;
 use super::error::ProblemMembers;
 use super::fetch::position::Gap;
 use pilgrimage_api::v1::{
@@ -114,6 +116,22 @@ struct TopicBytes {
     remote_bytes: u64,
 }
 
+/// What a worker of jobs adds to an acquire.
+#[derive(ToSchema)]
+struct JobTerms {
+    /// Each delivery ends this long after it began, at most 7 days, whatever its `lock_ms` and its renewals are. It needs
+    /// cluster level 9.
+    timeout: Option<String>,
+    /// Asks for the list of this name. It needs cluster level 9.
+    last_attempts: bool,
+}
+
+#[derive(ToSchema)]
+struct LastAttempts {
+    /// With `last_attempts` or `timeout`, the tokens of the deliveries after whose failure their messages are dead.
+    last_attempts: Vec<String>,
+}
+
 /// Adds optional fields to the schemas of released types, which cannot gain fields in Rust, and on whose names
 /// generated clients depend. `ObjectStore` gets those that it has only with a store.
 pub(super) fn add_later_fields(document: &mut OpenApi) {
@@ -176,6 +194,12 @@ pub(super) fn add_later_fields(document: &mut OpenApi) {
         ("Acquired", refused_results().into()),
         ("AcquireRequest", carried.into()),
         ("Acquired", acknowledgement_results().into()),
+        ("AcquireRequest", JobTerms::schema()),
+        ("Acquired", LastAttempts::schema()),
+        ("Acquired", Losses::schema()),
+        ("Acknowledged", Losses::schema()),
+        ("Reject", RejectBody::schema()),
+        ("Renew", RenewBody::schema()),
         ("Topic", status.into()),
         ("Topic", CleanupSettings::schema()),
         ("Topic", TierSettings::schema()),

@@ -9,6 +9,7 @@ use super::timers::fully_replicated;
 use crate::support::api::{Api, list};
 use crate::support::caller::{Caller, Reply};
 use crate::support::cluster::{Cluster, NODES};
+use crate::support::jobs::untimed;
 use crate::support::{Node, eventually, require};
 
 const QUEUE: &str = "/v1/queues/t";
@@ -45,7 +46,7 @@ async fn report(api: &Api, job: &str, token: &Value, value: &str) -> Reply {
 async fn wait_for_end(api: &Api, job: &str) -> Value {
     eventually("the end of the job", async || {
         let seen = api.get(&format!("{job}?wait=50s")).await;
-        require(seen["state"] != "in_flight", &seen).map(|()| seen)
+        require(seen["state"] != "in_flight", &seen).map(|()| untimed(seen))
     })
     .await
 }
@@ -68,6 +69,11 @@ async fn resume(api: &Api, job: &str, received: String) -> Vec<(String, Value)> 
         let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
         let data: Value = serde_json::from_str(field("data: ")?).unwrap();
         let name = field("event: ")?.to_owned();
+        let data = if name == "retrying" {
+            data["attempt"].clone()
+        } else {
+            untimed(data)
+        };
         (name != "problem" || data["retryable"] != true).then_some((name, data))
     };
     received.take().split("\n\n").filter_map(event).collect()
@@ -95,6 +101,7 @@ async fn a_running_job_its_callers_and_the_limits_of_its_queue_outlast_their_coo
     report(api, job, &failed, "draft").await.success();
     stream.receive("draft").await;
     api.post(ACKNOWLEDGE, json!({"release": [failed]})).await;
+    stream.receive("event: retrying").await;
     let token = acquire_only(other, "question").await;
     report(other, job, &token, "one").await.success();
     stream.receive("\"one\"\n\n").await;
@@ -139,6 +146,7 @@ async fn a_running_job_its_callers_and_the_limits_of_its_queue_outlast_their_coo
     let expected = json!([
         ["start", {"attempt": 1}],
         ["progress", "draft"],
+        ["retrying", 1],
         ["start", {"attempt": 2}],
         ["progress", "one"],
         ["progress", "two"],

@@ -17,12 +17,25 @@ pub fn numbered(count: usize) -> Value {
     json!({"jobs": Vec::from_iter((0..count).map(|value| json!({"value": value})))})
 }
 
+/// A job, or a line with one, without its times. Those must be in order.
+pub fn untimed(mut value: Value) -> Value {
+    let pointer = if value["job"].is_object() { "/job" } else { "" };
+    if let Some(job) = value.pointer_mut(pointer).and_then(Value::as_object_mut) {
+        let times = ["submitted_at", "started_at", "ended_at"].map(|it| job.remove(it));
+        assert!(
+            times.iter().flatten().map(Value::as_i64).is_sorted(),
+            "{times:?}"
+        );
+    }
+    value
+}
+
 /// The lines of a successful response of [`JOBS`].
 #[track_caller]
 pub fn lines(reply: &Reply) -> Vec<Value> {
     let kind = (reply.status, reply.header("content-type"));
     assert_eq!(kind, (200, "application/x-ndjson"), "{reply:?}");
-    let parse = |line: &str| serde_json::from_str(line).unwrap();
+    let parse = |line: &str| untimed(serde_json::from_str(line).unwrap());
     reply.body.lines().map(parse).collect()
 }
 
@@ -53,7 +66,7 @@ impl Endings {
         loop {
             if let Some(end) = self.unread.iter().position(|it| *it == b'\n') {
                 let line = Vec::from_iter(self.unread.drain(..=end));
-                return Some(serde_json::from_slice(&line).unwrap());
+                return Some(untimed(serde_json::from_slice(&line).unwrap()));
             }
             let chunk = self.response.chunk().await.unwrap()?;
             self.unread.extend_from_slice(&chunk);

@@ -162,14 +162,88 @@ pub struct Job {
     /// Why its latest failure failed. After a failover, only dead jobs have it until they fail again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_error: Option<String>,
+    /// The stack trace of that failure. Lists leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stack: Option<String>,
+    /// Whether it had a result, which retention has deleted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub result_expired: bool,
+    /// The job that a retry or a redrive has made of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub retried_as: Option<JobId>,
+    /// The timestamp of its record, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub submitted_at: Option<i64>,
+    /// When its running or final attempt began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_at: Option<i64>,
+    /// When it got its result, died or was cancelled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_at: Option<i64>,
+    /// The value of its record, if that is JSON or text. Only a list by state or key and a read with `input=true` have it.
+    #[serde(
+        default,
+        deserialize_with = "present",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schema(value_type = Value, required = false)]
+    pub input: Option<Box<RawValue>>,
+    /// That value as base64, if it is binary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub input_base64: Option<String>,
 }
 
-/// Running and retrying jobs, without their progress. A page may be short or empty although there are more.
+/// Which jobs a list has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum JobFilter {
+    /// Those in any state.
+    All,
+    /// Those that wait for a worker, which includes the retries that are due.
+    #[serde(alias = "not_reached")]
+    Waiting,
+    /// Those that wait for their due time, which includes the other retries.
+    Delayed,
+    /// Those that a worker has.
+    #[serde(alias = "in_flight")]
+    Running,
+    /// Those that have failed or were snoozed, and will run again.
+    Retrying,
+    /// Those that a worker has finished.
+    Done,
+    /// Those that were rejected, or have used up their deliveries.
+    Dead,
+    /// Those that were cancelled.
+    #[serde(alias = "canceled")]
+    Cancelled,
+}
+
+impl fmt::Display for JobFilter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+impl FromStr for JobFilter {
+    type Err = String;
+
+    /// Case and surrounding white space are ignored.
+    fn from_str(text: &str) -> Result<Self, String> {
+        serde_json::from_value(text.trim().to_lowercase().into()).map_err(|_| {
+            "a state is all, waiting, delayed, running, retrying, done, dead or cancelled".into()
+        })
+    }
+}
+
+/// Jobs of a queue. A page may be short or empty although there are more.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[macro_rules_derive(Fields!)]
 #[non_exhaustive]
 pub struct JobList {
-    /// By topic, partition and offset.
+    /// The newest first. A list without a state or a key is ordered by topic, partition and offset.
     pub jobs: Vec<Job>,
     /// Send this as `page_token` to get the next page; absent on the last.
     #[serde(default, skip_serializing_if = "Option::is_none")]

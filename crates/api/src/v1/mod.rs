@@ -103,6 +103,8 @@ pub const HEADER_LEADER_EPOCH: &str = "pilgrimage-leader-epoch";
 pub const HEADER_DURABILITY: &str = "pilgrimage-durability";
 /// Response header of a JSON list of records: the number of the topic's partitions.
 pub const HEADER_PARTITION_COUNT: &str = "pilgrimage-partition-count";
+/// The cluster level, in the responses to an acquire and to a job's progress. It tells a worker which fields it may send.
+pub const HEADER_CLUSTER_LEVEL: &str = "pilgrimage-cluster-level";
 /// Response header of binary and raw reads: where the next read begins.
 pub const HEADER_NEXT: &str = "pilgrimage-next";
 /// Response header of reads: the end of what readers may see.

@@ -545,6 +545,9 @@ pub struct ReleaseWithReason {
     /// Why the delivery failed. It is the job's `last_error`, and after the last delivery the reason of its dead letter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// The stack trace of that failure, of which 8 KiB are kept. It needs a reason, and cluster level 9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stack: Option<String>,
 }
 
 impl From<String> for ReleaseWithReason {
@@ -553,6 +556,7 @@ impl From<String> for ReleaseWithReason {
             token,
             delay: None,
             reason: None,
+            stack: None,
         }
     }
 }

@@ -142,5 +142,6 @@ capabilities! {
 
     9 DeletedQueues     "What a deleted queue or a removed topic had finished."
     9 ExtendedSnapshots "Producer snapshots with an overflow section, on disk, in the object store and for new replicas."
+    9 JobHistory        "Lists and retries of jobs, and the timeouts, times and stack traces that a queue stores for them."
     9 QueuedResults     "A queue stores a job's result with its acceptance, and announces the jobs that have ended."
 }

@@ -47,7 +47,10 @@ pub use endings::replay::{ReplayProgress, ReplayReport, Replayed};
 pub use endings::uncopied::{Extent, Uncopied, UncopiedLetters};
 pub use fair::{Deliveries, Fairness, KeyBacklog, KeyLimit, KeyRate};
 pub use filters::stretches::{Demand, Restart, Stretch, pass_excluded};
-pub use jobs::{JobStatus, Snooze, TokenCheck};
+pub use jobs::{
+    FoundJobs, JobStatus, JobTimes, Lapse, Loss, Note, Phase, RetriedAs, Snooze, TokenCheck,
+    shorten_stack,
+};
 pub use keys::salt::key_hint;
 pub use parked::{Claim, KeyHistory, ParkingBudget};
 pub use reports::counts::{Counts, Standing};

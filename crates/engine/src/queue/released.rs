@@ -138,7 +138,13 @@ macro_rules! convert_change {
 }
 
 fn release(changes: Vec<engine::Change>) -> Vec<Change> {
-    let changes = changes.into_iter().map(|change| {
+    let changes = changes.into_iter().map(|mut change| {
+        // A queue that a node has stored may keep a history, on which no delivery depends.
+        if let engine::Change::Moved(moves) = &mut change {
+            for (_, steps) in moves {
+                steps.retain(|(step, _)| !matches!(step, engine::Step::Noted(_)));
+            }
+        }
         convert_change!(change, engine::Change => Change, engine::Change::Parking(..) | engine::Change::Delivered(_) => {
             unreachable!("the adapter cannot allow parking")
         })

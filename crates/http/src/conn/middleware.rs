@@ -404,7 +404,7 @@ pub(super) fn share_with(headers: &mut HeaderMap, origin: HeaderValue) {
             "pilgrimage-durability, pilgrimage-next, pilgrimage-high-watermark, pilgrimage-offset, \
              pilgrimage-partition, pilgrimage-timestamp, pilgrimage-key, idempotent-replayed, \
              pilgrimage-schema-id, pilgrimage-warning, retry-after, x-amzn-query-error, x-amzn-requestid, \
-             pilgrimage-partition-count",
+             pilgrimage-partition-count, pilgrimage-cluster-level",
         ),
     );
 }

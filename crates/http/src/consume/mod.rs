@@ -4,7 +4,7 @@ pub(super) mod actions;
 pub(super) mod all_keys;
 mod completions;
 mod event_id;
-mod exchange;
+pub(super) mod exchange;
 pub(super) mod fairness;
 pub(super) mod group_sse;
 pub(super) mod groups;

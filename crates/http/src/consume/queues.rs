@@ -28,6 +28,7 @@ use crate::error::{ApiError, in_field};
 use crate::extract::{
     DeleteParams, Group, Json, OptionalJson, Params, duration, json_body, wait, within,
 };
+use crate::jobs::level_header;
 use crate::schemas::ValuesHeader;
 use crate::warnings::Warning;
 use pilgrimage_api::v1::{
@@ -59,7 +60,7 @@ pub(super) fn millis(name: &str, text: &str) -> Result<u32, ApiError> {
 }
 
 /// What a queue of that name does unless it is told otherwise.
-fn defaults(queue: &GroupName) -> Result<Settings, ApiError> {
+pub(crate) fn defaults(queue: &GroupName) -> Result<Settings, ApiError> {
     default_topic(queue)?;
     Ok(Settings::of(queue))
 }
@@ -351,6 +352,8 @@ pub(crate) async fn delete_queue(
 /// A missing queue is created, consuming the given topics or the topic with its name.
 ///
 /// The field `acknowledge` settles earlier messages first, even if the request then waits. Their queue must exist.
+///
+/// The response's header `Pilgrimage-Cluster-Level` tells a worker which fields it may send.
 #[utoipa::path(post, path = "/v1/queues/{group}/acquire", tag = "Queues",
     params(("group" = String, Path, description = "Name of the queue"), AcquireParams, DecodeParams, ValuesHeader),
     request_body(content = AcquireRequest, description = "Optional"),
@@ -372,6 +375,10 @@ pub(crate) async fn acquire(
     let options: AcquireParams = query::parse(request.uri())?;
     let OptionalJson(body) =
         OptionalJson::<AcquireBody>::from_request(request, &app.shared).await?;
+    let mut terms = body.job_terms()?;
+    if terms.is_some() {
+        app.jobs.require_history("timeout or last_attempts").await?;
+    }
     let (mut request, mut carried) = body.split();
     options.add_to(&mut request)?;
     default_topic(&queue)?;
@@ -431,14 +438,16 @@ pub(crate) async fn acquire(
         acquire.wait = Duration::ZERO;
     }
     let (results, stop) = (completions.take(), &app.shared.stop);
-    let exchanged = match results.is_empty() {
+    let exchanged = match results.is_empty() && terms.is_none() {
         true => {
             app.deliveries
                 .exchange(&queue, actions, &acquire, stop)
                 .await?
         }
         false => {
-            let exchanging = app.jobs.exchange(&queue, (results, actions), acquire, stop);
+            let exchanging =
+                app.jobs
+                    .exchange(&queue, (results, actions), acquire, terms.as_mut(), stop);
             let (completed, exchanged) = exchanging.await?;
             completions.on_completed(completed, &mut others);
             exchanged
@@ -458,11 +467,16 @@ pub(crate) async fn acquire(
             acquire_error = Some(error.to_string());
         }
     }
-    let settled = carried.map(|_| Settled {
-        acknowledged: acknowledged(&tokens, &exchanged.results, &others),
-        refused: completions.refused,
-    });
-    let mut out = head(settled, acquire_error);
+    let mut settled = None;
+    if let Some(carried) = carried {
+        let acknowledged = acknowledged(&tokens, &exchanged.results, &others);
+        settled =
+            Some(Settled::new(&app, (&queue, &carried), acknowledged, completions.refused).await);
+    }
+    let (mut out, headers) = (
+        head(settled, terms, acquire_error),
+        (others.warning, level_header(&app)),
+    );
     if params.decode && !messages.is_empty() {
         let list = decoded_list(
             (app.features.clone(), desk, share),
@@ -471,7 +485,7 @@ pub(crate) async fn acquire(
             |message| (&message.topic, &message.record.record),
             move |out, message, decoded| put_message(out, message, decoded, layout),
         );
-        return Ok((others.warning, json_response(list)).into_response());
+        return Ok((headers, json_response(list)).into_response());
     }
     for (index, message) in messages.iter().enumerate() {
         if index != 0 {
@@ -483,17 +497,13 @@ pub(crate) async fn acquire(
     drop(messages);
     let out = Bytes::from(out);
     let body = desk.body(share, vec![out.clone()]).await;
-    Ok((
-        others.warning,
-        json_response(body.unwrap_or_else(|_| out.into())),
-    )
-        .into_response())
+    Ok((headers, json_response(body.unwrap_or_else(|_| out.into()))).into_response())
 }
 
 pub(crate) fn json_response(body: Body) -> Response {
     let mut response = Response::new(body);
-    // The middleware adds five more.
-    response.headers_mut().reserve(6);
+    // The middleware adds five more, and an acquire one.
+    response.headers_mut().reserve(7);
     let json = HeaderValue::from_static("application/json");
     response.headers_mut().insert(header::CONTENT_TYPE, json);
     response
@@ -547,10 +557,8 @@ pub(crate) async fn acknowledge(
         true => Vec::new(),
         false => app.deliveries.acknowledge(&queue, actions).await?,
     };
-    let settled = Settled {
-        acknowledged: acknowledged(&tokens, &answers, &others),
-        refused: completions.refused,
-    };
+    let acknowledged = acknowledged(&tokens, &answers, &others);
+    let settled = Settled::new(&app, (&queue, &request), acknowledged, completions.refused).await;
     Ok((others.warning, axum::Json(settled)))
 }
 

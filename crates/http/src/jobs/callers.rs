@@ -1,4 +1,4 @@
-//! Reads, waits for, lists and cancels jobs.
+//! Reads, waits for, cancels and retries jobs.
 
 use axum::extract::Request;
 use axum::response::Response;
@@ -13,13 +13,12 @@ use crate::auth::tokens;
 use crate::codec::accept::prefers_to_json;
 use crate::conn::holding::{closes, leave_room_for_workers};
 use crate::conn::response_budget::{Desk, Room};
-use crate::consume::messages::page_start;
-use crate::consume::queues::{ROOM, json_response};
+use crate::consume::queues::json_response;
 use crate::error::ApiError;
-use crate::extract::{Group, Params, page_limit, wait};
-use pilgrimage_api::v1::{Job, JobId, JobList, Problem, SSE};
-use pilgrimage_broker::From;
-use pilgrimage_broker::jobs::{FollowedJob, JobError, JobEvents, results_topic};
+use crate::extract::{Group, Params, wait};
+use pilgrimage_api::v1::{Job, JobId, Problem, SSE};
+use pilgrimage_broker::jobs::{FollowedJob, JobEvents, results_topic};
+use pilgrimage_broker::{Authenticated, From};
 use pilgrimage_core::auth::{AuthError, Operation, Resource};
 use pilgrimage_core::types::{GroupName, Secret, TopicName};
 use pilgrimage_engine::queue::Settings;
@@ -32,6 +31,10 @@ use pilgrimage_render::json_out::put;
 pub(crate) struct JobParams {
     /// How long to wait for the job to end, such as `30s`; at most 60 s. After that, the response has its present state.
     wait: Option<String>,
+    /// Adds the value of its record as `input`. That is not for a stream or a browser token.
+    #[serde(default)]
+    #[param(required = false)]
+    input: bool,
     /// A browser token from `POST /v1/tokens`, for the topic `QUEUE.results` and the job's id as its key. With it, the
     /// job has no `key` and no `last_error`.
     #[param(value_type = Option<String>)]
@@ -44,17 +47,6 @@ pub(crate) struct JobParams {
     #[serde(rename = "r", alias = "evs_buffer_size_limit")]
     #[expect(dead_code, reason = "it asks nothing of the node")]
     cache_buster: Option<String>,
-}
-
-/// Which page of jobs to list.
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub(crate) struct JobListParams {
-    /// Maximum number of jobs of the page.
-    limit: Option<usize>,
-    /// The `next_page_token` of the previous page.
-    page_token: Option<String>,
 }
 
 /// Whether the caller may see why jobs have failed, as their dead letters would tell.
@@ -94,27 +86,37 @@ async fn require_job(caller: &Caller, queue: &GroupName, id: &JobId) -> Result<(
     Ok(())
 }
 
-fn respond(desk: &Desk, mut room: Room, body: &impl Serialize) -> Result<Response, ApiError> {
+pub(super) fn respond(
+    desk: &Desk,
+    mut room: Room,
+    body: &impl Serialize,
+) -> Result<Response, ApiError> {
     let mut out = Vec::new();
     put(&mut out, body);
     desk.cover(&mut room, out.len())?;
     Ok(json_response(desk.hand_out(room, out.into())?.into()))
 }
 
-async fn describe(desk: &Desk, caller: &Caller, job: &FollowedJob) -> Result<Response, ApiError> {
+async fn describe(
+    desk: &Desk,
+    caller: &Caller,
+    job: &FollowedJob,
+    with_input: bool,
+) -> Result<Response, ApiError> {
     let mut room = desk.take(0).await?;
     let described = room
-        .run(job.describe(sees_errors(caller, job.dead_letter())))
+        .run(job.describe(sees_errors(caller, job.dead_letter()), with_input))
         .await?;
     respond(desk, room, &shown(described, is_page(caller)))
 }
 
 /// Returns a job with its progress and its result, or waits for it to end.
 ///
-/// It needs `read` on the job's topic and on `QUEUE.results`, and for `last_error` also on the dead-letter topic.
+/// It needs `read` on the job's topic and on `QUEUE.results`, and for `last_error` and `stack` also on the dead-letter topic.
 ///
 /// With `Accept: text/event-stream`, the job is followed until it ends. The event `start` has `{"attempt":N}` and voids
-/// all earlier progress, each `progress` has one value, and `end` has the job. `Last-Event-ID` resumes the stream.
+/// all earlier progress, each `progress` has one value, and `end` has the job. `retrying` has the `attempt` that is over
+/// and when the next is `due`, and `resumed` takes that back if its worker renews an expired lock. `Last-Event-ID` resumes the stream.
 #[utoipa::path(get, path = "/v1/queues/{group}/jobs/{id}", tag = "Jobs",
     params(("group" = String, Path, description = "Name of the queue"), JobPath, JobParams),
     responses(
@@ -148,6 +150,16 @@ pub(crate) async fn get_job(
             "an event stream lasts until its job ends, so it takes no wait",
         ));
     }
+    if params.input && is_page(&caller) {
+        return Err(
+            AuthError::Forbidden("a browser token cannot read a job's input".into()).into(),
+        );
+    }
+    if params.input && streams {
+        return Err(ApiError::invalid(
+            "an event stream has no input; read that with a request of its own",
+        ));
+    }
     let following = app.jobs.follow(&queue, id, streams || !wait.is_zero());
     let mut job = desk.take(0).await?.run(following).await?;
     // Pages have places of their own.
@@ -179,7 +191,7 @@ pub(crate) async fn get_job(
     if !wait.is_zero() {
         job.wait(until, &app.shared.stop).await;
     }
-    describe(&desk, &caller, &job).await
+    describe(&desk, &caller, &job, params.input).await
 }
 
 /// Cancels a job in any state, and returns it. One that has ended stays as it is.
@@ -219,37 +231,38 @@ pub(crate) async fn cancel_job(
             .await?;
     }
     job.cancel().await?;
-    describe(&desk, &caller, &job).await
+    describe(&desk, &caller, &job, false).await
 }
 
-/// Lists the running and retrying jobs of a queue, with their last errors.
+/// Runs a dead or cancelled job again, and returns the new job.
 ///
-/// It needs `read` on the queue's topics, and for `last_error` also on its dead-letter topic.
-#[utoipa::path(get, path = "/v1/queues/{group}/jobs", tag = "Jobs",
-    params(("group" = String, Path, description = "Name of the queue"), JobListParams),
+/// The old job keeps its state, and names the new one as `retried_as`. Its dead letter counts as redriven. Repeating the
+/// request returns the same new job. It needs `write` on the job's topic, and the rights of reading the job.
+#[utoipa::path(post, path = "/v1/queues/{group}/jobs/{id}/retry", tag = "Jobs",
+    params(("group" = String, Path, description = "Name of the queue"), JobPath),
     responses(
-        (status = 200, body = JobList),
-        (status = 409, description = "The cluster level is below 8", body = Problem, content_type = "application/problem+json"),
+        (status = 200, description = "The new job", body = Job),
+        (status = 404, description = "There is no such job", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The job is neither dead nor cancelled, its letter was discarded, a newer record has replaced it, or the cluster level is below 9", body = Problem, content_type = "application/problem+json"),
     ))]
-pub(crate) async fn list_jobs(
+pub(crate) async fn retry_job(
     app: AdmittedApp,
     Group(queue): Group,
-    Params(params): Params<JobListParams>,
+    JobPath { id }: JobPath,
     caller: Caller,
     desk: Desk,
 ) -> Result<Response, ApiError> {
-    let from = params
-        .page_token
-        .map(|it| page_start(&it).ok_or(JobError::InvalidPage));
-    let (from, limit) = (from.transpose()?, page_limit(params.limit)?);
-    let settings = app.queues.queue_settings(&queue).await?;
+    require_job(&caller, &queue, &id).await?;
     caller
-        .require_reads(Vec::from_iter(settings.topics))
+        .require(Operation::Write, Resource::Topic(id.topic.clone()))
         .await?;
-    let sees_errors = sees_errors(&caller, settings.dead_letter.as_ref());
-    let mut room = desk.take(ROOM).await?;
-    let page = room
-        .run(app.jobs.list(&queue, from, limit, sees_errors))
-        .await?;
-    respond(&desk, room, &page)
+    let permit = Authenticated::redrive_permit(caller.user(), |topic| *topic == id.topic);
+    let retrying = async {
+        let mut old = app.jobs.follow(&queue, id.clone(), false).await?;
+        app.jobs
+            .follow(&queue, old.retry(&permit).await?, false)
+            .await
+    };
+    let new = desk.take(0).await?.run(retrying).await?;
+    describe(&desk, &caller, &new, false).await
 }

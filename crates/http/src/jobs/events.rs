@@ -111,8 +111,16 @@ impl Flow {
             JobEvent::Progress { id, value } => {
                 write!(out, "id: {id}\nevent: progress\ndata: {value}")
             }
+            JobEvent::Retrying { attempt, due } => write!(
+                out,
+                "event: retrying\ndata: {{\"attempt\":{attempt},\"due\":{}}}",
+                due.0
+            ),
+            JobEvent::Resumed { attempt } => {
+                write!(out, "event: resumed\ndata: {{\"attempt\":{attempt}}}")
+            }
             JobEvent::End(job) => write!(out, "retry: {RETRY_AFTER_END_MS}\nevent: end\ndata: ")
-                .map(|()| put(out, &shown(job, self.is_page))),
+                .map(|()| put(out, &shown(*job, self.is_page))),
         };
         out.extend_from_slice(b"\n\n");
     }

@@ -3,16 +3,19 @@
 pub(super) mod callers;
 mod endings;
 mod events;
+pub(super) mod list;
 pub(super) mod submit;
 pub(super) mod workers;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
+use axum::http::{HeaderName, HeaderValue};
 use utoipa::IntoParams;
 
+use crate::AdmittedApp;
 use crate::error::ApiError;
 use crate::extract::{cut, path_param};
-use pilgrimage_api::v1::JobId;
+use pilgrimage_api::v1::{HEADER_CLUSTER_LEVEL, JobId};
 
 /// The job of the path.
 #[derive(IntoParams)]
@@ -32,6 +35,14 @@ impl<S: Sync> FromRequestParts<S> for JobPath {
             .map_err(|error| ApiError::invalid(format!("{:?}: {error}", cut(&text))))?;
         Ok(Self { id })
     }
+}
+
+/// The header that tells a worker which fields it may send.
+pub(crate) fn level_header(app: &AdmittedApp) -> [(HeaderName, HeaderValue); 1] {
+    [(
+        const { HeaderName::from_static(HEADER_CLUSTER_LEVEL) },
+        app.jobs.cluster_level().into(),
+    )]
 }
 
 /// Whether this is a route on which callers wait for jobs.

@@ -2,9 +2,10 @@
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode};
+use axum::response::IntoResponse;
 use serde::de::DeserializeOwned;
 
-use super::JobPath;
+use super::{JobPath, level_header};
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::codec::growth::Growth;
@@ -62,6 +63,7 @@ async fn read<T: DeserializeOwned>(
 /// Adds values to the progress of a running job.
 ///
 /// They are appended to the topic `QUEUE.results`, on which it needs `write`, with the job's id as their key.
+/// The response has the header `Pilgrimage-Cluster-Level`, as that of an acquire does.
 #[utoipa::path(post, path = "/v1/queues/{group}/jobs/{id}/progress", tag = "Jobs",
     params(
         ("group" = String, Path, description = "Name of the queue"),
@@ -78,6 +80,18 @@ pub(crate) async fn add_job_progress(
     app: AdmittedApp,
     Group(queue): Group,
     JobPath { id }: JobPath,
+    caller: Caller,
+    request: Request,
+) -> impl IntoResponse {
+    (
+        level_header(&app),
+        add_progress(app, (queue, id), caller, request).await,
+    )
+}
+
+async fn add_progress(
+    app: AdmittedApp,
+    (queue, id): (GroupName, JobId),
     caller: Caller,
     request: Request,
 ) -> Result<StatusCode, ApiError> {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::handled::redrive_group;
 use super::headers::is_letter_of;
 use super::redrive::Redrive;
+use super::retry::Retries;
 use super::{DeadLetters, MayWrite};
 use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
@@ -98,13 +99,23 @@ impl DeadLetters {
         letters: &[(Partition, Offset)],
         may_write: MayWrite<'_>,
     ) -> Result<usize, MessageError> {
+        Ok(self.send_chosen(queue, letters, may_write).await?.0)
+    }
+
+    /// The same, and returns their copies too.
+    pub(crate) async fn send_chosen(
+        &self,
+        queue: &GroupName,
+        letters: &[(Partition, Offset)],
+        may_write: MayWrite<'_>,
+    ) -> Result<(usize, Retries), MessageError> {
         let Chosen { topic, mut request } = self.choose(queue, letters).await?;
         let redrive = Redrive::new(self, queue, &topic, may_write).await?;
-        let (mut sent, mut failure) = (0, None);
+        let (mut sent, mut failure, mut retries) = (0, None, Retries::new());
         for (partition, offset) in std::mem::take(&mut request.letters) {
             let sending = async {
                 let letter = self.letter(queue, &topic, partition, offset).await?;
-                let sent = redrive.send(partition, letter);
+                let sent = redrive.send(partition, letter, &mut retries);
                 Ok::<_, MessageError>(sent.await?)
             };
             match sending.await {
@@ -117,8 +128,10 @@ impl DeadLetters {
             request.letters.push((partition, offset));
         }
         metrics::counter!(QUEUE_REDRIVEN).increment(sent as u64);
+        // First, so that a repeated retry finds either its copy's name or its letter. The letters are sent either way.
+        let _ = self.note_retries(queue, retries.clone()).await;
         self.remove(request).await?;
-        failure.map_or(Ok(sent), Err)
+        failure.map_or(Ok((sent, retries)), Err)
     }
 
     /// Discards these letters, and returns how many were not handled before.

@@ -10,6 +10,7 @@ use futures_util::{FutureExt, StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
 use super::DeadLetters;
+use super::copy::Stacks;
 use crate::GroupError;
 use crate::budget::Lanes;
 use crate::queues::{find, keep};
@@ -110,10 +111,12 @@ impl Copier {
     /// Copies all dead messages of a queue. It skips a partition once that has failed to be read.
     async fn copy_queue(&self, queue: &GroupName) -> Result<(), GroupError> {
         let (mut skipped, mut result, mut can_write) = (BTreeSet::new(), Ok(()), true);
-        while can_write && let Some((to, dead)) = self.next_batch(queue, skipped.clone()).await {
+        while can_write
+            && let Some((to, dead, stacks)) = self.next_batch(queue, skipped.clone()).await
+        {
             let mut copies = Vec::new();
             for part in dead.chunk_by(|one, next| source(one) == source(next)) {
-                let copying = self.copy_partition(queue, &to, part);
+                let copying = self.copy_partition(queue, &to, (part, &stacks));
                 copies.push(async move { (part.first().map(source), copying.await) });
             }
             let mut copies = stream::iter(copies).buffer_unordered(LANES);
@@ -134,14 +137,18 @@ impl Copier {
         &self,
         queue: &GroupName,
         skipped: BTreeSet<Source>,
-    ) -> Option<(TopicName, Vec<DeadLetter>)> {
+    ) -> Option<(TopicName, Vec<DeadLetter>, Stacks)> {
         // The lane keeps thousands of queues from filling the coordinator's mailbox.
         let (_lane, queue) = (self.lanes.enter().await, queue.clone());
         let batch = self.coordinator.ask(move |context| {
             let queue = find(context, &queue).ok()?;
             let to = queue.settings().dead_letter.clone()?;
             let dead = queue.dying(threshold("letter_batch", 1, BATCH), &skipped);
-            (!dead.is_empty()).then_some((to, dead))
+            let stack = |it: &DeadLetter| {
+                Some((it.token, queue.stack_of_letter(it.token)?.to_owned().into()))
+            };
+            let stacks = dead.iter().filter_map(stack).collect();
+            (!dead.is_empty()).then_some((to, dead, stacks))
         });
         batch.await.ok()?
     }
@@ -151,7 +158,7 @@ impl Copier {
         &self,
         queue: &GroupName,
         to: &TopicName,
-        dead: &[DeadLetter],
+        dead: (&[DeadLetter], &Stacks),
     ) -> Result<bool, GroupError> {
         let (mut lane, mut copied) = (self.lanes.enter().await, Vec::new());
         let Some(letters) = self.letters.upgrade() else {

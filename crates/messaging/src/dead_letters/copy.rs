@@ -1,9 +1,11 @@
 //! Reads dead messages of one partition, and writes their letters in one append.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use super::DeadLetters;
-use super::headers::{CUT, DEAD_LETTER_HEADERS, EVENT, message_of};
+use super::headers::{CUT, DEAD_LETTER_HEADERS, EVENT, STACK, message_of};
 use crate::read::{RecordCursor, report_corrupt};
 use crate::{FetchError, GroupError, ProduceError};
 use pilgrimage_core::record::{
@@ -27,6 +29,9 @@ const EVERYTHING: &str = "key, headers, value";
 
 /// A dead message, with its record unless the log has lost that.
 type Original<'a> = (&'a DeadLetter, Option<StoredRecord>);
+
+/// The stack traces of dead messages, by their last deliveries.
+pub(super) type Stacks = BTreeMap<Token, Bytes>;
 
 /// A letter that is ready to be written.
 struct Letter {
@@ -157,7 +162,7 @@ impl DeadLetters {
         &self,
         queue: &GroupName,
         to: &TopicName,
-        dead: &[DeadLetter],
+        (dead, stacks): (&[DeadLetter], &Stacks),
         copied: &mut Vec<Token>,
     ) -> Result<(), GroupError> {
         let source = || {
@@ -185,6 +190,9 @@ impl DeadLetters {
         for original in originals {
             let mut letter = Letter::new(queue, &topic, original, level);
             letter.message = letter.message.filter(|_| may_hold_contents);
+            if let Some((message, stack)) = letter.message.as_mut().zip(stacks.get(&letter.token)) {
+                message.headers.push((STACK.into(), stack.clone()));
+            }
             records.extend(
                 letter
                     .forms(level)

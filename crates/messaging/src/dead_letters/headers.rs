@@ -18,6 +18,8 @@ pub const DEAD_LETTER_HEADERS: [&str; 7] = [
 ];
 /// Says what of the message is left out, because it does not fit into the dead-letter topic or must not be uploaded.
 pub(super) const CUT: &str = "dead-letter-cut";
+/// The stack trace of a job's last failure, if its worker has sent one. From cluster level 9.
+pub(super) const STACK: &str = "dead-letter-stack";
 /// Where a letter stood at first that was put behind others.
 pub(super) const FIRST: &str = "dead-letter-first";
 /// In a subscription's letter, its event and the generation of its last delivery, as `ID/GENERATION`. From cluster level 7.
@@ -26,7 +28,9 @@ pub(super) const EVENT: &str = "dead-letter-event";
 /// Whether a header tells of a death, or of when the message was to be delivered at first.
 fn is_ours_or_due(name: &str) -> bool {
     let told = DEAD_LETTER_HEADERS.contains(&name);
-    told || [CUT, FIRST, EVENT].contains(&name) || RedrivenCopy::is_header(name) || says_when(name)
+    told || [CUT, FIRST, EVENT, STACK].contains(&name)
+        || RedrivenCopy::is_header(name)
+        || says_when(name)
 }
 
 /// The first header of this name, if it is text.

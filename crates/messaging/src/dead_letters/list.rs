@@ -188,7 +188,7 @@ impl DeadLetters {
 
     /// Waits until the messages that are dead by now are in the dead-letter topic, and returns its name. It gives
     /// up on those that cannot be copied, so that the other letters stay available.
-    pub(super) async fn await_dead(
+    pub(crate) async fn await_dead(
         &self,
         queue: &GroupName,
     ) -> Result<Option<TopicName>, GroupError> {

@@ -9,6 +9,7 @@ pub(crate) mod letter_queue;
 mod list;
 pub(crate) mod of_key;
 mod redrive;
+pub(crate) mod retry;
 mod settle;
 mod topic;
 

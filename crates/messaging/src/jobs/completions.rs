@@ -12,9 +12,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::locate::Located;
 use super::{JobError, Jobs};
-use crate::queues::results::records::{Delivery, result_key, results_topic, transaction_key};
+use crate::queues::results::records::{
+    Delivery, ShownKey, result_key, results_topic, transaction_key,
+};
 use crate::queues::results::{Destination, NewResult, ResultOutcome, StoreResults};
-use crate::queues::{Acquire, Exchanged};
+use crate::queues::{Acquire, Exchanged, JobTerms};
 use crate::write::batching::{Spread, codec_of};
 use crate::write::validate;
 use crate::{FinishedMessages, GroupError, TransactionRequest};
@@ -116,6 +118,7 @@ impl Jobs {
         queue: &GroupName,
         (completions, actions): (Vec<Completion>, Vec<(Token, Action)>),
         mut acquire: Acquire,
+        terms: Option<&mut JobTerms>,
         stop: &CancellationToken,
     ) -> Result<(Vec<Completed>, Exchanged), GroupError> {
         let checked = self
@@ -125,7 +128,8 @@ impl Jobs {
             acquire.wait = Duration::ZERO;
         }
         let results = checked.request.clone();
-        let exchanging = (self.deliveries).exchange_with(queue, results, actions, &acquire, stop);
+        let exchanging =
+            (self.deliveries).exchange_with(queue, results, actions, &acquire, terms, stop);
         let (outcomes, exchanged) = exchanging.await?;
         Ok((self.conclude(checked, outcomes).await, exchanged))
     }
@@ -370,7 +374,7 @@ impl Jobs {
             .await?;
         let mut memory = self.reader.budget.reserve(0).await;
         let stored = memory.run(self.last_record(topic, &keys[0])).await?;
-        Ok(stored.is_some_and(|it| {
+        Ok(stored.map(|it| it.record).is_some_and(|it| {
             Delivery::that_wrote(&it) == Some(Delivery::of(result.token))
                 && it.value.as_deref() == Some(result.value.as_bytes())
         }))
@@ -416,12 +420,15 @@ fn new_result(
     completion: Completion,
     located: Located,
 ) -> Result<NewResult, Arc<JobError>> {
-    let (Located::Job(at, _) | Located::Removed(at)) = located else {
-        return Err(Arc::new(JobError::NotFound(queue.clone(), completion.id)));
+    let (at, key) = match located {
+        Located::Job(at, origin) => (at, origin.key),
+        Located::Removed(at) => (at, None),
+        Located::Nothing => return Err(Arc::new(JobError::NotFound(queue.clone(), completion.id))),
     };
     Ok(NewResult {
         id: completion.id,
         at,
+        key: ShownKey::new(key.as_deref()),
         token: completion.token,
         value: completion.value.get().into(),
         has_progress: completion.has_progress,

@@ -182,7 +182,7 @@ impl JobEndings {
         };
         let described = match job.check_exists().await {
             Ok(()) if !job.is_final() => return None,
-            Ok(()) => job.describe(sees_errors(job.dead_letter())).await,
+            Ok(()) => job.describe(sees_errors(job.dead_letter()), false).await,
             Err(error) => Err(error),
         };
         self.finish(index, described.map_err(Arc::new))

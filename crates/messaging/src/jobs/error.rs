@@ -1,5 +1,6 @@
 //! Why a request about a job has failed.
 
+use crate::queues::message_error::MessageError;
 use crate::{FetchError, GroupError};
 use pilgrimage_api::v1::JobId;
 use pilgrimage_core::types::{Code, GroupName, TopicName, TopicPartition};
@@ -42,6 +43,20 @@ pub enum JobError {
     InvalidEventId,
     #[error("page_token is not the next_page_token of this list, or its topic has left the queue")]
     InvalidPage,
+    #[error("job {0} is neither dead nor cancelled, so it cannot be retried")]
+    NotRetryable(JobId),
+    #[error(
+        "the dead letter of job {0} was already redriven or discarded; submit the job again if it should run"
+    )]
+    LetterHandled(JobId),
+    #[error("job {0} is not retried, because a newer record of its key has replaced it")]
+    Replaced(JobId),
+    #[error("the dead letter of job {0} is not stored yet; try again shortly")]
+    LetterUncopied(JobId),
+    #[error("cannot search {0} for the key: {1}")]
+    Search(TopicPartition, String),
+    #[error(transparent)]
+    Letter(#[from] MessageError),
     #[error(transparent)]
     Queue(#[from] GroupError),
 }
@@ -62,11 +77,19 @@ impl JobError {
             | Self::InvalidEventId
             | Self::InvalidPage => Code::InvalidRequest,
             Self::LockLost(_) => Code::LockLost,
-            Self::Busy(_) | Self::TooManyWaits | Self::OutboxFull(_) => Code::Overloaded,
+            Self::Busy(_)
+            | Self::LetterUncopied(_)
+            | Self::Search(..)
+            | Self::TooManyWaits
+            | Self::OutboxFull(_) => Code::Overloaded,
             Self::NoLeader(_) => Code::NoLeader,
             Self::Uncopied(_) => Code::AckTimeout,
             Self::TooScattered(_) => Code::LimitReached,
-            Self::ConsumesResults(_) => Code::Conflict,
+            Self::ConsumesResults(_)
+            | Self::NotRetryable(_)
+            | Self::LetterHandled(_)
+            | Self::Replaced(_) => Code::Conflict,
+            Self::Letter(error) => error.code(),
             Self::Queue(error) => error.code(),
         }
     }

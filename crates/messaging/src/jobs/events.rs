@@ -16,7 +16,10 @@ use crate::{FetchError, GroupError};
 use pilgrimage_api::v1::Job;
 use pilgrimage_core::record::{BatchError, Record};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{FetchPosition, LeaderEpoch, Offset, Partition, ReadReplica};
+use pilgrimage_core::types::{
+    FetchPosition, LeaderEpoch, Offset, Partition, ReadReplica, Timestamp,
+};
+use pilgrimage_engine::queue::Status;
 
 /// An event of a job. Its id resumes the stream after it.
 #[derive(Debug)]
@@ -26,8 +29,12 @@ pub enum JobEvent {
     Start { id: String, attempt: u32 },
     /// The attempt has reported a value.
     Progress { id: String, value: Box<RawValue> },
+    /// The attempt has failed or was snoozed, and the next is due then.
+    Retrying { attempt: u32, due: Timestamp },
+    /// That attempt goes on after all, because its worker has renewed its expired lock.
+    Resumed { attempt: u32 },
     /// The job has ended. No event follows.
-    End(Job),
+    End(Box<Job>),
 }
 
 /// What a reader has seen. As an id, it is `GENERATION.ATTEMPT/PARTITION:OFFSET,...`.
@@ -113,6 +120,10 @@ pub struct JobEvents {
     sees_errors: bool,
     key: Bytes,
     seen: Seen,
+    /// Whether the job had ended before this stream began.
+    is_late: bool,
+    /// The delivery that this stream has said to be over.
+    failed: Option<Delivery>,
     /// None until the topic of results exists.
     wakeups: Option<(KeyWait, watch::Receiver<u64>)>,
     /// Once the job has ended, up to where each partition must be read.
@@ -133,6 +144,8 @@ impl JobEvents {
         Ok(Self {
             seen: seen.transpose()?.unwrap_or_default(),
             key: progress_key(&job.id),
+            is_late: job.is_final(),
+            failed: None,
             job,
             sees_errors,
             wakeups: None,
@@ -156,20 +169,42 @@ impl JobEvents {
             return Ok(None);
         }
         let ended = match self.job.is_final() {
-            true => Some(self.job.describe(self.sees_errors).await?),
+            true => Some(self.job.describe(self.sees_errors, false).await?),
             false => None,
         };
-        // An attempt without progress must still take the place of an earlier one.
-        if let Some(started) = self.seen.started {
-            let running = self.job.status.as_ref().map(|it| Delivery::of(it.token));
-            let latest = match &ended {
-                Some(job) => job.attempt.map(|attempt| Delivery { attempt, ..started }),
-                None => running.filter(|it| it.attempt != 0),
-            };
-            events.extend(latest.and_then(|it| self.seen.start(it)));
-        }
-        events.extend(ended.map(JobEvent::End));
+        let known = self.job.status.as_ref().map(|it| Delivery::of(it.token));
+        let latest = match &ended {
+            // An attempt without progress must still take the place of an earlier one.
+            Some(job) => {
+                let earlier = self.seen.started.or(known.filter(|_| !self.is_late));
+                earlier
+                    .zip(job.attempt)
+                    .map(|(earlier, attempt)| Delivery { attempt, ..earlier })
+            }
+            None => known.filter(|it| it.attempt != 0),
+        };
+        events.extend(latest.and_then(|it| self.seen.start(it)));
+        events.extend(self.retry_event());
+        events.extend(ended.map(|it| JobEvent::End(Box::new(it))));
         Ok(Some(events).filter(|it| !it.is_empty()))
+    }
+
+    /// Tells once that the started attempt is over, or that it is not after all.
+    fn retry_event(&mut self) -> Option<JobEvent> {
+        let (status, started) = (self.job.status.as_ref()?, self.seen.started);
+        match status.status {
+            // The progress of a later attempt is newer than this status.
+            _ if started != Some(Delivery::of(status.token)) => None,
+            Status::Retrying(attempt, due) if self.failed != started => {
+                self.failed = started;
+                Some(JobEvent::Retrying { attempt, due })
+            }
+            Status::InFlight(attempt) if self.failed == started => {
+                self.failed = None;
+                Some(JobEvent::Resumed { attempt })
+            }
+            _ => None,
+        }
     }
 
     /// Waits until a step may find something. Safe to cancel.
@@ -201,7 +236,7 @@ impl JobEvents {
     /// Follows the topic of results as it is created and grows, and notes its ends once the job has ended.
     async fn find_partitions(&mut self) -> Result<(), JobError> {
         let (jobs, results, is_final) = (&self.job.jobs, &self.job.results, self.job.is_final());
-        let topic = match is_final || self.seen.started.is_some() {
+        let topic = match is_final || !self.seen.positions.is_empty() {
             true => jobs
                 .node
                 .known_topic(results)
@@ -363,7 +398,7 @@ mod tests {
                 let (id, text) = match event {
                     JobEvent::Start { id, attempt } => (id, format!("start {attempt}")),
                     JobEvent::Progress { id, value } => (id, value.to_string()),
-                    JobEvent::End(_) => unreachable!(),
+                    _ => unreachable!(),
                 };
                 shown.push(format!("{id} {text}"));
                 seen = Seen::parse(&id).unwrap();

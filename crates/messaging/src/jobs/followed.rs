@@ -16,13 +16,11 @@ use super::watchers::{News, Reading, Watcher};
 use super::{JobError, Jobs, state};
 use crate::GroupError;
 use crate::budget::Share;
-use crate::queues::results::records::{
-    Delivery, on_one_line, progress_key, result_key, results_topic, value_of,
-};
-use pilgrimage_api::v1::{Job, JobFields, JobId, MessageState};
-use pilgrimage_core::record::Record;
+use crate::queues::results::records::{Delivery, on_one_line, result_key, results_topic};
+use pilgrimage_api::v1::JobId;
+use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, Timestamp, TopicName};
+use pilgrimage_core::types::{Capability, GroupName, TopicName};
 use pilgrimage_engine::queue::{JobStatus, Outcome, Position, Settings, Status};
 
 /// A job, and what one caller has learnt of it.
@@ -33,18 +31,18 @@ pub struct FollowedJob {
     pub(super) results: TopicName,
     /// None if its record is gone.
     pub(super) at: Option<Position>,
-    origin: Origin,
+    pub(super) origin: Origin,
     pub(super) status: Option<JobStatus>,
     dead_letter: Option<TopicName>,
     /// Whether its queue does not exist yet, and will consume it once a worker creates that.
     awaits_queue: bool,
     /// Whether its result may still be in the coordinator's outbox.
     may_be_uncopied: bool,
-    may_have_progress: bool,
+    pub(super) may_have_progress: bool,
     /// Whether a poll has contradicted what this caller knows, and may be the older of the two.
     is_in_doubt: bool,
     /// The result that was announced while the caller waited.
-    result: Option<Box<RawValue>>,
+    pub(super) result: Option<Box<RawValue>>,
     wait: Option<(Watcher, Share)>,
 }
 
@@ -126,7 +124,7 @@ impl FollowedJob {
         (self.status.as_ref()).map_or(!self.awaits_queue, |it| state::is_final(it.status))
     }
 
-    fn not_found(&self) -> JobError {
+    pub(super) fn not_found(&self) -> JobError {
         let (queue, id) = (self.queue.clone(), self.id.clone());
         match self.at {
             Some(_) => JobError::NotConsumed(queue, id),
@@ -171,12 +169,17 @@ impl FollowedJob {
                     status: Status::Ended(Outcome::Accepted),
                     token: announced.token,
                     last_error: None,
+                    times: announced.times,
+                    has_stack: false,
+                    had_result: true,
+                    retried_as: None,
                 });
                 self.result = announced.value.as_deref().and_then(on_one_line);
                 (self.awaits_queue, self.may_be_uncopied) = (false, true);
                 self.may_have_progress = announced.has_progress;
             }
             News::Polled(reading) => self.on_reading(reading),
+            News::Deleted => (self.at, self.status, self.awaits_queue) = (None, None, false),
         }
     }
 
@@ -191,10 +194,19 @@ impl FollowedJob {
             };
             // A poll may be older than what this caller has read.
             if let News::Polled(reading) = &letter.2 {
-                let known = self.status.as_ref().map(|it| it.token);
-                match reading.as_ref().and_then(|it| it.status.as_ref()) {
-                    Some(it) if !state::is_final(it.status) && Some(it.token) <= known => continue,
-                    None if known.is_some() => self.is_in_doubt = true,
+                match (
+                    reading.as_ref().and_then(|it| it.status.as_ref()),
+                    &self.status,
+                ) {
+                    (Some(it), Some(known))
+                        if !state::is_final(it.status) && it.token <= known.token =>
+                    {
+                        if it.token < known.token || it.status.phase() == known.status.phase() {
+                            continue;
+                        }
+                        self.is_in_doubt = true;
+                    }
+                    (None, Some(_)) => self.is_in_doubt = true,
                     _ => {}
                 }
             }
@@ -205,7 +217,7 @@ impl FollowedJob {
         }
     }
 
-    /// Reads the status again if a poll has not found the job in its queue. A failure ends the wait.
+    /// Reads the status again if a poll has contradicted it. A failure ends the wait.
     pub(super) async fn update(&mut self) -> Result<(), JobError> {
         match std::mem::take(&mut self.is_in_doubt) {
             true => self.refresh().await,
@@ -240,12 +252,12 @@ impl FollowedJob {
     }
 
     /// The record of its result, for which it may have to wait.
-    async fn stored_result(&self) -> Result<Option<Record>, JobError> {
+    pub(super) async fn stored_result(&self) -> Result<Option<StoredRecord>, JobError> {
         let (jobs, key) = (&self.jobs, result_key(&self.id));
         let found = jobs.last_record(&self.results, &key).await?;
         // A job that has run again after a reset also has its earlier result.
-        let is_latest = |record: &Record| {
-            let writer = Delivery::that_wrote(record).map(|it| it.generation);
+        let is_latest = |stored: &StoredRecord| {
+            let writer = Delivery::that_wrote(&stored.record).map(|it| it.generation);
             (self.status.as_ref()).is_none_or(|it| writer == Some(it.token.generation()))
         };
         if !self.may_be_uncopied || found.as_ref().is_some_and(is_latest) {
@@ -253,79 +265,5 @@ impl FollowedJob {
         }
         self.await_copy(COPY_TIMEOUT).await?;
         jobs.last_record(&self.results, &key).await
-    }
-
-    /// What it knows without a read.
-    pub(super) fn summary(&self) -> JobFields {
-        let (status, now) = (self.status.as_ref(), self.jobs.node.now());
-        let mut job = state::describe(self.id.clone(), &self.origin, status, now);
-        job.result = self.result.clone();
-        job
-    }
-
-    /// The job as it was last seen, with its progress and result. It has a last error only if the caller `sees_errors`.
-    #[boxed]
-    pub async fn describe(&self, sees_errors: bool) -> Result<Job, JobError> {
-        let mut job = self.summary();
-        let is_orphan = self.status.is_none() && !self.awaits_queue;
-        let may_be_done = matches!(job.state, MessageState::Done | MessageState::Unknown);
-        if job.result.is_none() && (is_orphan || may_be_done) {
-            match self.stored_result().await? {
-                Some(result) => {
-                    (job.state, job.due, job.last_error) = (MessageState::Done, None, None);
-                    job.attempt = Delivery::that_wrote(&result).map(|it| it.attempt);
-                    job.result = value_of(&result);
-                }
-                None if is_orphan => return Err(self.not_found()),
-                None => {}
-            }
-        }
-        self.add_progress(&mut job).await?;
-        job.last_error = job.last_error.filter(|_| sees_errors);
-        if sees_errors && job.state == MessageState::Dead && job.last_error.is_none() {
-            job.last_error = self.reason_of_letter().await?;
-        }
-        Ok(job.into())
-    }
-
-    async fn add_progress(&self, job: &mut JobFields) -> Result<(), JobError> {
-        let has_begun = !matches!(job.state, MessageState::NotReached | MessageState::Delayed);
-        if !has_begun || !self.may_have_progress {
-            return Ok(());
-        }
-        let is_of_latest_attempt = |record: &Record| {
-            let (Some(writer), Some(attempt)) = (Delivery::that_wrote(record), job.attempt) else {
-                return job.attempt.is_none();
-            };
-            let running = self.status.as_ref().filter(|_| job.state.is_unfinished());
-            writer.attempt == attempt && running.is_none_or(|it| writer == Delivery::of(it.token))
-        };
-        let key = progress_key(&self.id);
-        let last = self.jobs.last_record(&self.results, &key).await?;
-        job.progress = last
-            .filter(is_of_latest_attempt)
-            .and_then(|it| value_of(&it));
-        Ok(())
-    }
-
-    async fn reason_of_letter(&self) -> Result<Option<String>, JobError> {
-        let (Some(topic), id) = (&self.dead_letter, &self.id) else {
-            return Ok(None);
-        };
-        let origin = (
-            Partition(id.partition),
-            Offset(id.offset),
-            Timestamp(id.timestamp),
-        );
-        let source = (&id.topic, self.origin.key.as_ref());
-        let mut letters = self
-            .jobs
-            .dead_letters
-            .letters_of(&self.queue, topic, source, vec![origin])
-            .await?;
-        Ok(letters
-            .pop()
-            .map(|it| it.reason)
-            .filter(|it| !it.is_empty()))
     }
 }

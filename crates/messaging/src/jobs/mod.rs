@@ -5,26 +5,32 @@
 
 mod completions;
 pub(crate) mod copier;
+mod description;
 mod endings;
 mod error;
 mod events;
 mod followed;
+mod list;
 mod locate;
 mod operations;
 pub(crate) mod requests;
+mod retry;
 mod state;
 mod waits;
 mod watchers;
 mod workers;
 
+pub use crate::queues::JobTerms;
 pub use crate::queues::results::records::results_topic;
 pub use completions::{Completed, Completion};
 pub use endings::{Ending, JobEndings, SeesErrors};
 pub use error::JobError;
 pub use events::{JobEvent, JobEvents};
 pub use followed::FollowedJob;
+pub use list::JobQuery;
 pub(crate) use waits::Waits;
 pub(crate) use watchers::Watchers;
+pub use workers::Failure;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +47,7 @@ use crate::read::keys::{Search, partitions_of};
 use crate::topics::Topics;
 use crate::transactions::Transactions;
 use crate::write::Writer;
-use pilgrimage_core::record::Record;
+use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName, TopicName};
 use pilgrimage_node::node::Node;
@@ -71,6 +77,17 @@ impl Jobs {
         allowed.map_err(|it| JobError::Queue(it.into()))
     }
 
+    /// Refuses what needs cluster level 9.
+    pub async fn require_history(&self, what: &str) -> Result<(), JobError> {
+        let allowed = self.node.require(Capability::JobHistory, what).await;
+        allowed.map_err(|it| JobError::Queue(it.into()))
+    }
+
+    /// The level that this node knows of, which tells a worker what it may send.
+    pub fn cluster_level(&self) -> u32 {
+        self.node.store().catalog().level()
+    }
+
     /// Refuses a topic whose records the queue would never run. A queue that does not exist yet may get any topic, and
     /// jobs are taken while its coordinator is unavailable.
     #[boxed]
@@ -90,7 +107,7 @@ impl Jobs {
         &self,
         results: &TopicName,
         key: &[u8],
-    ) -> Result<Option<Record>, JobError> {
+    ) -> Result<Option<StoredRecord>, JobError> {
         let topic = self.node.known_topic(results).await;
         let Some(topic) = topic.map_err(GroupError::from)? else {
             return Ok(None);
@@ -104,6 +121,6 @@ impl Jobs {
             .reader
             .last_among(&topic, &partitions, key, how)
             .await?;
-        Ok(last.map(|it| it.1.record).filter(|it| it.value.is_some()))
+        Ok(last.map(|it| it.1).filter(|it| it.record.value.is_some()))
     }
 }

@@ -1,17 +1,19 @@
 //! The requests about jobs to a queue's coordinator. From cluster level 8.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
 
 use serde::{Deserialize, Serialize};
 
 use crate::coordinators::coordinator_request;
 use crate::queues::results::outbox;
 use crate::queues::results::records::{results_topic, transaction_key};
-use crate::queues::{find, keep};
+use crate::queues::{begin_history, find, keep};
 use crate::transactions::Name;
 use pilgrimage_core::types::{GroupName, TopicName};
 use pilgrimage_engine::queue::{
-    Cancellation, JobStatus, LockLost, Outcome, Position, Snooze, Status, Token, TokenCheck,
+    Cancellation, FoundJobs, JobStatus, LockLost, Loss, Outcome, Phase, Position, Snooze, Status,
+    Token, TokenCheck,
 };
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -95,8 +97,11 @@ coordinator_request!(
     "/queue/cancel-job",
     Cancellation,
     |asked, context| {
-        let now = context.now;
-        let (outcome, changes) = find(context, &asked.0)?.cancel_job(asked.1, now)?;
+        let (now, wall) = (context.now, context.wall);
+        begin_history(context, &asked.0)?;
+        let queue = find(context, &asked.0)?;
+        queue.advance(now, wall);
+        let (outcome, changes) = queue.cancel_job(asked.1, now)?;
         keep(context, asked.0, changes, false);
         Ok(outcome)
     },
@@ -147,7 +152,13 @@ coordinator_request!(
 
 /// Notes why deliveries have failed, and returns for each whether it was its message's last.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct NoteFailures(pub(super) GroupName, pub(super) Vec<(Token, String)>);
+pub(crate) struct NoteFailures(
+    pub(super) GroupName,
+    pub(super) Vec<(Token, String)>,
+    /// Their stack traces. From cluster level 9.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) Vec<(Token, String)>,
+);
 
 coordinator_request!(
     NoteFailures,
@@ -156,13 +167,90 @@ coordinator_request!(
     |asked, context| {
         let wall = context.wall;
         let queue = find(context, &asked.0)?;
-        let are_last = asked
-            .1
-            .iter()
-            .map(|(token, reason)| queue.note_failure(*token, reason, wall));
+        let stacks = BTreeMap::from_iter(asked.2.iter().map(|(token, it)| (token, it.as_str())));
+        let are_last = asked.1.iter().map(|(token, reason)| {
+            queue.note_failure(*token, reason, stacks.get(token).copied(), wall)
+        });
         let are_last = are_last.collect();
         // The release that follows waits for a commit.
         context.defer();
         Ok(are_last)
+    }
+);
+
+/// Reads the stack trace that belongs to this error of a job. From cluster level 9, as are the next requests.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ReadStack(pub(super) GroupName, pub(super) Token, pub(super) String);
+
+coordinator_request!(
+    ReadStack,
+    "/queue/read-stack",
+    Option<String>,
+    |request, context| {
+        context.defer();
+        let queue = find(context, &request.0).ok();
+        Ok(queue.and_then(|it| it.stack_of(request.1, &request.2).map(str::to_owned)))
+    }
+);
+
+/// Finds up to so many of the newest jobs below a position.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct FindJobs {
+    pub(super) queue: GroupName,
+    pub(super) before: Position,
+    pub(super) phases: Vec<Phase>,
+    pub(super) most: usize,
+}
+
+coordinator_request!(
+    FindJobs,
+    "/queue/find-jobs",
+    FoundJobs,
+    |request, context| {
+        let (now, wall) = (context.now, context.wall);
+        // The statuses of the listed jobs are read again, which waits for a commit.
+        context.defer();
+        let queue = match context.deleted_queue(&request.queue) {
+            Some(remains) => remains,
+            None => &*find(context, &request.queue)?,
+        };
+        Ok(queue.find_jobs(request.before, &request.phases, request.most, now, wall))
+    }
+);
+
+/// Moves the deadlines of deliveries to so many milliseconds from now.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct SetTimeouts(pub(super) GroupName, pub(super) Vec<(Token, NonZeroU32)>);
+
+coordinator_request!(
+    SetTimeouts,
+    "/queue/set-timeouts",
+    (),
+    |request, context| {
+        let (now, wall) = (context.now, context.wall);
+        let queue = find(context, &request.0)?;
+        queue.advance(now, wall);
+        let change = queue.set_timeouts(request.1, now);
+        keep(context, request.0, Vec::from_iter(change), false);
+        Ok(())
+    }
+);
+
+/// Says why tokens are lost, as far as the queue knows.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ExplainLosses(pub(super) GroupName, pub(super) Vec<Token>);
+
+coordinator_request!(
+    ExplainLosses,
+    "/queue/explain-losses",
+    Vec<(Token, Loss)>,
+    |request, context| {
+        let now = context.now;
+        let queue = find(context, &request.0)?;
+        Ok(request
+            .1
+            .into_iter()
+            .filter_map(|it| Some((it, queue.loss_of(it, now)?)))
+            .collect())
     }
 );

@@ -4,9 +4,15 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::Origin;
+use crate::dead_letters::of_key::FoundLetter;
+use crate::queues::results::records::{Delivery, ShownKey, started_at, value_of};
 use pilgrimage_api::v1::{JobFields, JobId, MessageState};
+use pilgrimage_core::record::{Format, Record, StoredRecord};
 use pilgrimage_core::types::Timestamp;
-use pilgrimage_engine::queue::{JobStatus, Outcome, Status};
+use pilgrimage_engine::queue::{JobStatus, Outcome, RetriedAs, Status};
+
+/// By how many milliseconds the clocks of a job's leader and its coordinator may differ.
+const CLOCK_SKEW_MS: i64 = 250;
 
 pub(super) fn is_final(status: Status) -> bool {
     !matches!(
@@ -15,7 +21,7 @@ pub(super) fn is_final(status: Status) -> bool {
     )
 }
 
-/// The job without its progress and result. One that the queue has no `status` for is waiting for the queue.
+/// The job as the default list has it. One that the queue has no `status` for is waiting for the queue.
 pub(super) fn describe(
     id: JobId,
     origin: &Origin,
@@ -38,17 +44,74 @@ pub(super) fn describe(
         Status::Ended(Outcome::Excluded) => (MessageState::Excluded, None),
         Status::Forgotten => (MessageState::Unknown, None),
     };
-    let key = origin.key.as_deref();
-    let text = key.and_then(|it| str::from_utf8(it).ok());
+    let key = ShownKey::new(origin.key.as_deref());
     JobFields {
         id,
-        key: text.map(str::to_owned),
-        key_base64: key.filter(|_| text.is_none()).map(|it| STANDARD.encode(it)),
+        key: key.text,
+        key_base64: key.base64,
         state,
         attempt: status.map(|it| it.token.attempt()).filter(|it| *it != 0),
         due,
         progress: None,
         result: None,
         last_error: status.and_then(|it| it.last_error.clone()),
+        stack: None,
+        result_expired: false,
+        retried_as: None,
+        submitted_at: None,
+        started_at: None,
+        ended_at: None,
+        input: None,
+        input_base64: None,
+    }
+}
+
+/// The id of a job's copy. None if that is the copy of a record of an earlier topic.
+pub(super) fn id_of_copy(id: &JobId, retry: RetriedAs) -> Option<JobId> {
+    let (partition, offset, timestamp) = retry.copy;
+    (retry.original.0 == id.timestamp)
+        .then(|| JobId::new(id.topic.clone(), partition.0, offset.0, timestamp.0))
+}
+
+/// Keeps the three times in order, unless a producer has dated the record ahead.
+fn set_times(job: &mut JobFields, started: Option<Timestamp>, ended: Option<Timestamp>) {
+    let after =
+        |earlier: i64, time: Timestamp| earlier.clamp(time.0, time.0.saturating_add(CLOCK_SKEW_MS));
+    job.started_at = started.map(|it| after(job.id.timestamp, it));
+    job.ended_at = ended.map(|it| after(job.started_at.unwrap_or(job.id.timestamp), it));
+}
+
+pub(super) fn add_history(job: &mut JobFields, status: Option<&JobStatus>) {
+    job.submitted_at = Some(job.id.timestamp);
+    if let Some(status) = status {
+        set_times(job, status.times.started, status.times.ended);
+        job.retried_as = status.retried_as.and_then(|it| id_of_copy(&job.id, it));
+    }
+}
+
+pub(super) fn add_result(job: &mut JobFields, stored: &StoredRecord) {
+    let result = &stored.record;
+    (job.state, job.due, job.last_error) = (MessageState::Done, None, None);
+    job.attempt = Delivery::that_wrote(result).map(|it| it.attempt);
+    job.result = value_of(result);
+    set_times(job, started_at(result), Some(stored.timestamp));
+}
+
+/// Adds what the queue has forgotten of a dead job.
+pub(super) fn add_letter(job: &mut JobFields, letter: FoundLetter) {
+    job.ended_at.get_or_insert(letter.written.0);
+    job.attempt = job.attempt.or(letter.deliveries);
+    if !letter.reason.is_empty() {
+        job.last_error.get_or_insert(letter.reason);
+    }
+    job.stack = letter.stack;
+}
+
+pub(super) fn add_input(job: &mut JobFields, record: &Record) {
+    let Some(value) = &record.value else { return };
+    match (record.format, str::from_utf8(value)) {
+        (Format::Json, Ok(_)) => job.input = value_of(record),
+        (Format::Text, Ok(text)) => job.input = serde_json::value::to_raw_value(text).ok(),
+        (Format::Binary, _) | (_, Err(_)) => job.input_base64 = Some(STANDARD.encode(value)),
     }
 }

@@ -20,11 +20,13 @@ use crate::queues::results::records::results_topic;
 use crate::read::Reader;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{Capability, Code, GroupName, Offset, Partition, TopicId, TopicName};
-use pilgrimage_engine::queue::{JobStatus, Position, Token};
+use pilgrimage_engine::queue::{JobStatus, Outcome, Phase, Position, Status, Token};
 use pilgrimage_node::coordinator::AnnouncedResult;
 use pilgrimage_node::node::Node;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How often it is checked whether the records of waiting jobs were deleted.
+const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 /// The jobs of one request, so that the coordinator serves others in between.
 pub(super) const JOBS_PER_REQUEST: usize = 1_000;
 /// A poll is followed by this pause for each of its jobs, which bounds its share of the CPU.
@@ -53,8 +55,10 @@ pub(super) enum News {
         AnnouncedResult,
         #[expect(dead_code, reason = "it is only held")] Share,
     ),
-    /// The job has ended, has another attempt, or has entered or left its queue. None if there is no such queue.
+    /// The job has ended, has begun or failed an attempt, or has entered or left its queue. None if there is no such queue.
     Polled(Option<Reading>),
+    /// The job's record was deleted while there was no such queue.
+    Deleted,
 }
 
 /// News of the job with this index among those of a watcher.
@@ -65,7 +69,7 @@ struct Subscriber {
     /// For the results that it has not taken yet.
     budget: Budget,
     /// If it follows the attempts of one job, the latest that it knows.
-    attempt: Option<Option<Token>>,
+    attempt: Option<Option<(Token, Option<Phase>)>>,
 }
 
 /// An offset, the number of its subscriber, and its index there.
@@ -75,6 +79,8 @@ type Awaited = (Offset, u32, u32);
 struct Line {
     /// With whether the queue lacked the job when it was last polled.
     jobs: BTreeMap<(TopicId, Partition), BTreeMap<Awaited, bool>>,
+    /// Where the logs of those jobs began a moment ago.
+    starts: BTreeMap<(TopicId, Partition), Offset>,
     subscribers: BTreeMap<u32, Subscriber>,
     next_subscriber: u32,
     /// The subscribers that have no job yet. A job can end before its write has returned its position.
@@ -187,22 +193,39 @@ impl Line {
         is_awaited
     }
 
-    fn on_polled(&mut self, at: Position, reading: &Option<Reading>) {
+    fn on_polled(&mut self, at: Position, mut reading: Option<Reading>) {
+        let is_deleted = self
+            .starts
+            .get(&(at.topic, at.partition))
+            .is_some_and(|start| at.offset < *start);
+        // The queue itself finds that out only at its next acquire.
+        if let Some(job) = reading.as_mut().and_then(|it| it.status.as_mut())
+            && is_deleted
+            && matches!(job.status, Status::Undelivered(_) | Status::Retrying(..))
+        {
+            job.status = Status::Ended(Outcome::Expired);
+        }
+        let is_gone = is_deleted && reading.is_none();
         let status = reading.as_ref().and_then(|it| it.status.as_ref());
-        let (has_ended, token) = (
-            status.is_some_and(|it| is_final(it.status)),
-            status.map(|it| it.token),
+        let (has_ended, attempt) = (
+            is_gone || status.is_some_and(|it| is_final(it.status)),
+            status.map(|it| (it.token, it.status.phase())),
         );
         self.visit(at, |subscriber, index, was_missing| {
             let is_news = has_ended
                 || *was_missing != status.is_none()
-                || subscriber.attempt.is_some_and(|known| known != token);
-            let letter = || Box::new((index, at, News::Polled(reading.clone())));
+                || subscriber.attempt.is_some_and(|known| known != attempt);
+            let letter = || {
+                Box::new(match is_gone {
+                    true => (index, at, News::Deleted),
+                    false => (index, at, News::Polled(reading.clone())),
+                })
+            };
             if !is_news || subscriber.sender.try_send(letter()).is_err() {
                 return false;
             }
             *was_missing = status.is_none();
-            subscriber.attempt = subscriber.attempt.map(|_| token);
+            subscriber.attempt = subscriber.attempt.map(|_| attempt);
             has_ended
         });
     }
@@ -258,6 +281,7 @@ impl Watchers {
             });
             Line {
                 jobs: BTreeMap::new(),
+                starts: BTreeMap::new(),
                 subscribers: BTreeMap::new(),
                 next_subscriber: 0,
                 expectant: BTreeSet::new(),
@@ -318,6 +342,35 @@ impl Watchers {
             biased;
             () = self.relay(&queue, &is_due) => {}
             () = self.poll(&queue, &is_due) => {}
+            () = self.follow_starts(&queue) => {}
+        }
+    }
+
+    /// Notes where the awaited logs begin. It runs beside the polls, which a slow leader must not delay, and never returns.
+    async fn follow_starts(&self, queue: &GroupName) {
+        let mut starts = BTreeMap::new();
+        loop {
+            // A start counts only after this pause, in which a worker that had read a job has also locked it.
+            sleep(TRIM_INTERVAL).await;
+            let logs = self.lines().get_mut(queue).map(|line| {
+                line.starts = std::mem::take(&mut starts);
+                Vec::from_iter(line.jobs.keys().copied())
+            });
+            for (topic, partition) in logs.unwrap_or_default() {
+                let Some(name) = self
+                    .node
+                    .view()
+                    .topic_by_id(topic)
+                    .map(|it| it.name.clone())
+                else {
+                    continue;
+                };
+                if let Ok(Ok((start, _))) =
+                    timeout(TRIM_INTERVAL, self.reader.bounds(&name, partition)).await
+                {
+                    starts.insert((topic, partition), start);
+                }
+            }
         }
     }
 
@@ -373,7 +426,7 @@ impl Watchers {
                     break;
                 };
                 if let Some(line) = self.lines().get_mut(queue) {
-                    (some.iter().zip(&readings)).for_each(|(at, it)| line.on_polled(*at, it));
+                    (some.iter().zip(readings)).for_each(|(at, it)| line.on_polled(*at, it));
                 }
             }
             let pause = PAUSE_PER_JOB * jobs.len() as u32;

@@ -1,15 +1,27 @@
 //! What workers do with their jobs: report progress, snooze, and say why they have failed.
 
+use std::num::NonZeroU32;
+
 use serde_json::value::RawValue;
 
-use super::requests::{CheckToken, NoteFailures, SnoozeJobs};
+use super::requests::{CheckToken, ExplainLosses, NoteFailures, SetTimeouts, SnoozeJobs};
 use super::{JobError, Jobs, Located};
 use crate::queues::results::records::{Delivery, progress_key, results_topic};
 use crate::{GroupError, Once, Produce};
 use pilgrimage_api::v1::JobId;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName, TopicName, limits};
-use pilgrimage_engine::queue::{LockLost, Position, Snooze, Token, TokenCheck};
+use pilgrimage_engine::queue::{
+    LockLost, Loss, Position, Snooze, Token, TokenCheck, shorten_stack,
+};
+
+/// Why a delivery has failed.
+#[expect(missing_docs, reason = "their names describe them")]
+pub struct Failure<'a> {
+    pub token: Token,
+    pub reason: &'a str,
+    pub stack: Option<&'a str>,
+}
 
 impl Jobs {
     /// The topic of results, and whether the token is still valid. It refuses an id that is not the token's, because
@@ -100,22 +112,56 @@ impl Jobs {
     pub async fn note_failures(
         &self,
         queue: &GroupName,
-        failures: &[(Token, &str)],
-    ) -> Result<Vec<bool>, GroupError> {
+        failures: &[Failure<'_>],
+    ) -> Result<Vec<bool>, JobError> {
+        let stacks = failures
+            .iter()
+            .filter_map(|it| Some((it.token, shorten_stack(it.stack?))));
+        let stacks = Vec::from_iter(stacks);
+        if !stacks.is_empty() {
+            self.require_history("a stack trace").await?;
+        }
         // The coordinator may have heard of the level before this node, and have taken snoozes.
         if !self.node.allows_by_now(Capability::Jobs).await {
             let most = self.queues.queue_settings(queue).await?.max_deliveries;
             return Ok(failures
                 .iter()
-                .map(|(token, _)| most <= token.attempt())
+                .map(|it| most <= it.token.attempt())
                 .collect());
         }
         let cut = |reason: &str| {
             reason[..reason.floor_char_boundary(limits::QUEUE_REASON_BYTES)].to_owned()
         };
-        let failures = failures.iter().map(|(token, reason)| (*token, cut(reason)));
+        let reasons = failures
+            .iter()
+            .map(|it| (it.token, cut(it.reason)))
+            .collect();
+        let request = NoteFailures(queue.clone(), reasons, stacks);
+        Ok(self.coordinators.request(queue, request).await?)
+    }
+
+    /// Lets each of these deliveries end so many milliseconds from now.
+    #[boxed]
+    pub async fn set_timeouts(
+        &self,
+        queue: &GroupName,
+        timeouts: Vec<(Token, NonZeroU32)>,
+    ) -> Result<(), JobError> {
+        self.require_history("a timeout").await?;
+        let request = SetTimeouts(queue.clone(), timeouts);
+        Ok(self.coordinators.request(queue, request).await?)
+    }
+
+    /// Why these tokens are lost, as far as that can be learnt.
+    #[boxed]
+    pub async fn explain_losses(&self, queue: &GroupName, lost: Vec<Token>) -> Vec<(Token, Loss)> {
+        if !self.node.allows(Capability::JobHistory) {
+            return Vec::new();
+        }
+        let request = ExplainLosses(queue.clone(), lost);
         self.coordinators
-            .request(queue, NoteFailures(queue.clone(), failures.collect()))
+            .request(queue, request)
             .await
+            .unwrap_or_default()
     }
 }

@@ -11,7 +11,7 @@ use super::combining::Start;
 use super::exchange::Acknowledgements;
 use super::log_ends::LogEnds;
 use super::waiters::{POLL_INTERVAL, Waiters};
-use super::{IfEmpty, Queues, Reserve, Take};
+use super::{IfEmpty, JobTerms, Queues, Reserve, Take};
 use crate::budget::Share;
 use crate::coordinators::Coordinators;
 use crate::coordinators::error::Denial;
@@ -156,7 +156,7 @@ impl Deliveries {
         stop: &CancellationToken,
     ) -> Result<(Vec<Message>, Share), GroupError> {
         let mut none = Acknowledgements::new(Vec::new());
-        self.acquire_after(queue, acquire, receiver, &mut none, stop)
+        self.acquire_after(queue, acquire, receiver, &mut none, None, stop)
             .await
     }
 
@@ -168,12 +168,13 @@ impl Deliveries {
         acquire: &Acquire,
         receiver: Receiver,
         acks: &mut Acknowledgements,
+        mut terms: Option<&mut JobTerms>,
         stop: &CancellationToken,
     ) -> Result<(Vec<Message>, Share), GroupError> {
         let until = Instant::now() + acquire.wait;
         let line = self.waiters.line(queue);
         let mut first_round = None;
-        if receiver == Receiver::Consumer {
+        if receiver == Receiver::Consumer && terms.is_none() {
             match self.start(queue, &line, acquire, acks).await {
                 Start::Served(acquired) => return Ok(acquired),
                 Start::Alone(permit) => first_round = permit,
@@ -235,7 +236,10 @@ impl Deliveries {
                     let mut take = Take::new(queue, reservation);
                     take.lock_ms = acquire.lock.map(|lock| lock.as_millis() as u32);
                     take.state_id = acks.applied_in();
-                    let (messages, share) = reader.take(take, false, None).await?;
+                    let found = reader.read(&mut take, None).await;
+                    let (messages, share) = reader
+                        .lock(take, found, false, terms.as_deref_mut())
+                        .await?;
                     reserving.give_back.dismiss();
                     if !messages.is_empty() {
                         acks.on_commit();

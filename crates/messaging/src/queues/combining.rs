@@ -215,7 +215,7 @@ impl Deliveries {
             () = one_has_left => return None,
             found = reader.read(&mut take, None) => found,
         };
-        let acquired = reader.lock(take, found, false).await.ok()?;
+        let acquired = reader.lock(take, found, false, None).await.ok()?;
         give_back.dismiss();
         if !acquired.0.is_empty() {
             party.acks.on_commit();

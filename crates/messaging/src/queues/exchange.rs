@@ -7,7 +7,9 @@ use super::acknowledge::may_kill;
 use super::acquire::overdue_after;
 use super::disconnects::Reserving;
 use super::results::{ResultOutcome, StoreResults};
-use super::{Acknowledge, Acquire, Deliveries, Message, Nothing, Receiver, Reserve, find};
+use super::{
+    Acknowledge, Acquire, Deliveries, JobTerms, Message, Nothing, Receiver, Reserve, find,
+};
 use crate::GroupError;
 use crate::budget::Share;
 use crate::coordinators::coordinator_request;
@@ -192,7 +194,7 @@ impl Deliveries {
         stop: &CancellationToken,
     ) -> Result<Exchanged, GroupError> {
         Ok(self
-            .exchange_with(queue, None, actions, acquire, stop)
+            .exchange_with(queue, None, actions, acquire, None, stop)
             .await?
             .1)
     }
@@ -205,11 +207,12 @@ impl Deliveries {
         store: Option<StoreResults>,
         actions: Vec<(Token, Action)>,
         acquire: &Acquire,
+        terms: Option<&mut JobTerms>,
         stop: &CancellationToken,
     ) -> Result<(Vec<ResultOutcome>, Exchanged), GroupError> {
         let mut acks = Acknowledgements::with_results(actions, store);
         let acquired = tokio::select! {
-            acquired = self.acquire_after(queue, acquire, Receiver::Consumer, &mut acks, stop) => acquired,
+            acquired = self.acquire_after(queue, acquire, Receiver::Consumer, &mut acks, terms, stop) => acquired,
             () = overdue_after(stop) => Ok(Default::default()),
         };
         match acquired {

@@ -8,6 +8,7 @@ use futures_util::{StreamExt, stream};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::found_records::Records;
+use super::job_terms::{JobTerms, TakeJobs};
 use super::read_cache::ReadCache;
 use super::read_failures::ReadFailures;
 use super::reminder_topics::ReminderTopics;
@@ -50,7 +51,7 @@ impl MessageReader {
         turn: Option<OwnedSemaphorePermit>,
     ) -> Result<(Vec<Message>, Share), GroupError> {
         let found = self.read(&mut take, turn).await;
-        self.lock(take, found, early).await
+        self.lock(take, found, early, None).await
     }
 
     /// The first half of [`take`](Self::take), which changes nothing in the queue.
@@ -88,12 +89,30 @@ impl MessageReader {
         take: Take,
         (mut records, share): (Records, Share),
         early: bool,
+        terms: Option<&mut JobTerms>,
     ) -> Result<(Vec<Message>, Share), GroupError> {
         let queue = take.queue.clone();
-        let leases = match self.coordinators.request_early(&queue, take, early).await {
+        let taken = match terms {
+            None => self
+                .coordinators
+                .request_early(&queue, take, early)
+                .await
+                .map(|it| it.0),
+            Some(terms) => {
+                let taken = self
+                    .coordinators
+                    .request(&queue, TakeJobs(take, terms.timeout_ms))
+                    .await;
+                taken.map(|(leases, last)| {
+                    terms.last_attempts = last;
+                    leases
+                })
+            }
+        };
+        let leases = match taken {
             // Reservations are not stored, so a new coordinator does not know this one.
             Err(GroupError::Denied(Denial::Queue(Refusal::ReservationOver))) => Vec::new(),
-            taken => taken?.0,
+            taken => taken?,
         };
         let view = self.node.view();
         let messages = leases.into_iter().filter_map(|lease| {

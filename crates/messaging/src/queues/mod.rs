@@ -18,6 +18,7 @@ pub mod feed;
 pub(super) mod foreign_copies;
 mod found_records;
 mod full;
+pub(super) mod job_terms;
 mod key_histories;
 pub(super) mod late_deletes;
 pub mod latest;
@@ -45,6 +46,7 @@ pub(super) use configure::{Configure, SwapSettings};
 pub use exchange::Exchanged;
 pub use fair::{FairnessPatch, QueueControls};
 pub use full::FullQueues;
+pub use job_terms::JobTerms;
 pub use message_reader::MessageReader;
 pub(crate) use message_reader::TAKE_BYTES;
 pub use reminder_topics::ReminderTopics;
@@ -104,6 +106,19 @@ pub(super) fn store_whole(context: &mut Context<'_>, name: &GroupName) -> Result
     let whole = SubjectState::Queue(released::wrap(find(context, name)?.stored()));
     context.write(Subject::Group(name.clone()), Entry::Whole(whole));
     Ok(())
+}
+
+/// Lets a queue store the history of its jobs from now on, if the cluster level allows that.
+pub(super) fn begin_history(context: &mut Context<'_>, name: &GroupName) -> Result<(), Denial> {
+    match may_keep_history(context.level, name) && find(context, name)?.keep_history() {
+        true => store_whole(context, name),
+        false => Ok(()),
+    }
+}
+
+/// A subscription has no jobs.
+fn may_keep_history(level: u32, name: &GroupName) -> bool {
+    Capability::JobHistory.level() <= level && name.subscription().is_none()
 }
 
 fn refuse(setting: &'static str, why: &str) -> Denial {
@@ -304,8 +319,9 @@ coordinator_request!(Take, "/queue/take", Vec<Lease>, |asked, context| {
     let queue = find(context, &asked.queue)?;
     let is_salted = may_salt && queue.ensure_salt(|| uuid::Uuid::new_v4().into_bytes());
     let begins_outcomes = queue.keep_outcomes(level);
+    let begins_history = may_keep_history(level, &asked.queue) && queue.keep_history();
     // B3: the tokens that would come next may have been issued after a restored backup was taken.
-    if queue.raise_generation(restored_at) || is_salted || begins_outcomes {
+    if queue.raise_generation(restored_at) || is_salted || begins_outcomes || begins_history {
         store_whole(context, &asked.queue)?;
     }
     let queue = find(context, &asked.queue)?;

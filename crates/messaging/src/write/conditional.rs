@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::batching::{self, Spread};
 use super::validate::RecordLimit;
-use super::{Once, Writer, owned};
+use super::{Once, Placed, Writer, owned};
 use crate::ProduceError;
 use pilgrimage_core::record::{Batch, Record};
 use pilgrimage_core::types::{Acks, Capability, Offset, Partition, limits};
@@ -48,7 +48,7 @@ fn key_of(mut batch: Bytes) -> Option<Bytes> {
 }
 
 impl Writer {
-    /// Appends a copy of a stored record, and returns false for a retry. Fails with an offset mismatch if the
+    /// Appends a copy of a stored record, and returns its position and whether it is new. Fails with an offset mismatch if the
     /// partition may have a record with its key from `since` on.
     pub(crate) async fn append_if_unchanged(
         &self,
@@ -56,12 +56,12 @@ impl Writer {
         (partition, since): (Partition, Offset),
         record: Record,
         idempotency_key: String,
-    ) -> Result<bool, ProduceError> {
+    ) -> Result<Option<(Placed, bool)>, ProduceError> {
         let (records, now) = ([(Some(partition), record)], self.node.now());
         let mut marking = Once::Key(idempotency_key).marking(&records, now, Spread::FIRST);
         marking.limit = Some(RecordLimit::FromQueue);
         let Some((_, batch, _)) = batching::batches(topic, &records, now, &marking)?.pop() else {
-            return Ok(false);
+            return Ok(None);
         };
         let appended = if !self.node.allows(Capability::KeyConditions) {
             let request = AppendRequest {
@@ -84,7 +84,13 @@ impl Writer {
             );
             appended.await?.0?
         };
-        Ok(appended.iter().any(|it| it.replayed.is_none()))
+        let times = (records[0].1.timestamp, now);
+        Ok(appended.first().map(|it| {
+            (
+                Placed::of(topic, partition, it, 0, times),
+                it.replayed.is_none(),
+            )
+        }))
     }
 
     async fn append_if_unchanged_here(

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::Context;
 use pilgrimage_core::types::GroupName;
-use pilgrimage_engine::queue::{Position, Token};
+use pilgrimage_engine::queue::{JobTimes, Position, Token};
 
 /// A reader that is further behind must read the states of its jobs.
 const LOG_BYTES: usize = 256 * 1024;
@@ -26,6 +26,8 @@ pub struct AnnouncedResult {
     pub value: Option<Arc<str>>,
     /// Whether that delivery may have reported progress.
     pub has_progress: bool,
+    /// When it began and ended.
+    pub times: JobTimes,
 }
 
 /// The results of one request.
@@ -134,6 +136,7 @@ mod tests {
             token: "0000000000".parse().unwrap(),
             value: Some("1".repeat(*size).into()),
             has_progress: false,
+            times: JobTimes::default(),
         });
         Announcement::new(queue.parse().unwrap(), results.collect())
     }

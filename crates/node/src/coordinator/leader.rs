@@ -12,6 +12,7 @@ use super::audit::Audit;
 use super::classic::Waiters;
 use super::context::Context;
 use super::handle::Work;
+use super::logged::Logged;
 use super::pipeline::{Failed, Outcome, Pipeline};
 use super::state::{Entry, State};
 use super::task::Replica;
@@ -142,7 +143,7 @@ impl<'a> Leader<'a> {
     }
 
     /// Proposes changes that no request has made.
-    fn propose_own(&mut self, entries: Vec<(Subject, Entry)>) {
+    fn propose_own(&mut self, entries: Vec<(Subject, impl Into<Logged>)>) {
         let replica = &mut *self.replica;
         let (now, wall) = (replica.now(), replica.clock.now());
         (replica.wakeups).on_changes(&mut self.state, &entries, now, wall);

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Subject;
 use super::encoded::{Encoded, Kind};
-use super::logged::{Logged, parse};
+use super::logged::{Logged, QueueChanges, parse};
 use super::lost::Stale;
 use super::subjects::Subjects;
 use super::transaction::Transaction;
@@ -334,7 +334,7 @@ impl State {
         wall: Timestamp,
         deletes_by: Option<Timestamp>,
         keeps: impl Fn(TopicId) -> Option<u64>,
-    ) -> Vec<(Subject, Entry)> {
+    ) -> Vec<(Subject, Logged)> {
         let (mut entries, mut unused) = (Vec::new(), Vec::new());
         let cutoff = deletes_by.map(|counted| Cutoff::held(wall, counted));
         let deletes_by = cutoff.map(|cutoff| cutoff.ago(0));
@@ -353,17 +353,21 @@ impl State {
                     ))
                 }
                 SubjectState::Queue(queue) if queue.next_tick().is_some_and(|due| due <= now) => {
-                    Entry::Queue(queue.tick(now, wall))
+                    let queue = queue::inner_mut(queue).tick(now, wall);
+                    if !queue.is_empty() {
+                        entries.push((subject.clone(), Logged::Queue(QueueChanges { queue })));
+                    }
+                    continue;
                 }
                 _ => continue,
             };
             if !entry.is_empty() {
-                entries.push((subject.clone(), entry));
+                entries.push((subject.clone(), entry.into()));
             }
         }
         for subject in unused {
             self.remove(&subject);
-            entries.push((subject, Entry::Gone));
+            entries.push((subject, Entry::Gone.into()));
         }
         for _ in 0..FORGOTTEN {
             let keeps_for = match self.subjects.ended.count(Kind::Transaction) {
@@ -376,7 +380,7 @@ impl State {
             else {
                 break;
             };
-            entries.push((Subject::Transaction(key), Entry::Gone));
+            entries.push((Subject::Transaction(key), Entry::Gone.into()));
         }
         let aborted = self
             .aborted()
@@ -384,7 +388,7 @@ impl State {
         let aborted: Vec<Subject> = aborted.map(|(subject, _)| subject.clone()).collect();
         for subject in aborted {
             self.remove(&subject);
-            entries.push((subject, Entry::Gone));
+            entries.push((subject, Entry::Gone.into()));
         }
         entries
     }
@@ -501,7 +505,7 @@ mod tests {
         }
         let value: Vec<_> = keys.clone().map(Subject::Transaction).collect();
         state.put(Subject::Transaction(u128::MAX), open());
-        let gone = |entries: Vec<(Subject, Entry)>| -> Vec<Subject> {
+        let gone = |entries: Vec<(Subject, Logged)>| -> Vec<Subject> {
             entries.into_iter().map(|(subject, _)| subject).collect()
         };
         // Young ones may still be sent again.
@@ -556,7 +560,7 @@ mod tests {
         state.tick(0, later, None, |_| Some(0));
         let old = Timestamp(ABORTED_MS + 6);
         let entries = state.tick(0, old, Some(old), |_| Some(0));
-        assert!(matches!(&entries[..], [(gone, Entry::Gone)] if *gone == subject));
+        assert!(matches!(&entries[..], [(gone, Logged::Entry(Entry::Gone))] if *gone == subject));
         assert_eq!(state.get(&subject), None);
     }
 

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::Subject;
 use super::context::Context;
-use super::state::{Entry, State};
+use super::state::State;
 use pilgrimage_core::types::{GroupName, Timestamp};
 use pilgrimage_engine::queue::Forecast;
 
@@ -125,10 +125,10 @@ impl Wakeups {
     }
 
     /// For changes that no request has made.
-    pub(super) fn on_changes(
+    pub(super) fn on_changes<T>(
         &mut self,
         state: &mut State,
-        entries: &[(Subject, Entry)],
+        entries: &[(Subject, T)],
         now: u64,
         wall: Timestamp,
     ) {

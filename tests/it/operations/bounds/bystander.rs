@@ -10,6 +10,7 @@ use serde_json::json;
 use super::site::{Site, User};
 use crate::queues::jobs::submit;
 use crate::support::caller::{Caller, Reply};
+use crate::support::jobs::untimed;
 use crate::support::kafka::{batch, text, values};
 use crate::support::kafka_transactional::Transactional;
 use crate::support::receiver::{Receiver, status};
@@ -190,7 +191,7 @@ impl Bystander {
         let wait = format!("{job}?wait=50s");
         let (ended, ()) = tokio::join!(http.get(&wait), work);
         let done = json!({"id": id, "state": "done", "attempt": 1, "progress": "half", "result": "answer"});
-        assert_eq!(ended.ok(), done);
+        assert_eq!(untimed(ended.ok()), done);
     }
 
     /// Its rate allows one mail for each key, so the second delivery is that of the quiet key.

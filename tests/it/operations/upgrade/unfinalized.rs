@@ -9,6 +9,7 @@ use super::reserve_peers;
 use crate::queues::jobs::submit;
 use crate::support::api::{Api, list};
 use crate::support::caller::Caller;
+use crate::support::jobs::untimed;
 use crate::support::receiver::Receiver;
 use crate::support::released::extract;
 use crate::support::server::ADMIN_PASSWORD;
@@ -239,6 +240,27 @@ async fn jobs_wait_for_level_8_but_a_release_keeps_its_reason() {
     for refused in calls().await {
         refused.failed(409, "level 8");
     }
+    let later_calls = async || {
+        [
+            caller.get(&format!("{queue}/jobs?state=dead")).await,
+            caller.post(&acquire, json!({"timeout": "1m"})).await,
+            caller
+                .post(
+                    &acknowledge,
+                    json!({"renew": [{"token": token, "lock": "1h", "timeout": "1h"}]}),
+                )
+                .await,
+            caller
+                .post(
+                    &acknowledge,
+                    json!({"reject": [{"token": token, "reason": "no", "stack": "at main"}]}),
+                )
+                .await,
+        ]
+    };
+    for refused in later_calls().await {
+        refused.failed(409, "level 9");
+    }
     // With this request, the clients' workers check for jobs before they acquire one.
     let check = format!("{queue}/jobs/ai:2147483647:0:0/progress");
     let check = caller.post(&check, json!({"token": "0000000000", "values": []}));
@@ -256,9 +278,9 @@ async fn jobs_wait_for_level_8_but_a_release_keeps_its_reason() {
 
     // No refusal has spent the token.
     cluster.finalize();
-    for reply in calls().await {
+    for reply in calls().await.into_iter().chain(later_calls().await) {
         reply.success();
     }
     let done = json!({"id": id, "state": "done", "attempt": 1, "progress": 1, "result": 2});
-    assert_eq!(api.get(&job).await, done);
+    assert_eq!(untimed(api.get(&job).await), done);
 }

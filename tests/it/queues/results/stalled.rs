@@ -8,7 +8,7 @@ use crate::support::api::{Api, list};
 use crate::support::cluster::{Cluster, NAMES, NODES};
 use crate::support::jobs::{
     ACKNOWLEDGE, Endings, JOBS, QUEUE, RESULTS, all_stored, complete, done, id_of, record,
-    refusals, result, running, sorted, stored, take,
+    refusals, result, running, sorted, stored, take, untimed,
 };
 use crate::support::{eventually, require, wait_until};
 
@@ -276,7 +276,7 @@ async fn uncopied_results_outlast_their_queue_and_go_with_their_topic() {
     api.delete(QUEUE).await;
     bed.cluster.run(&[HOLDER]).await;
     let job = api.get(&format!("{JOBS}/{}", id_of(&jobs[0]))).await;
-    assert_eq!(json!({"job": job}), done(&jobs[0]));
+    assert_eq!(json!({"job": untimed(job)}), done(&jobs[0]));
     bed.holds(0, &jobs[..2]).await;
 
     // A new queue delivers every job again.

@@ -5,10 +5,12 @@ use serde_json::{Value, json};
 use super::browser_tokens::browser_token;
 use crate::queues::jobs::submit;
 use crate::support::caller::Caller;
+use crate::support::jobs::untimed;
 use crate::support::server::Server;
 
 const QUEUE: &str = "/v1/queues/ai";
 const REASON: &str = "the password is wrong";
+const STACK: &str = "at login (db.js:7)";
 
 async fn start() -> Server {
     let server = Server::start().await;
@@ -27,7 +29,7 @@ async fn acquire(admin: &Caller) -> String {
 }
 
 async fn acknowledge(admin: &Caller, action: &str, token: &str) {
-    let verdict = json!({action: [{"token": token, "reason": REASON}]});
+    let verdict = json!({action: [{"token": token, "reason": REASON, "stack": STACK}]});
     let path = format!("{QUEUE}/acknowledge");
     assert_eq!(admin.post(&path, verdict).await.ok()["lost"], json!([]));
 }
@@ -55,7 +57,7 @@ async fn streamed(caller: &Caller, job: &str) -> Value {
     stream.receive("event: end").await;
     stream.ends().await;
     let (_, data) = stream.received.rsplit_once("data: ").unwrap();
-    serde_json::from_str(data).unwrap()
+    untimed(serde_json::from_str(data).unwrap())
 }
 
 #[tokio::test]
@@ -74,10 +76,12 @@ async fn a_pages_token_only_reads_its_job_and_shows_neither_key_nor_error() {
     refused.denied("another job");
     let refused = page.get(&format!("/v1/queues/other/jobs/{id}")).await;
     refused.denied("only reads the topic ai.results");
+    page.get(&format!("{job}?input=true")).await.denied("input");
     // These routes take no browser token at all.
     page.get(&format!("{QUEUE}/jobs")).await.unauthorized();
     for (action, body) in [
         ("cancel", json!({})),
+        ("retry", json!({})),
         ("progress", json!({"token": token, "values": ["forged"]})),
         ("result", json!({"token": token, "value": "forged"})),
     ] {
@@ -86,14 +90,15 @@ async fn a_pages_token_only_reads_its_job_and_shows_neither_key_nor_error() {
     }
 
     let mut shown = json!({"id": id, "state": "in_flight", "attempt": 2, "progress": "half"});
-    assert_eq!(browser.get(&link).await.ok(), shown);
+    assert_eq!(untimed(browser.get(&link).await.ok()), shown);
     acknowledge(admin, "reject", &token).await;
     shown["state"] = json!("dead");
-    assert_eq!(page.get(&job).await.ok(), shown);
+    assert_eq!(untimed(page.get(&job).await.ok()), shown);
     assert_eq!(streamed(&browser, &link).await, shown);
     shown["key"] = json!("ada");
     shown["last_error"] = json!(REASON);
-    assert_eq!(admin.get(&job).await.ok(), shown);
+    shown["stack"] = json!(STACK);
+    assert_eq!(untimed(admin.get(&job).await.ok()), shown);
 }
 
 #[tokio::test]
@@ -141,8 +146,21 @@ async fn only_a_reader_of_the_dead_letters_sees_why_a_job_has_failed() {
     acknowledge(admin, "reject", &token).await;
     for (caller, error) in callers {
         check(&caller.get(&job).await.ok(), "dead", error);
+        assert_eq!(
+            caller.get(&job).await.ok()["stack"].as_str(),
+            error.and(Some(STACK))
+        );
+        let listed = caller.get(&format!("{QUEUE}/jobs?key=ada")).await.ok();
+        check(&listed["jobs"][0], "dead", error);
         check(&streamed(caller, &job).await, "dead", error);
         let cancelled = caller.post(&format!("{job}/cancel"), json!({})).await;
         check(&cancelled.ok(), "dead", error);
     }
+    // Only the list that shows results needs the right to them.
+    admin.acl("reader deny read topic ai.results").await;
+    reader.get(&format!("{QUEUE}/jobs")).await.success();
+    reader
+        .get(&format!("{QUEUE}/jobs?state=done"))
+        .await
+        .denied("ai.results");
 }

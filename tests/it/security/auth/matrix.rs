@@ -132,6 +132,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("POST /v1/queues/{group}/jobs", &["write topic"], OK),
     ("GET /v1/queues/{group}/jobs/{id}", &["describe group", "read topic"], 404),
     ("POST /v1/queues/{group}/jobs/{id}/cancel", &["alter group", "read topic"], 404),
+    ("POST /v1/queues/{group}/jobs/{id}/retry", &["alter group", "read topic", "write topic"], 404),
     ("POST /v1/queues/{group}/jobs/{id}/progress", &["read group", "read topic", "write topic"], 400),
     ("POST /v1/queues/{group}/jobs/{id}/result", &["read group", "read topic", "write topic"], 400),
 

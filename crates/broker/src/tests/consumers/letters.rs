@@ -41,7 +41,7 @@ async fn a_letter_that_was_sent_cut_and_did_not_arrive_is_sent_again() {
         .copy(
             &queue,
             &letters,
-            std::slice::from_ref(&letter),
+            (std::slice::from_ref(&letter), &Default::default()),
             &mut Vec::new(),
         )
         .await
@@ -73,7 +73,7 @@ async fn a_letter_that_was_sent_cut_and_did_not_arrive_is_sent_again() {
         .copy(
             &queue,
             &letters,
-            std::slice::from_ref(&letter),
+            (std::slice::from_ref(&letter), &Default::default()),
             &mut Vec::new(),
         )
         .await

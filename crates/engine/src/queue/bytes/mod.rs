@@ -7,14 +7,14 @@ pub(super) mod ends;
 pub(super) mod packed;
 pub(super) mod runs;
 
-use std::num::NonZeroU64;
+use std::num::{NonZeroU32, NonZeroU64};
 
 use pilgrimage_core::types::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::bounds::SCAN_MESSAGES;
 use super::delivery::read::due_time;
-use super::{Candidate, CandidateKind, Key, Outcome, Read, ReadKind, Status, Step, released};
+use super::{Candidate, CandidateKind, Key, Note, Outcome, Read, ReadKind, Status, Step, released};
 
 /// The time of a `Kept` that is another step, and the hashes that tell which.
 const OTHER_STEP: Timestamp = Timestamp(i64::MAX);
@@ -52,6 +52,10 @@ pub(super) enum StoredStep {
 pub(super) enum JobStep {
     Interrupted,
     Snoozed(u64, Timestamp, bool),
+    /// From cluster level 9, as are the next ones.
+    Limited(NonZeroU32),
+    Completed,
+    Noted(Box<Note>),
 }
 
 impl From<Step> for StoredStep {
@@ -60,6 +64,9 @@ impl From<Step> for StoredStep {
             Step::Ended(ended) => Self::Ended { ended },
             Step::Interrupted => Self::Job(JobStep::Interrupted),
             Step::Snoozed(delay_ms, at, rests) => Self::Job(JobStep::Snoozed(delay_ms, at, rests)),
+            Step::Limited(timeout_ms) => Self::Job(JobStep::Limited(timeout_ms)),
+            Step::Completed => Self::Job(JobStep::Completed),
+            Step::Noted(note) => Self::Job(JobStep::Noted(note)),
             step => Self::Released(step.into()),
         }
     }
@@ -71,6 +78,9 @@ impl From<StoredStep> for Step {
             StoredStep::Released(step) => step.into(),
             StoredStep::Ended { ended } => Self::Ended(ended),
             StoredStep::Job(JobStep::Interrupted) => Self::Interrupted,
+            StoredStep::Job(JobStep::Limited(timeout_ms)) => Self::Limited(timeout_ms),
+            StoredStep::Job(JobStep::Completed) => Self::Completed,
+            StoredStep::Job(JobStep::Noted(note)) => Self::Noted(note),
             StoredStep::Job(JobStep::Snoozed(delay_ms, at, rests)) => {
                 Self::Snoozed(delay_ms, at, rests)
             }
@@ -92,10 +102,13 @@ impl From<Step> for released::Step {
             Step::Paused(delay_ms, at) | Step::Snoozed(delay_ms, at, _) => {
                 Self::Paused(delay_ms, at)
             }
-            Step::Accepted | Step::Ended(_) => Self::Accepted,
+            Step::Accepted | Step::Completed | Step::Ended(_) => Self::Accepted,
             Step::Died(cause) => Self::Died(cause),
             Step::Buried => Self::Buried,
             Step::Expired => Self::Expired,
+            Step::Limited(_) | Step::Noted(_) => {
+                unreachable!("the adapter sets no timeout, and leaves notes out")
+            }
         }
     }
 }

@@ -89,6 +89,7 @@ fn read_states(mut bytes: &[u8]) -> Option<States> {
             },
             LEASED => Stage::Leased {
                 lock_ms: next()?.try_into().ok()?,
+                timeout_ms: None,
                 until: Moment::ZERO,
                 since: Moment::ZERO,
             },

@@ -68,7 +68,26 @@ impl Queue {
         now: u64,
         wall: Timestamp,
     ) -> (Vec<Result<(), LockLost>>, Vec<Change>) {
-        let now = Moment(now);
+        self.acknowledge_as(Step::Accepted, requests, Moment(now), wall)
+    }
+
+    /// The same for jobs that are accepted with their results. From cluster level 9.
+    pub fn complete(
+        &mut self,
+        requests: &[(Token, Action)],
+        now: u64,
+        wall: Timestamp,
+    ) -> (Vec<Result<(), LockLost>>, Vec<Change>) {
+        self.acknowledge_as(Step::Completed, requests, Moment(now), wall)
+    }
+
+    fn acknowledge_as(
+        &mut self,
+        acceptance: Step,
+        requests: &[(Token, Action)],
+        now: Moment,
+        wall: Timestamp,
+    ) -> (Vec<Result<(), LockLost>>, Vec<Change>) {
         if self.fairness.limits_locks() {
             self.pass(now, wall);
         }
@@ -88,9 +107,12 @@ impl Queue {
             }
             let (token, action) = &requests[index];
             match self.judge(token, action, wall) {
-                Ok(Some(Step::Renewed(1..))) if !self.keeps_slot(token, &mut regained) => {
+                Ok(Some(Step::Renewed(1..)))
+                    if self.is_timed_out(token, now) || !self.keeps_slot(token, &mut regained) =>
+                {
                     answers[index] = Err(LockLost)
                 }
+                Ok(Some(Step::Accepted)) => draft.extend([(token.message(), acceptance.clone())]),
                 Ok(step) => draft.extend(step.map(|mut step| {
                     cut(&mut step, &mut reasons);
                     (token.message(), step)
@@ -288,6 +310,7 @@ impl Queue {
     }
 
     pub(crate) fn take(&mut self, draft: &mut Draft, now: Moment) -> Option<Change> {
+        self.annotate(draft, now);
         let moves = std::mem::take(draft).moves();
         if moves.is_empty() {
             return None;
@@ -314,6 +337,22 @@ pub(crate) fn cut(step: &mut Step, reasons: &mut usize) {
 pub(crate) struct Draft(BTreeMap<Slot, BTreeMap<Step, Ranges>>);
 
 impl Draft {
+    /// Each message that takes one of the wanted steps.
+    pub(crate) fn steps(
+        &self,
+        is_wanted: fn(&Step) -> bool,
+    ) -> impl Iterator<Item = (MessageId, &Step)> {
+        self.0.iter().flat_map(move |(slot, steps)| {
+            let wanted = steps.iter().filter(move |(step, _)| is_wanted(step));
+            wanted.flat_map(move |(step, offsets)| {
+                offsets
+                    .iter()
+                    .flat_map(Clone::clone)
+                    .map(move |it| (slot.message(it), step))
+            })
+        })
+    }
+
     pub(crate) fn moves(self) -> Moves {
         let moves = self.0.into_iter();
         let moves = moves.map(|(slot, steps)| (slot, steps.into_iter().collect()));

@@ -35,6 +35,9 @@ impl FormerPartition {
         share.ends = live.ends.clone();
         share.cancelled = live.cancelled.clone();
         share.outcomes = live.outcomes.clone();
+        share.history = live.history.clone();
+        share.history.stacks.clear();
+        share.history.times.retain(|_, it| it.ended.is_some());
         for (offset, dying) in &live.dying {
             share.note(Outcome::Dead, *offset);
             share.remember(*offset, Outcome::Dead, dying.attempt);
@@ -50,7 +53,7 @@ impl FormerPartition {
         // Until its index is rebuilt, a parked message does not know that a finished record has replaced it.
         let mut replacing = live.notes.replacing();
         if replacing.any(|it| !former.share.unseen.contains(it))
-            && let Some(last) = live.parked.offsets.within(0..u64::MAX).last()
+            && let Some(last) = live.parked.offsets.within(0..u64::MAX).next_back()
         {
             former.forget_below(last + 1);
         }
@@ -146,6 +149,10 @@ impl Former {
         self.0.remove(&topic).unwrap_or_default()
     }
 
+    pub(crate) fn share(&self, at: Position) -> Option<&SharePartition> {
+        Some(&self.0.get(&at.topic)?.get(at.partition.0 as usize)?.share)
+    }
+
     /// The partition of a message, if that is finished.
     pub(crate) fn finished(&self, at: Position) -> Option<&SharePartition> {
         let former = self.0.get(&at.topic)?.get(at.partition.0 as usize)?;
@@ -198,6 +205,7 @@ impl Former {
         );
         for FormerPartition { share, .. } in all {
             share.forget_ends(bounds::outcomes() / partitions);
+            share.history.limit(bounds::outcomes() / partitions);
             if let Some(outcomes) = &mut share.outcomes {
                 outcomes.limit(partitions);
             }

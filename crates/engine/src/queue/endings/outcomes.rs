@@ -65,6 +65,10 @@ impl Outcomes {
         found.map(|(outcome, _)| *outcome)
     }
 
+    pub(crate) fn offsets_of(&self, outcome: Outcome) -> Option<&Ranges> {
+        self.offsets.get(&outcome)
+    }
+
     fn insert(&mut self, outcome: Outcome, offsets: Range<u64>) {
         if !offsets.is_empty() {
             self.offsets.entry(outcome).or_default().insert(offsets);
@@ -156,7 +160,7 @@ impl SharePartition {
     pub(crate) fn outcome_entries(&self) -> usize {
         let lists = self.outcomes.iter().flat_map(|it| it.offsets.values());
         let lengths = lists.map(|it| it.iter().count()).chain([self.ends.len()]);
-        lengths.map(|it| it.saturating_sub(1)).sum()
+        lengths.map(|it| it.saturating_sub(1)).sum::<usize>() + self.history.entries()
     }
 
     /// Takes out the outcomes for a reset to `offset`.
@@ -227,6 +231,7 @@ impl Queue {
     pub fn halve_outcomes(&mut self) {
         for share in self.topics.values_mut().flat_map(|topic| &mut topic.shares) {
             share.forget_ends(share.ends.len().div_ceil(2));
+            share.history.halve();
             if let Some(outcomes) = &mut share.outcomes {
                 outcomes.keep_last(|_, offsets| offsets.iter().count().div_ceil(2));
                 // A copy has no spare capacity.

@@ -12,30 +12,79 @@ use crate::queue::{Action, MessageId, Outcome, Queue, Token};
 const MAX_ERRORS: usize = 1_000;
 /// What an error takes besides its text.
 const ERROR_BYTES: usize = 160;
+/// The size of one stack trace, and of all that a queue remembers.
+const STACK_BYTES: usize = 8 * 1024;
+const ALL_STACK_BYTES: usize = 2 * 1024 * 1024;
+
+/// Leaves out the middle of a long stack trace, because languages differ in which end has the failing call.
+pub fn shorten_stack(stack: &str) -> String {
+    const GAP: &str = "\n…\n";
+    if stack.len() <= STACK_BYTES {
+        return stack.into();
+    }
+    let half = (STACK_BYTES - GAP.len()) / 2;
+    let (head, tail) = (
+        stack.floor_char_boundary(half),
+        stack.ceil_char_boundary(stack.len() - half),
+    );
+    [&stack[..head], GAP, &stack[tail..]].concat()
+}
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct LastErrors {
-    /// Each with its number, which tells their age.
-    by_message: BTreeMap<MessageId, (u64, Box<str>)>,
+    /// Each with its number, which tells their age, and whether it came with a stack trace.
+    by_message: BTreeMap<MessageId, (u64, Box<str>, bool)>,
     by_number: BTreeMap<u64, MessageId>,
     bytes: usize,
+    /// By the numbers of their errors.
+    stacks: BTreeMap<u64, Box<str>>,
+    stack_bytes: usize,
 }
 
 impl LastErrors {
     pub(super) fn get(&self, id: MessageId) -> Option<&str> {
-        self.by_message.get(&id).map(|(_, text)| &**text)
+        self.by_message.get(&id).map(|(_, text, _)| &**text)
+    }
+
+    /// The stack trace of a message, if its last error is this one.
+    pub(super) fn stack_of(&self, id: MessageId, error: &str) -> Option<&str> {
+        let (number, ..) = self.by_message.get(&id).filter(|it| *it.1 == *error)?;
+        self.stacks.get(number).map(|it| &**it)
+    }
+
+    pub(super) fn had_stack(&self, id: MessageId) -> bool {
+        self.by_message.get(&id).is_some_and(|it| it.2)
+    }
+
+    fn forget_stack(&mut self, number: u64) {
+        self.stack_bytes -= self.stacks.remove(&number).map_or(0, |it| it.len());
+    }
+
+    /// Adds a stack trace to a new error, and drops the oldest while they take more than `most_bytes`.
+    fn insert_stack(&mut self, id: MessageId, stack: &str, most_bytes: usize) {
+        if let Some((number, _, had_stack)) = self.by_message.get_mut(&id) {
+            *had_stack = true;
+            self.stacks.insert(*number, stack.into());
+            self.stack_bytes += stack.len();
+        }
+        while most_bytes < self.stack_bytes
+            && let Some((&oldest, _)) = self.stacks.first_key_value()
+        {
+            self.forget_stack(oldest);
+        }
     }
 
     pub(crate) fn forget(&mut self, id: MessageId) {
-        if let Some((number, text)) = self.by_message.remove(&id) {
+        if let Some((number, text, _)) = self.by_message.remove(&id) {
             self.by_number.remove(&number);
+            self.forget_stack(number);
             self.bytes -= ERROR_BYTES + text.len();
         }
     }
 
     /// Their memory, counted in parked messages.
     pub(crate) fn weight(&self) -> usize {
-        self.bytes.div_ceil(MESSAGE_BYTES)
+        (self.bytes + self.stack_bytes).div_ceil(MESSAGE_BYTES)
     }
 
     /// Adds an error, and drops the oldest while they take more than `most_bytes`.
@@ -46,7 +95,7 @@ impl LastErrors {
             .last_key_value()
             .map_or(0, |(last, _)| last + 1);
         self.by_number.insert(number, id);
-        self.by_message.insert(id, (number, text.into()));
+        self.by_message.insert(id, (number, text.into(), false));
         self.bytes += ERROR_BYTES + text.len();
         while (threshold("last_errors", 1, MAX_ERRORS) < self.by_number.len()
             || most_bytes < self.bytes)
@@ -58,8 +107,15 @@ impl LastErrors {
 }
 
 impl Agenda {
-    /// The errors grow only while the node's budget can spare that, so they never keep a message out.
+    /// A rejection keeps the stack trace that was noted just before it.
     pub(crate) fn note_error(&mut self, id: MessageId, reason: &str) {
+        if self.errors.stack_of(id, reason).is_none() {
+            self.note_error_with(id, reason, None);
+        }
+    }
+
+    /// The errors grow only while the node's budget can spare that, so they never keep a message out.
+    fn note_error_with(&mut self, id: MessageId, reason: &str, stack: Option<&str>) {
         let Some(claim) = self.claim.as_mut().filter(|_| !reason.is_empty()) else {
             return;
         };
@@ -72,7 +128,15 @@ impl Agenda {
             true => usize::MAX,
             false => self.errors.bytes,
         };
+        let stack_bytes = self.errors.stack_bytes;
         self.errors.insert(id, reason, most_bytes);
+        if let Some(stack) = stack {
+            let most_bytes = match claim.can_spare(stack.len().div_ceil(MESSAGE_BYTES)) {
+                true => ALL_STACK_BYTES,
+                false => stack_bytes,
+            };
+            self.errors.insert_stack(id, stack, most_bytes);
+        }
         claim.hold_more(self.errors.weight().saturating_sub(before));
     }
 }
@@ -80,10 +144,27 @@ impl Agenda {
 impl Queue {
     /// Notes why a delivery has failed, before it is released. Returns whether it is the message's last one, and gives
     /// the same answer after the release.
-    pub fn note_failure(&mut self, token: Token, reason: &str, wall: Timestamp) -> bool {
+    pub fn note_failure(
+        &mut self,
+        token: Token,
+        reason: &str,
+        stack: Option<&str>,
+        wall: Timestamp,
+    ) -> bool {
         if let Ok(Some(_)) = self.judge(&token, &Action::Accept, wall) {
-            self.agenda.note_error(token.message(), reason);
+            self.agenda.note_error_with(token.message(), reason, stack);
         }
+        self.is_last_attempt(token)
+    }
+
+    /// The stack trace that belongs to this error of a job, as far as the queue remembers.
+    pub fn stack_of(&self, token: Token, error: &str) -> Option<&str> {
+        let noted = self.agenda.errors.stack_of(token.message(), error);
+        noted.or_else(|| self.stack_of_letter(token))
+    }
+
+    /// Whether a message is dead if this delivery fails.
+    pub fn is_last_attempt(&self, token: Token) -> bool {
         let most = self.settings.max_deliveries;
         let Some(share) = self.share(token.slot).filter(|_| most <= token.attempt) else {
             return false;

@@ -3,10 +3,12 @@
 use pilgrimage_core::types::{Offset, Partition, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::queue::state::partition::{SharePartition, Stage};
-use crate::queue::{Action, Cause, MessageId, Moment, Position, Queue, Slot, Status, Token};
+use crate::queue::state::partition::SharePartition;
+use crate::queue::{
+    Action, Cause, JobTimes, MessageId, Moment, Outcome, Phase, Position, Queue, RetriedAs, Slot,
+    Status, Token,
+};
 
-const LOCK_EXPIRED: &str = "the lock expired before its worker acknowledged the job";
 const NEVER_ACCEPTED: &str = "it was never accepted";
 
 /// The state of a job.
@@ -18,6 +20,18 @@ pub struct JobStatus {
     pub token: Token,
     /// Why its latest failure failed, as far as the queue remembers.
     pub last_error: Option<String>,
+    /// Those of a job that runs, is dead or is cancelled. Older versions ignore this and the next fields.
+    #[serde(default)]
+    pub times: JobTimes,
+    /// Whether its last error came with a stack trace.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_stack: bool,
+    /// Whether it was accepted with a result.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub had_result: bool,
+    /// The job that retries it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retried_as: Option<RetriedAs>,
 }
 
 /// What a token is to a job.
@@ -67,12 +81,17 @@ impl Queue {
         let attempt = entry.map(|it| it.attempt).or(dying.map(|it| it.attempt));
         let attempt = attempt.or(share.ends.get(&offset).map(|(_, attempt)| *attempt));
         let status = self.status_at(share, offset, now, wall);
-        let last_error = match (status, entry.map(|it| it.stage), dying.map(|it| &it.cause)) {
-            (Status::Retrying(..) | Status::Dying(_), Some(Stage::Leased { .. }), _) => {
-                Some(LOCK_EXPIRED)
-            }
-            (_, _, Some(Cause::Rejected(reason))) if !reason.is_empty() => Some(reason.as_str()),
-            (_, _, Some(Cause::MaxDeliveries)) => Some(NEVER_ACCEPTED),
+        let (times, lapse) = match (status.phase(), self.times_of(share, offset)) {
+            (Some(Phase::Running | Phase::Dead | Phase::Cancelled), times) => (times, times.lapse),
+            _ => (
+                JobTimes::default(),
+                entry.and_then(|it| it.stage.lapse(now)),
+            ),
+        };
+        let last_error = match (lapse, dying.map(|it| &it.cause)) {
+            (Some(lapse), _) => Some(lapse.error()),
+            (_, Some(Cause::Rejected(reason))) if !reason.is_empty() => Some(reason.as_str()),
+            (_, Some(Cause::MaxDeliveries)) => Some(NEVER_ACCEPTED),
             _ => self.agenda.errors.get(id),
         };
         JobStatus {
@@ -84,6 +103,14 @@ impl Queue {
                 attempt: attempt.unwrap_or(0),
             },
             last_error: last_error.map(str::to_owned),
+            times,
+            has_stack: lapse.is_none()
+                && (self.agenda.errors.had_stack(id) || share.history.stacks.contains_key(&offset)),
+            had_result: matches!(
+                status,
+                Status::Ended(Outcome::Accepted) | Status::AcceptedOrExcluded
+            ) && share.history.completed.contains(offset),
+            retried_as: share.history.retries.get(&offset).copied(),
         }
     }
 

@@ -78,7 +78,7 @@ impl OffsetSet {
     }
 
     /// The parts of the blocks that lie within `range`, each with the block's first offset.
-    fn slices(&self, range: Range<u64>) -> impl Iterator<Item = (u64, &[u16])> {
+    fn slices(&self, range: Range<u64>) -> impl DoubleEndedIterator<Item = (u64, &[u16])> {
         let Range { start, end } = range;
         let blocks = self.blocks.range(start / BLOCK..=end.max(start) / BLOCK);
         blocks.map(move |(number, block)| {
@@ -88,7 +88,7 @@ impl OffsetSet {
         })
     }
 
-    pub(crate) fn within(&self, range: Range<u64>) -> impl Iterator<Item = u64> {
+    pub(crate) fn within(&self, range: Range<u64>) -> impl DoubleEndedIterator<Item = u64> {
         let slices = self.slices(range);
         slices.flat_map(|(base, lows)| lows.iter().map(move |low| base + u64::from(*low)))
     }

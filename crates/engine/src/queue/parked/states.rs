@@ -52,7 +52,11 @@ impl States {
         self.bytes.div_ceil(3) * 4
     }
 
-    pub(crate) fn insert(&mut self, offset: u64, entry: Entry) {
+    pub(crate) fn insert(&mut self, offset: u64, mut entry: Entry) {
+        // Only an expired lock is parked, and its stored form has no timeout.
+        if let Stage::Leased { timeout_ms, .. } = &mut entry.stage {
+            *timeout_ms = None;
+        }
         self.bytes += packed::length(&entry);
         let before = self.entries.insert(offset, entry);
         debug_assert!(before.is_none(), "a message is parked only once");

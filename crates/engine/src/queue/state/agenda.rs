@@ -104,6 +104,8 @@ pub(crate) struct Agenda {
     /// The clocks when they were last read.
     pub(crate) now: Moment,
     pub(crate) wall: Timestamp,
+    /// What the wall clock showed at the start of the monotonic one.
+    pub(crate) wall_at_zero: Timestamp,
 }
 
 /// A stretch of unseen messages of which none is due before `due`. Stretches sort by that time first.

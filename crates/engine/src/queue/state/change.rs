@@ -1,13 +1,13 @@
 //! What is written down of a queue.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU64;
+use std::num::{NonZeroU32, NonZeroU64};
 
 use pilgrimage_core::types::{Offset, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
 use crate::queue::bytes::StoredStep;
-use crate::queue::{Deliveries, Key, Outcome, Position, Prepared, Ranges, Settings, Slot};
+use crate::queue::{Deliveries, Key, Note, Outcome, Position, Prepared, Ranges, Settings, Slot};
 
 /// One durable transition. A queue is the fold of its changes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -75,6 +75,8 @@ pub enum Step {
     Leased(u32),
     /// The consumer that has it keeps it for so many milliseconds more.
     Renewed(u32),
+    /// That delivery ends so many milliseconds after its start at the latest. From cluster level 9.
+    Limited(NonZeroU32),
     /// A transaction decides what becomes of it.
     Held,
     /// It was given back.
@@ -85,6 +87,8 @@ pub enum Step {
     Snoozed(u64, Timestamp, bool),
     /// A consumer has accepted it. Below cluster level 7, this also stands for [`Ended`](Self::Ended).
     Accepted,
+    /// The same with a result. From cluster level 9.
+    Completed,
     /// It is finished without a consumer: cancelled, excluded or replaced. From cluster level 7.
     Ended(Outcome),
     /// It is not delivered again.
@@ -93,6 +97,8 @@ pub enum Step {
     Buried,
     /// The log no longer has it.
     Expired,
+    /// Its history has this too. From cluster level 9.
+    Noted(Box<Note>),
 }
 
 /// Why a message is dead.

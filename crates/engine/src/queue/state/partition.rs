@@ -1,6 +1,7 @@
 //! What a queue knows of one partition.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
 use std::ops::Range;
 
 use pilgrimage_core::types::Timestamp;
@@ -13,7 +14,7 @@ use crate::queue::endings::cancelled::Cancelled;
 use crate::queue::endings::outcomes::{Outcome, Outcomes};
 use crate::queue::endings::replay::Replay;
 use crate::queue::filters::stretches::Filtered;
-use crate::queue::jobs::Snoozes;
+use crate::queue::jobs::{History, Snoozes};
 use crate::queue::parked::{Notes, Parked, States};
 use crate::queue::{Cause, Key, Moment, Ranges, Step};
 
@@ -85,6 +86,9 @@ pub(crate) struct SharePartition {
     /// Open messages that were cancelled while they were in flight. They are not delivered again. From cluster level 8.
     #[serde(rename = "i", default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) interrupted: BTreeSet<u64>,
+    /// From cluster level 9.
+    #[serde(rename = "h", default, skip_serializing_if = "History::is_empty")]
+    pub(crate) history: History,
     #[serde(skip)]
     pub(crate) live: Live,
 }
@@ -161,6 +165,9 @@ pub(crate) enum Stage {
         /// What a new coordinator grants: at least what is left of the lock.
         #[serde(rename = "m")]
         lock_ms: u32,
+        /// How long after `since` the delivery ends at the latest. From cluster level 9.
+        #[serde(rename = "o", default, skip_serializing_if = "Option::is_none")]
+        timeout_ms: Option<NonZeroU32>,
         #[serde(skip)]
         until: Moment,
         /// When this delivery began, or this coordinator took over.
@@ -262,6 +269,7 @@ impl SharePartition {
             replays: Vec::new(),
             unread_keys: None,
             interrupted: BTreeSet::new(),
+            history: History::default(),
             live: Live::default(),
         }
     }
@@ -291,6 +299,7 @@ impl SharePartition {
             replays: self.replays.clone(),
             unread_keys: self.unread_keys.clone(),
             interrupted: self.interrupted.clone(),
+            history: self.history.clone(),
             live: Live::default(),
         }
     }
@@ -332,6 +341,7 @@ impl SharePartition {
         self.redriven.split_off(&end);
         self.ends.split_off(&end);
         self.cancelled.cut(end);
+        self.cut_history(end);
         self.parked.cut(end);
         self.unread_keys = self
             .unread_keys
@@ -401,6 +411,7 @@ impl SharePartition {
 
     pub(crate) fn bury(&mut self, offset: u64, attempt: u32) {
         self.dead += 1;
+        self.history.stacks.remove(&offset);
         self.note(Outcome::Dead, offset);
         self.remember(offset, Outcome::Dead, attempt);
     }

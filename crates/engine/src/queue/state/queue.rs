@@ -77,6 +77,9 @@ pub struct Queue {
     pub(crate) former: Former,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) deleted_at: Option<Timestamp>,
+    /// Whether it stores [`Step::Noted`] for deaths, cancellations and renewals. From cluster level 9.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) keeps_history: bool,
     #[serde(skip)]
     pub(crate) agenda: Agenda,
 }
@@ -130,6 +133,7 @@ impl Queue {
             urgent: BTreeSet::new(),
             former: Former::default(),
             deleted_at: None,
+            keeps_history: false,
             agenda: Agenda::default(),
         }
     }
@@ -346,6 +350,8 @@ impl Queue {
                         // Those from there on live again.
                         anew.dying.split_off(&position.offset.0);
                         anew.restore(std::mem::take(&mut share.cancelled), self.latest_per_key);
+                        anew.history = std::mem::take(&mut share.history);
+                        anew.cut_history(position.offset.0);
                         *share = anew;
                     }
                 }
@@ -384,6 +390,10 @@ impl Queue {
                 }
             }
             editor.share.forget_ends(ends);
+            editor
+                .share
+                .history
+                .limit((bounds::outcomes() / partitions).max(1));
             // With `latest_per_key`, only this tells a scan that an unseen record is cancelled.
             let needed = match editor.latest_per_key {
                 true => editor.share.first_unseen(),
@@ -498,6 +508,7 @@ impl Queue {
     pub(crate) fn pass(&mut self, now: Moment, wall: Timestamp) {
         self.agenda.now = now;
         self.agenda.wall = wall;
+        self.agenda.align_clocks(now, wall);
         if let Some(turns) = &mut self.agenda.turns {
             turns.on_time(now);
             self.agenda.end_due_rests();
@@ -658,6 +669,7 @@ impl Queue {
             exits: self.agenda.exits,
             now: self.agenda.now,
             wall: self.agenda.wall,
+            wall_at_zero: self.agenda.wall_at_zero,
             ..Agenda::default()
         };
         for slot in self.slots().collect::<Vec<Slot>>() {

@@ -38,6 +38,7 @@ impl Queue {
     pub fn resume(&mut self, now: u64, wall: Timestamp) {
         let now = Moment(now);
         self.agenda.now = now;
+        self.agenda.align_clocks(now, wall);
         self.agenda.wanted = now;
         self.agenda.resumed_at = Some(now);
         self.agenda.exits = Exits::default();
@@ -148,9 +149,9 @@ impl Stage {
         match self {
             Self::Leased {
                 lock_ms,
-                until,
-                since,
-            } => (*since, *until) = (now, now + u64::from(*lock_ms)),
+                timeout_ms,
+                ..
+            } => *self = Self::leased(*lock_ms, *timeout_ms, now, now),
             Self::Released { since } => *since = now,
             Self::Paused {
                 delay_ms,

@@ -30,6 +30,11 @@ impl PartitionEditor<'_> {
                 if self.latest_per_key {
                     self.share.note_replaced(offsets.clone(), &restored);
                 }
+                self.share.history.completed.remove(offsets.clone());
+                self.finish(offsets, Outcome::Accepted);
+            }
+            Step::Completed => {
+                self.share.note_completed(offsets.clone());
                 self.finish(offsets, Outcome::Accepted);
             }
             Step::Ended(outcome) => {
@@ -59,19 +64,15 @@ impl PartitionEditor<'_> {
             }
             Step::Leased(lock_ms) => {
                 self.take_in(offsets.clone());
-                for offset in offsets {
-                    self.put(offset, None, |entry| {
-                        entry.attempt += 1;
-                        entry.stage = leased(lock_ms, now, now);
-                    });
-                }
+                offsets.for_each(|offset| self.lease(offset, lock_ms, now));
             }
             Step::Renewed(lock_ms) => offsets.for_each(|offset| {
-                self.change(offset, |entry| {
-                    let since = entry.stage.leased_since().unwrap_or(now);
-                    entry.stage = leased(lock_ms, since, now);
-                });
+                self.change(offset, |it| it.stage = it.stage.renewed(lock_ms, now));
             }),
+            Step::Limited(timeout_ms) => offsets.for_each(|offset| {
+                self.change(offset, |it| it.stage.set_timeout(timeout_ms));
+            }),
+            Step::Noted(ref note) => offsets.for_each(|offset| self.share.add_note(offset, note)),
             Step::Held => offsets.for_each(|it| _ = self.change(it, |it| it.stage = Stage::Held)),
             Step::Released => self.release(offsets, Stage::Released { since: now }, step),
             Step::Paused(delay_ms, at) | Step::Snoozed(delay_ms, at, _) => {
@@ -91,6 +92,23 @@ impl PartitionEditor<'_> {
     fn take_in(&mut self, offsets: Range<u64>) {
         self.share.see(offsets.clone());
         self.remove_parked(offsets);
+    }
+
+    fn lease(&mut self, offset: u64, lock_ms: u32, now: Moment) {
+        if let Some(lapse) = self
+            .share
+            .open
+            .get(&offset)
+            .and_then(|it| it.stage.lapse(now))
+        {
+            self.agenda
+                .note_error(self.slot.message(offset), lapse.error());
+        }
+        self.share.history.times.remove(&offset);
+        self.put(offset, None, |entry| {
+            entry.attempt += 1;
+            entry.stage = Stage::leased(lock_ms, None, now, now);
+        });
     }
 
     fn keep(&mut self, offset: u64, key: Key, stage: Stage) {
@@ -113,6 +131,7 @@ impl PartitionEditor<'_> {
                 {
                     self.agenda.take_key_back(copy.key, self.slot);
                 }
+                self.share.history.times.remove(&offset);
                 self.change(offset, |it| {
                     (it.stage, it.snoozes) = (stage, it.snoozes.after(step))
                 });
@@ -170,6 +189,9 @@ impl PartitionEditor<'_> {
 
     pub(crate) fn end(&mut self, offset: u64, outcome: Outcome) {
         self.agenda.errors.forget(self.slot.message(offset));
+        if !self.share.interrupted.contains(&offset) {
+            self.share.history.times.remove(&offset);
+        }
         let entry = self.remove(offset);
         // Who never had it has nothing to ask.
         if let Some(entry) = entry.filter(|entry| 0 < entry.attempt) {
@@ -501,13 +523,4 @@ pub(crate) fn due(entry: &Entry, settings: &Settings, agenda: &Agenda) -> Moment
         return from;
     }
     from + settings.backoff(entry.counted())
-}
-
-fn leased(lock_ms: u32, since: Moment, now: Moment) -> Stage {
-    let until = now + u64::from(lock_ms);
-    Stage::Leased {
-        lock_ms,
-        until,
-        since,
-    }
 }

@@ -6,7 +6,7 @@ use super::*;
 
 const HOUR_MS: u64 = 3_600_000;
 
-fn at(lease: &Lease) -> Position {
+pub(super) fn at(lease: &Lease) -> Position {
     Position {
         topic: lease.topic,
         partition: lease.partition,
@@ -36,7 +36,7 @@ impl Bed {
         answers[0]
     }
 
-    fn cancel_job(&mut self, lease: &Lease) -> Cancellation {
+    pub(super) fn cancel_job(&mut self, lease: &Lease) -> Cancellation {
         let (outcome, changes) = self.queue.cancel_job(at(lease), self.now).unwrap();
         self.write(changes);
         outcome
@@ -66,12 +66,14 @@ fn snoozes_spend_no_delivery_and_lengthen_no_backoff_also_after_a_failover() {
     for (backoff_ms, is_last) in [(1_000, false), (2_000, false), (0, true)] {
         let lease = bed.take(1)[0];
         assert_eq!(
-            bed.queue.note_failure(lease.token, "broken", bed.wall),
+            bed.queue
+                .note_failure(lease.token, "broken", None, bed.wall),
             is_last
         );
         bed.say(lease.token, release(None)).unwrap();
         assert_eq!(
-            bed.queue.note_failure(lease.token, "broken", bed.wall),
+            bed.queue
+                .note_failure(lease.token, "broken", None, bed.wall),
             is_last
         );
         let expected = match is_last {
@@ -122,7 +124,8 @@ fn a_job_whose_last_lock_expires_does_not_die_of_an_earlier_error() {
     bed.queue.allow_parking(&budget(1_000, 100), LEVEL);
     for _ in 0..2 {
         let lease = bed.take(1)[0];
-        bed.queue.note_failure(lease.token, "earlier", bed.wall);
+        bed.queue
+            .note_failure(lease.token, "earlier", None, bed.wall);
         bed.say(lease.token, release(Some(0))).unwrap();
     }
     let last = bed.take(1)[0];
@@ -224,8 +227,12 @@ fn the_latest_errors_are_remembered_until_their_jobs_end() {
     bed.queue.allow_parking(&budget(1_000, 100), LEVEL);
     let leases = bed.take(3);
     for lease in &leases {
-        bed.queue
-            .note_failure(lease.token, &format!("error {}", lease.offset), bed.wall);
+        bed.queue.note_failure(
+            lease.token,
+            &format!("error {}", lease.offset),
+            None,
+            bed.wall,
+        );
     }
     bed.say(leases[2].token, Action::Accept).unwrap();
     let errors = Vec::from_iter(leases.iter().map(|it| bed.job(it).1));

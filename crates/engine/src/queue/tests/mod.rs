@@ -14,6 +14,7 @@ mod former;
 mod gaps;
 mod golden;
 mod idle;
+mod job_history;
 mod jobs;
 mod keeping;
 mod latest;

@@ -17,6 +17,7 @@ use self::states::{Progress, QueueProgress};
 use super::Consumers;
 use crate::GroupError;
 use crate::coordinators::coordinator_request;
+use crate::dead_letters::of_key::Depth;
 use crate::groups::offsets::AT_ONCE;
 use pilgrimage_api::v1::{ConsumerTrace, DeadLetterId, TraceSearch};
 use pilgrimage_core::auth::{Operation, Resource};
@@ -264,7 +265,7 @@ impl Consumers {
                     (
                         name,
                         self.dead_letters
-                            .letters_of(name, topic, source, dead)
+                            .letters_of(name, topic, source, dead, Depth::Recent)
                             .await,
                     )
                 });

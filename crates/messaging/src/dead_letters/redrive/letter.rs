@@ -4,19 +4,23 @@ use std::sync::Arc;
 
 use super::{Redrive, unavailable};
 use crate::dead_letters::headers::{FIRST, header, is_cut, is_letter_of, lineage_of, message_of};
+use crate::dead_letters::retry::Retries;
 use crate::enforcement::Checked;
 use crate::{DEAD_LETTER_HEADERS, FetchError, GroupError, RecordRefusal};
 use pilgrimage_core::record::{Lineage, Record, RedrivenCopy, StoredRecord, hash_key};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Code, Offset, Partition, TopicName};
+use pilgrimage_core::types::{Capability, Code, Offset, Partition, Timestamp, TopicName};
+use pilgrimage_engine::queue::{Position, RetriedAs};
 use pilgrimage_node::node::{Topic, TopicError};
 
 /// A letter that is being redriven. Clients can write letters too, so what it says of its origin may be wrong.
 pub(super) struct Letter {
-    /// Its position in the dead-letter topic, as `PARTITION:OFFSET`.
+    /// Its position in the dead-letter topic, as `PARTITION:OFFSET`, or that of a job without a letter.
     name: String,
     pub(super) source: Arc<Topic>,
     pub(super) origin: Option<(Partition, Offset)>,
+    /// The timestamp of the record there.
+    timestamp: Option<Timestamp>,
     lineage: Option<Lineage>,
     pub(super) message: Record,
     pub(super) idempotency_key: String,
@@ -30,12 +34,20 @@ impl Letter {
     }
 }
 
+fn idempotency_key(identity: &str) -> String {
+    format!(
+        "redrive/{:032x}",
+        u128::from_le_bytes(hash_key(identity.as_bytes()))
+    )
+}
+
 impl Redrive<'_> {
     /// Returns false if the letter is not this queue's, was redriven or deleted before, or its message was replaced.
     pub(in crate::dead_letters) async fn send(
         &self,
         partition: Partition,
         stored: StoredRecord,
+        retries: &mut Retries,
     ) -> Result<bool, GroupError> {
         if is_letter_of(self.queue, &stored) && self.has_left(partition, stored.offset).await? {
             return Ok(false);
@@ -43,26 +55,7 @@ impl Redrive<'_> {
         let Some(letter) = self.open(partition, &stored).await? else {
             return Ok(false);
         };
-        // The setting can be turned on while a redrive runs, but never off.
-        let latest_per_key = self.latest_per_key
-            || (letter.message.key.is_some()
-                && self.letters.queues.queue_details(self.queue).await?.0);
-        let sent = match &letter.message.key {
-            Some(key) if latest_per_key || letter.source.cleanup.compacts() => {
-                self.check_origin(&letter).await?;
-                self.send_unless_replaced(&letter, key, latest_per_key)
-                    .await
-            }
-            _ => {
-                let copy = self.copy_of(&letter, None, Vec::new()).await?;
-                let appended = self.append(
-                    &letter.source.entry.name,
-                    copy,
-                    letter.idempotency_key.clone(),
-                );
-                appended.await.map_err(GroupError::from)
-            }
-        };
+        let sent = self.append_copy(&letter, retries).await;
         let is_new = sent.map_err(|error| match error.code() {
             Code::IdempotencyKeyReuse => letter.stays("a different record was redriven in its name within the last day; retry later, or discard it"),
             Code::OutOfOrder => unavailable(partition, stored.offset, "was claimed by a move task; if that has failed, retry in two minutes"),
@@ -70,6 +63,79 @@ impl Redrive<'_> {
         })?;
         self.withdraw(partition, stored.offset).await?;
         Ok(is_new)
+    }
+
+    /// Sends a job again that has no letter, so this redrive is `from` the job's own topic.
+    pub(in crate::dead_letters) async fn send_original(
+        &self,
+        (partition, original): (Partition, StoredRecord),
+        generation: u64,
+        retries: &mut Retries,
+    ) -> Result<bool, GroupError> {
+        if !(self.may_write)(self.from, original.record.size()) {
+            return Err(TopicError::NotFound(self.from.clone()).into());
+        }
+        let identity = format!(
+            "{}/{generation}/{}",
+            self.queue,
+            self.identity(partition, original.offset)
+        );
+        let letter = Letter {
+            name: format!("{partition}:{}", original.offset),
+            source: self.letters.node.existing_topic(self.from).await?,
+            origin: Some((partition, original.offset)),
+            timestamp: Some(original.timestamp),
+            lineage: None,
+            message: message_of(original.record),
+            idempotency_key: idempotency_key(&identity),
+        };
+        self.append_copy(&letter, retries).await
+    }
+
+    /// Returns whether the copy is new. `retries` gets it either way, unless the message was replaced.
+    #[boxed]
+    async fn append_copy(
+        &self,
+        letter: &Letter,
+        retries: &mut Retries,
+    ) -> Result<bool, GroupError> {
+        // The setting can be turned on while a redrive runs, but never off.
+        let latest_per_key = self.latest_per_key
+            || (letter.message.key.is_some()
+                && self.letters.queues.queue_details(self.queue).await?.0);
+        let sent = match &letter.message.key {
+            Some(key) if latest_per_key || letter.source.cleanup.compacts() => {
+                self.check_origin(letter).await?;
+                self.send_unless_replaced(letter, key, latest_per_key)
+                    .await?
+            }
+            _ => {
+                let copy = self.copy_of(letter, None, Vec::new()).await?;
+                self.append(
+                    &letter.source.entry.name,
+                    copy,
+                    letter.idempotency_key.clone(),
+                )
+                .await?
+            }
+        };
+        if let (Some((copy, _)), Some((partition, offset)), Some(original)) =
+            (sent, letter.origin, letter.timestamp)
+        {
+            let (topic, copy) = (
+                letter.source.entry.id,
+                (copy.partition, copy.offset, copy.timestamp),
+            );
+            retries.push((
+                Position {
+                    topic,
+                    partition,
+                    offset,
+                },
+                RetriedAs { original, copy },
+            ));
+        }
+        Ok(sent.is_some_and(|(_, is_new)| is_new))
     }
 
     pub(super) async fn open(
@@ -99,12 +165,10 @@ impl Redrive<'_> {
             name: format!("{partition}:{}", stored.offset),
             source: self.letters.node.existing_topic(&topic).await?,
             origin: origin(),
+            timestamp: time.and_then(|it| it.parse().ok()).map(Timestamp),
             lineage: lineage_of(&stored.record).map(|(lineage, _)| lineage),
             message: message_of(stored.record.clone()),
-            idempotency_key: format!(
-                "redrive/{:032x}",
-                u128::from_le_bytes(hash_key(identity.as_bytes()))
-            ),
+            idempotency_key: idempotency_key(&identity),
         };
         if is_cut(&stored.record) {
             // A recreated topic has another message there.

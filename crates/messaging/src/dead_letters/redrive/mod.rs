@@ -9,11 +9,12 @@ use super::DeadLetters;
 use super::handled::{HandledLetters, redrive_group};
 use super::headers::FIRST;
 use super::letter_queue::LetterQueue;
+use super::retry::Retries;
 use crate::coordinators::error::Denial;
 use crate::enforcement::Checked;
 use crate::queues::record_cursor::RecordCursor;
 use crate::write::validate::RecordLimit;
-use crate::{GroupError, Once, Place, Produce, ProduceError};
+use crate::{GroupError, Once, Place, Placed, Produce, ProduceError};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry::QUEUE_REDRIVEN;
 use pilgrimage_core::tuning::{self, RarePath, threshold};
@@ -41,6 +42,9 @@ fn stays_pending(error: &GroupError) -> bool {
 /// Whether the caller may write so many bytes to a topic.
 pub(crate) type MayWrite<'a> = &'a (dyn Fn(&TopicName, usize) -> bool + Sync);
 
+/// The copy of a message, and whether this request has appended it. None if the message was replaced.
+type Sent = Option<(Placed, bool)>;
+
 /// One request to redrive letters.
 pub(super) struct Redrive<'a> {
     letters: &'a DeadLetters,
@@ -57,6 +61,7 @@ pub(super) struct Redrive<'a> {
 #[derive(Default)]
 struct Progress {
     sent: usize,
+    retries: Retries,
     /// Why the last letter that was passed over stays pending.
     refusal: Option<GroupError>,
 }
@@ -128,6 +133,11 @@ impl<'a> Redrive<'a> {
             };
             failure = failure.or(sent.err());
         }
+        // The letters are sent either way.
+        let _ = self
+            .letters
+            .note_retries(self.queue, progress.retries)
+            .await;
         metrics::counter!(QUEUE_REDRIVEN).increment(progress.sent as u64);
         match failure.or(progress.refusal) {
             Some(error) if progress.sent == 0 => Err(error),
@@ -148,9 +158,10 @@ impl<'a> Redrive<'a> {
         let (mut committed, mut pending, mut outcome) = (at, Vec::new(), Ok(()));
         while at < end && progress.sent < max && pending.len() < PENDING_MAX {
             let (sent, next) = match letters.get(at).await {
-                Ok((Some(letter), next)) if !handled.contains(partition, at) => {
-                    (self.send(partition, letter).await, next)
-                }
+                Ok((Some(letter), next)) if !handled.contains(partition, at) => (
+                    self.send(partition, letter, &mut progress.retries).await,
+                    next,
+                ),
                 Ok((_, next)) => (Ok(false), next),
                 Err(error) => (Err(error.into()), at),
             };
@@ -250,13 +261,13 @@ impl<'a> Redrive<'a> {
         format!("{}/{partition}/{offset}", self.from_id)
     }
 
-    /// Returns false for a retry. The message was accepted once, so no limit on size or headers applies.
+    /// The message was accepted once, so no limit on size or headers applies.
     async fn append(
         &self,
         to: &TopicName,
         record: Checked,
         key: String,
-    ) -> Result<bool, ProduceError> {
+    ) -> Result<Sent, ProduceError> {
         let how = Produce {
             once: Once::Key(key),
             ..Produce::default()
@@ -265,6 +276,7 @@ impl<'a> Redrive<'a> {
             self.letters
                 .writer
                 .produce_checked(to, record, &how, Some(RecordLimit::FromQueue));
-        Ok(!produced.await?.replayed)
+        let produced = produced.await?;
+        Ok(produced.places.first().map(|it| (*it, !produced.replayed)))
     }
 }

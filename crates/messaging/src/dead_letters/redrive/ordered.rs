@@ -104,7 +104,10 @@ impl Redrive<'_> {
         if key.is_some_and(|it| pass.held.contains(&it)) {
             return Ok(());
         }
-        match self.send(pass.partition, letter).await {
+        match self
+            .send(pass.partition, letter, &mut progress.retries)
+            .await
+        {
             Ok(is_new) => {
                 progress.sent += usize::from(is_new);
                 pass.unstored.push(offset);

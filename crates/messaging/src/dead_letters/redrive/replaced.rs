@@ -1,10 +1,10 @@
 //! Redrives a letter only while its message is the latest of its key (PROTOCOL Q12).
 
-use super::Redrive;
 use super::letter::Letter;
+use super::{Redrive, Sent};
 use crate::coordinators::error::Denial;
 use crate::read::keys::{Search, partitions_of};
-use crate::{FetchError, GroupError};
+use crate::{FetchError, GroupError, Placed};
 use pilgrimage_core::record::{RedrivenCopy, StoredRecord};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry::QUEUE_DISCARDED;
@@ -21,7 +21,7 @@ enum Verdict {
     /// A newer record or a tombstone was written.
     Replaced,
     /// This queue has redriven the message already.
-    Redriven,
+    Redriven(Placed),
     /// The records that would tell are gone.
     Unknown,
 }
@@ -44,7 +44,11 @@ fn compare(
         // An older binary does not search past such a copy.
         Some(copy) if copy.replaces.is_none() => Verdict::Unknown,
         _ if !is_same_message => Verdict::Replaced,
-        Some(copy) if copy.is_for(queue) => Verdict::Redriven,
+        Some(copy) if copy.is_for(queue) => Verdict::Redriven(Placed {
+            partition,
+            offset: last.offset,
+            timestamp: last.timestamp,
+        }),
         _ => Verdict::Latest([last.offset].into_iter().chain(root).collect()),
     }
 }
@@ -56,12 +60,12 @@ impl Redrive<'_> {
         letter: &Letter,
         key: &[u8],
         latest_per_key: bool,
-    ) -> Result<bool, GroupError> {
+    ) -> Result<Sent, GroupError> {
         let (source, reader) = (&letter.source, &self.letters.reader);
         // An earlier queue of this name may have left the letter of a tombstone, which is no message for this one.
         if latest_per_key && letter.message.value.is_none() {
             metrics::counter!(QUEUE_DISCARDED).increment(1);
-            return Ok(false);
+            return Ok(None);
         }
         let compacts = source.cleanup.compacts();
         let home = letter
@@ -97,10 +101,10 @@ impl Redrive<'_> {
             let replaces = match verdict {
                 Verdict::Latest(replaces) if compacts => replaces,
                 Verdict::Latest(_) => Vec::new(),
-                Verdict::Redriven => return Ok(false),
+                Verdict::Redriven(copy) => return Ok(Some((copy, false))),
                 Verdict::Replaced => {
                     metrics::counter!(QUEUE_DISCARDED).increment(1);
-                    return Ok(false);
+                    return Ok(None);
                 }
                 Verdict::Unknown => {
                     return Err(letter.stays(

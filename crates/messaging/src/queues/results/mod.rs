@@ -16,14 +16,14 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use self::records::{Delivery, result_key, results_topic};
+use self::records::{Delivery, ShownKey, add_origin, result_key, results_topic};
 use super::{find, keep};
 use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
 use pilgrimage_api::v1::JobId;
 use pilgrimage_core::record::{BatchBuilder, Codec, Extension, Key, Producer, Record};
 use pilgrimage_core::types::{GroupName, Partition, Timestamp, TopicId};
-use pilgrimage_engine::queue::{Action, Position, Queue, Token, TokenCheck};
+use pilgrimage_engine::queue::{Action, JobTimes, Position, Queue, Token, TokenCheck};
 use pilgrimage_node::coordinator::{AnnouncedResult, Context, Lost, TransactionAppend};
 
 /// About what a record takes in a batch, besides its value.
@@ -35,6 +35,7 @@ pub(crate) struct NewResult {
     pub(crate) id: JobId,
     /// The job's record.
     pub(crate) at: Position,
+    pub(crate) key: ShownKey,
     pub(crate) token: Token,
     /// JSON.
     pub(crate) value: Arc<str>,
@@ -44,6 +45,7 @@ pub(crate) struct NewResult {
 }
 
 impl NewResult {
+    /// The record to which the limits of its topic apply. The job's key and start come on top.
     pub(crate) fn record(&self) -> Record {
         let value = Bytes::from_owner(Arc::<[u8]>::from(self.value.clone()));
         Delivery::of(self.token).record(result_key(&self.id), value)
@@ -106,7 +108,10 @@ coordinator_request!(
 impl StoreResults {
     fn store(self, context: &mut Context<'_>) -> Result<Vec<ResultOutcome>, Denial> {
         let (now, wall) = (context.now, context.wall);
-        let bytes = self.results.iter().map(|it| RECORD_BYTES + it.value.len());
+        let bytes = self
+            .results
+            .iter()
+            .map(|it| RECORD_BYTES + it.key.bytes() + it.value.len());
         let partitions = (self.to.topic, self.results.iter().map(|it| it.partition));
         let has_room = outbox::has_room(context, partitions, bytes.sum(), self.to.outbox_bytes);
         let queue = find(context, &self.queue)?;
@@ -135,7 +140,7 @@ impl StoreResults {
         let mut outcomes = Vec::from_iter(self.results.iter().map(check));
         let all = || self.results.iter().zip(&outcomes);
         let stored = all().filter(|it| *it.1 == ResultOutcome::Stored);
-        let stored = Vec::from_iter(stored.map(|it| it.0));
+        let stored = Vec::from_iter(stored.map(|it| (it.0, queue.started_at(it.0.token))));
         // Before any job is accepted, because this can fail.
         let batches = (self.to.batches(&stored, wall))
             .ok_or_else(|| Lost::Unknown("the results exceed the size of a batch".into()))?;
@@ -143,17 +148,22 @@ impl StoreResults {
         // Lost tokens too, because that frees the slot of a cancelled job.
         let accepts = all().filter(|it| it.1.is_acknowledged());
         let accepts = Vec::from_iter(accepts.map(|it| (it.0.token, Action::Accept)));
-        let (answers, changes) = queue.acknowledge(&accepts, now, wall);
+        let (answers, changes) = queue.complete(&accepts, now, wall);
         keep(context, self.queue.clone(), changes, false);
         for (id, append) in batches {
             outbox::push(context, id, append);
         }
         if !stored.is_empty() {
-            let announced = stored.iter().map(|it| AnnouncedResult {
+            let announced = stored.iter().map(|(it, started)| AnnouncedResult {
                 at: it.at,
                 token: it.token,
                 value: Some(it.value.clone()),
                 has_progress: it.has_progress,
+                times: JobTimes {
+                    started: *started,
+                    ended: Some(wall),
+                    lapse: None,
+                },
             });
             context.announce(self.queue.clone(), announced.collect());
         }
@@ -169,11 +179,11 @@ impl Destination {
     /// One batch for each partition, with the id of the transaction that it is the only part of.
     fn batches(
         &self,
-        results: &[&NewResult],
+        results: &[(&NewResult, Option<Timestamp>)],
         now: Timestamp,
     ) -> Option<Vec<(u128, TransactionAppend)>> {
         let mut builders = BTreeMap::new();
-        for result in results {
+        for (result, started) in results {
             let (_, builder) = builders.entry(result.partition).or_insert_with(|| {
                 let id = Uuid::new_v4().as_u128();
                 let extension = Extension {
@@ -190,7 +200,9 @@ impl Destination {
                     BatchBuilder::marked(RECORD_BYTES + result.value.len(), extension),
                 )
             });
-            builder.push(&result.record(), now);
+            let mut record = result.record();
+            add_origin(&mut record, &result.key, *started);
+            builder.push(&record, now);
         }
         let codec = match self.compresses {
             true => Codec::Zstd,

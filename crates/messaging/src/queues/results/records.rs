@@ -1,15 +1,26 @@
 //! The records in which a queue's topic of results holds the progress and the results of its jobs. Pure.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use pilgrimage_api::v1::{JobId, RESULTS_SUFFIX};
 use pilgrimage_core::record::{Format, Record};
-use pilgrimage_core::types::{GroupName, InvalidName, TopicName};
+use pilgrimage_core::types::{GroupName, InvalidName, Timestamp, TopicName};
 use pilgrimage_engine::queue::Token;
 
 const GENERATION: &str = "job-generation";
 const ATTEMPT: &str = "job-attempt";
+/// Results have these from cluster level 9.
+const KEY: &str = "job-key";
+const KEY_BASE64: &str = "job-key-base64";
+const STARTED: &str = "job-started";
+
+fn header<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
+    str::from_utf8(&record.headers.iter().find(|it| it.0 == name)?.1).ok()
+}
 
 /// The topic of a queue's progress and results.
 pub fn results_topic(queue: &GroupName) -> Result<TopicName, InvalidName> {
@@ -47,11 +58,9 @@ impl Delivery {
 
     /// The one that has written this record. None if it was written as an ordinary record.
     pub(crate) fn that_wrote(record: &Record) -> Option<Self> {
-        let header =
-            |name: &str| str::from_utf8(&record.headers.iter().find(|it| it.0 == name)?.1).ok();
         Some(Self {
-            generation: header(GENERATION)?.parse().ok()?,
-            attempt: header(ATTEMPT)?.parse().ok()?,
+            generation: header(record, GENERATION)?.parse().ok()?,
+            attempt: header(record, ATTEMPT)?.parse().ok()?,
         })
     }
 
@@ -67,6 +76,50 @@ impl Delivery {
             timestamp: None,
         }
     }
+}
+
+/// A job's key as it is shown, which is in one of the two forms at most.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct ShownKey {
+    pub(crate) text: Option<String>,
+    pub(crate) base64: Option<String>,
+}
+
+impl ShownKey {
+    pub(crate) fn new(key: Option<&[u8]>) -> Self {
+        let text = key.and_then(|it| str::from_utf8(it).ok());
+        Self {
+            text: text.map(str::to_owned),
+            base64: key.filter(|_| text.is_none()).map(|it| STANDARD.encode(it)),
+        }
+    }
+
+    pub(crate) fn of_result(result: &Record) -> Self {
+        let [text, base64] = [KEY, KEY_BASE64].map(|it| header(result, it).map(str::to_owned));
+        Self { text, base64 }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.text.iter().chain(&self.base64).map(String::len).sum()
+    }
+}
+
+/// Adds what a result must tell once its job's record and lock are gone.
+pub(crate) fn add_origin(result: &mut Record, key: &ShownKey, started: Option<Timestamp>) {
+    let values = [
+        key.text.clone(),
+        key.base64.clone(),
+        started.map(|it| it.0.to_string()),
+    ];
+    for (name, value) in [KEY, KEY_BASE64, STARTED].into_iter().zip(values) {
+        result
+            .headers
+            .extend(value.map(|it| (name.into(), it.into())));
+    }
+}
+
+pub(crate) fn started_at(result: &Record) -> Option<Timestamp> {
+    header(result, STARTED)?.parse().ok().map(Timestamp)
 }
 
 /// The value of a record as JSON on one line, which an event needs. One that is no JSON becomes a string.

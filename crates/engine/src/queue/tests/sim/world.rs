@@ -188,6 +188,9 @@ impl World {
             tiny.map(|(name, least)| (name, least + world.rng.below(3))),
         ));
         world.has_jobs = true;
+        for queue in [&mut world.queue, &mut world.written, &mut world.committed] {
+            queue.keep_history();
+        }
         world
     }
 
@@ -581,7 +584,7 @@ impl World {
             whole_key: self.rng.percent(50),
         };
         let (now, wall) = (self.now(), self.wall());
-        self.queue.note_failure(token, "busy", wall);
+        self.queue.note_failure(token, "busy", None, wall);
         let (answers, changes) = self.queue.snooze(&[snooze], now, wall);
         if !self.queue.agenda.rests.is_empty() {
             self.history.saw("rested its key");
@@ -789,10 +792,6 @@ impl World {
 
     fn tick(&mut self) -> Result<(), String> {
         let changes = self.queue.tick(self.now(), self.wall());
-        // A coordinator stores these through the released type.
-        if steps(&changes).any(|it| Step::from(released::Step::from(it.clone())) != *it) {
-            return Err(format!("{changes:?} cannot be stored"));
-        }
         self.write(changes, Event::Ticked)
     }
 

@@ -89,6 +89,7 @@ impl Worker {
             let result = NewResult {
                 id: job.id.clone(),
                 at: job.at,
+                key: Default::default(),
                 token: lease.token,
                 value: value.into(),
                 has_progress: false,

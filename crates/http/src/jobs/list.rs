@@ -1,0 +1,106 @@
+//! Lists the jobs of a queue.
+
+use axum::http::Uri;
+use axum::response::Response;
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use super::callers::{respond, sees_errors};
+use crate::AdmittedApp;
+use crate::auth::caller::Caller;
+use crate::codec::query;
+use crate::conn::response_budget::Desk;
+use crate::consume::messages::page_start;
+use crate::consume::queues::{ROOM, defaults};
+use crate::error::ApiError;
+use crate::extract::{Group, Params, cut, page_limit};
+use pilgrimage_api::v1::{JobFilter, JobList, Problem};
+use pilgrimage_broker::jobs::{JobError, JobQuery, results_topic};
+use pilgrimage_core::types::Code;
+
+/// Which page of jobs to list.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct JobListParams {
+    /// Maximum number of jobs of the page.
+    limit: Option<usize>,
+    /// The `next_page_token` of the previous page.
+    page_token: Option<String>,
+    /// One or more of `all`, `waiting`, `delayed`, `running`, `retrying`, `done`, `dead` and `cancelled`, separated by
+    /// commas. A retrying job also counts as delayed until it is due, and then as waiting.
+    state: Option<String>,
+    /// Only the jobs with this key. Any bytes, percent-encoded.
+    key: Option<String>,
+}
+
+fn states(text: &str) -> Result<Vec<JobFilter>, ApiError> {
+    let mut states = Vec::new();
+    for name in text.split(',') {
+        let state = name
+            .parse()
+            .map_err(|error| ApiError::invalid(format!("{:?}: {error}", cut(name))))?;
+        if !states.contains(&state) {
+            states.push(state);
+        }
+    }
+    Ok(states)
+}
+
+/// Lists the running and retrying jobs of a queue with their last errors, or its jobs by state and by key.
+///
+/// It needs `read` on the queue's topics, and for `last_error` also on its dead-letter topic.
+///
+/// With `state` or `key`, the newest job comes first, and each has its input, its result and its times. That also needs
+/// `read` on `QUEUE.results`. If no worker has created the queue yet, the records of its topic are listed as waiting.
+#[utoipa::path(get, path = "/v1/queues/{group}/jobs", tag = "Jobs",
+    params(("group" = String, Path, description = "Name of the queue"), JobListParams),
+    responses(
+        (status = 200, body = JobList),
+        (status = 409, description = "The cluster level is below 8, or below 9 with `state` or `key`", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn list_jobs(
+    app: AdmittedApp,
+    Group(queue): Group,
+    Params(params): Params<JobListParams>,
+    uri: Uri,
+    caller: Caller,
+    desk: Desk,
+) -> Result<Response, ApiError> {
+    let is_search = params.state.is_some() || params.key.is_some();
+    let (states, limit) = (
+        states(params.state.as_deref().unwrap_or("all"))?,
+        page_limit(params.limit)?,
+    );
+    let from = params.page_token.as_deref().filter(|_| !is_search);
+    let from = from
+        .map(|it| page_start(it).ok_or(JobError::InvalidPage))
+        .transpose()?;
+    let settings = match app.queues.queue_settings(&queue).await {
+        Err(error) if is_search && error.code() == Code::GroupNotFound => defaults(&queue)?,
+        settings => settings?,
+    };
+    let mut topics = Vec::from_iter(settings.topics.iter().cloned());
+    if is_search {
+        topics.push(results_topic(&queue)?);
+    }
+    caller.require_reads(topics).await?;
+    let sees_errors = sees_errors(&caller, settings.dead_letter.as_ref());
+    let mut room = desk.take(ROOM).await?;
+    let page = if is_search {
+        let query = JobQuery {
+            states,
+            key: params
+                .key
+                .map(|text| query::bytes(&uri, "key").unwrap_or_else(|| text.into())),
+            page_token: params.page_token.filter(|it| !it.is_empty()),
+            limit,
+            sees_errors,
+        };
+        room.run(app.jobs.search(&queue, &settings, query)).await?
+    } else {
+        room.run(app.jobs.list(&queue, from, limit, sees_errors))
+            .await?
+    };
+    respond(&desk, room, &page)
+}

@@ -1,0 +1,277 @@
+//! Lists a queue's jobs by state and by key, the newest first. From cluster level 9.
+//!
+//! Nothing is stored for it: [`search`] goes back through each partition, [`merge`] chooses a page, and this module reads
+//! the chosen jobs in full.
+
+mod merge;
+mod search;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::time::Instant;
+
+use self::merge::{Candidate, Cursor, Merge, is_listed, phases_of};
+use super::description::origin_of;
+use super::watchers::{News, Reading};
+use super::{FollowedJob, JobError, Jobs, Origin, results_topic, state};
+use crate::GroupError;
+use crate::dead_letters::of_key::Depth;
+use pilgrimage_api::v1::{JobFields, JobFilter, JobId, JobList, JobListFields, MessageState};
+use pilgrimage_core::record::RedrivenCopy;
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{GroupName, Offset, TopicName};
+use pilgrimage_engine::queue::{Phase, Position, Settings};
+use pilgrimage_node::node::Topic;
+
+/// A page ends after this time, or these bytes of users' data.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
+const PAGE_BYTES: usize = 1024 * 1024;
+/// The partitions that are searched at once.
+const CONCURRENT_READS: usize = 4;
+
+/// Which page of jobs to list.
+#[expect(missing_docs, reason = "their names describe them")]
+pub struct JobQuery {
+    pub states: Vec<JobFilter>,
+    pub key: Option<Bytes>,
+    pub page_token: Option<String>,
+    pub limit: usize,
+    pub sees_errors: bool,
+}
+
+struct SearchedTopic {
+    topic: Arc<Topic>,
+    /// The query's key, in the form that this topic stores.
+    key: Option<Bytes>,
+}
+
+/// One request for a page.
+struct Listing<'a> {
+    jobs: &'a Arc<Jobs>,
+    queue: &'a GroupName,
+    query: JobQuery,
+    phases: Vec<Phase>,
+    topics: BTreeMap<TopicName, SearchedTopic>,
+}
+
+fn bytes_of(job: &JobFields) -> usize {
+    let texts = [
+        &job.key,
+        &job.key_base64,
+        &job.last_error,
+        &job.input_base64,
+    ];
+    let values = [&job.input, &job.result, &job.progress];
+    let texts = texts.into_iter().flatten().map(String::len);
+    texts
+        .chain(values.into_iter().flatten().map(|it| it.get().len()))
+        .sum()
+}
+
+impl Jobs {
+    /// A page of the jobs of a queue with these settings, which need not exist yet.
+    #[boxed]
+    pub async fn search(
+        self: &Arc<Self>,
+        queue: &GroupName,
+        settings: &Settings,
+        query: JobQuery,
+    ) -> Result<JobList, JobError> {
+        self.require_history("a list of jobs by state or key")
+            .await?;
+        let (mut topics, mut shapes) = (BTreeMap::new(), Vec::new());
+        for name in &settings.topics {
+            let Some(topic) = self
+                .node
+                .known_topic(name)
+                .await
+                .map_err(GroupError::from)?
+            else {
+                continue;
+            };
+            let key = match &query.key {
+                Some(key) => self
+                    .enforcement
+                    .converted_key(&topic, key)
+                    .await?
+                    .or(query.key.clone()),
+                None => None,
+            };
+            shapes.push((name.clone(), topic.partitions.len() as u32));
+            topics.insert(name.clone(), SearchedTopic { topic, key });
+        }
+        let mut merge =
+            Merge::new(&shapes, query.page_token.as_deref()).ok_or(JobError::InvalidPage)?;
+        let listing = Listing {
+            jobs: self,
+            queue,
+            phases: phases_of(&query.states),
+            query,
+            topics,
+        };
+        let chosen = listing.choose(&mut merge).await?;
+        let (mut jobs, count) = listing.read_page(&merge, &chosen).await?;
+        if let Some(letters) = settings
+            .dead_letter
+            .as_ref()
+            .filter(|_| listing.query.sees_errors)
+        {
+            listing.add_letters(letters, &mut jobs).await?;
+        }
+        Ok(JobListFields {
+            jobs: jobs.into_iter().map(Into::into).collect(),
+            next_page_token: merge.into_token(&chosen[count..]),
+        }
+        .into())
+    }
+}
+
+impl Listing<'_> {
+    fn position(&self, cursor: &Cursor, offset: Offset) -> Position {
+        Position {
+            topic: self.topics[&cursor.topic].topic.entry.id,
+            partition: cursor.partition,
+            offset,
+        }
+    }
+
+    async fn read(&self, jobs: Vec<Position>) -> Result<Vec<Option<Reading>>, GroupError> {
+        match jobs.is_empty() {
+            true => Ok(Vec::new()),
+            false => self.jobs.watchers.read(self.queue, jobs).await,
+        }
+    }
+
+    /// A job's phase, if the list may have such jobs. Without a queue, a job waits.
+    fn wanted_phase(&self, reading: &Option<Reading>) -> Option<Phase> {
+        let phase = match reading {
+            Some(reading) => reading.status.as_ref()?.status.phase()?,
+            None => Phase::Undelivered,
+        };
+        self.phases.contains(&phase).then_some(phase)
+    }
+
+    async fn choose(&self, merge: &mut Merge) -> Result<Vec<(usize, Candidate)>, JobError> {
+        let (deadline, count, mut chosen) =
+            (Instant::now() + SEARCH_TIMEOUT, merge.0.len(), Vec::new());
+        while chosen.len() < self.query.limit && merge.0.iter().any(Cursor::needs_step) {
+            let cursors = merge.0.iter_mut().filter(|it| it.needs_step());
+            let steps = Vec::from_iter(cursors.map(|it| self.step(it, count, deadline)));
+            stream::iter(steps)
+                .buffer_unordered(CONCURRENT_READS)
+                .try_collect::<()>()
+                .await?;
+            merge.choose(&mut chosen, self.query.limit);
+            if deadline <= Instant::now() {
+                break;
+            }
+        }
+        Ok(chosen)
+    }
+
+    /// The jobs that fit into the page, and how many of the chosen ones that has dealt with.
+    async fn read_page(
+        &self,
+        merge: &Merge,
+        chosen: &[(usize, Candidate)],
+    ) -> Result<(Vec<JobFields>, usize), JobError> {
+        let chosen = Vec::from_iter(chosen.iter().map(|(index, it)| {
+            (
+                &merge.0[*index].topic,
+                self.position(&merge.0[*index], it.offset),
+            )
+        }));
+        let readings = self.read(chosen.iter().map(|it| it.1).collect()).await?;
+        let (mut jobs, mut count, mut bytes) = (Vec::new(), 0, 0);
+        // One at a time, because each may have megabytes of input and result.
+        for ((topic, at), reading) in chosen.into_iter().zip(readings) {
+            let job = self.read_job(topic, at, reading).await?;
+            (count, bytes) = (count + 1, bytes + job.as_ref().map_or(0, bytes_of));
+            jobs.extend(job);
+            if PAGE_BYTES <= bytes {
+                break;
+            }
+        }
+        Ok((jobs, count))
+    }
+
+    /// None if it does not belong in the list after all.
+    async fn read_job(
+        &self,
+        topic: &TopicName,
+        at: Position,
+        reading: Option<Reading>,
+    ) -> Result<Option<JobFields>, JobError> {
+        let Some(phase) = self.wanted_phase(&reading) else {
+            return Ok(None);
+        };
+        let stored = self
+            .jobs
+            .deliveries
+            .record_at(topic, at.partition, at.offset)
+            .await?;
+        let own = stored.filter(|it| {
+            RedrivenCopy::of_record(at.topic, &it.record).is_none_or(|copy| copy.is_for(self.queue))
+        });
+        let Some(stored) = own else { return Ok(None) };
+        let id = JobId::new(
+            topic.clone(),
+            at.partition.0,
+            at.offset.0,
+            stored.timestamp.0,
+        );
+        let names = (
+            self.queue.clone(),
+            results_topic(self.queue).map_err(GroupError::from)?,
+        );
+        let mut followed = FollowedJob::new(self.jobs, names, id, Some(at), Origin::of(&stored));
+        followed.on_news(News::Polled(reading));
+        let mut job = followed.with_result().await?;
+        if !is_listed(&self.query.states, phase, &job, self.jobs.node.now()) {
+            return Ok(None);
+        }
+        if phase == Phase::Running {
+            followed.add_progress(&mut job).await?;
+        }
+        job.last_error = job.last_error.filter(|_| self.query.sees_errors);
+        self.jobs.add_input(&mut job, stored.record).await?;
+        Ok(Some(job))
+    }
+
+    /// Looks up the errors that the queue has forgotten, with one search for each topic.
+    async fn add_letters(
+        &self,
+        letter_topic: &TopicName,
+        jobs: &mut [JobFields],
+    ) -> Result<(), JobError> {
+        for (name, searched) in &self.topics {
+            let dead = jobs.iter_mut().filter(|it| {
+                it.id.topic == *name && it.state == MessageState::Dead && it.last_error.is_none()
+            });
+            let mut dead = BTreeMap::from_iter(dead.map(|it| (origin_of(&it.id), it)));
+            if dead.is_empty() {
+                continue;
+            }
+            let (source, origins) = (
+                (name, searched.key.as_ref()),
+                dead.keys().copied().collect(),
+            );
+            for mut letter in self
+                .jobs
+                .dead_letters
+                .letters_of(self.queue, letter_topic, source, origins, Depth::Recent)
+                .await?
+            {
+                letter.stack = None;
+                if let Some(job) = dead.get_mut(&letter.origin) {
+                    state::add_letter(job, letter);
+                }
+            }
+        }
+        Ok(())
+    }
+}

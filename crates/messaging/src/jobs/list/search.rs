@@ -1,0 +1,177 @@
+//! Takes one step back through a partition: through the index of its keys, or to the offsets that its queue names.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::Listing;
+use super::merge::{Candidate, Cursor, passes};
+use crate::jobs::requests::FindJobs;
+use crate::jobs::{JobError, Origin};
+use crate::read::keys::all::SearchBounds;
+use pilgrimage_core::types::{Code, Offset};
+use pilgrimage_engine::queue::{FoundJobs, Status};
+
+/// A step looks at few records until it knows that they are small.
+const FIRST_RECORDS: usize = 4;
+const MAX_RECORDS: usize = 1_024;
+const CHEAP_STEP_BYTES: usize = 256 * 1024;
+/// The candidates of all partitions together.
+const MAX_CANDIDATES: usize = 32 * 1024;
+/// A read takes this much for each of the consecutive records that it is for.
+const RECORD_BYTES: usize = 256;
+/// Each partition gets this long, so that those whose index is built always get further.
+const MIN_INDEX_TIME: Duration = Duration::from_millis(100);
+
+impl Listing<'_> {
+    /// It stops building an index soon after the deadline. Afterwards the cursor has an offset.
+    pub(super) async fn step(
+        &self,
+        cursor: &mut Cursor,
+        cursors: usize,
+        deadline: Instant,
+    ) -> Result<(), JobError> {
+        let most = (MAX_CANDIDATES / cursors).clamp(FIRST_RECORDS, MAX_RECORDS);
+        let growth = 4_usize.saturating_pow(cursor.cheap_steps);
+        match &self.topics[&cursor.topic].key {
+            Some(key) => {
+                let most = self.query.limit.saturating_mul(growth).min(most);
+                let timeout = deadline
+                    .saturating_duration_since(Instant::now())
+                    .max(MIN_INDEX_TIME);
+                self.step_by_key(
+                    cursor,
+                    key,
+                    SearchBounds {
+                        before: cursor.before,
+                        most,
+                        timeout,
+                    },
+                )
+                .await
+            }
+            None => {
+                self.step_by_state(cursor, FIRST_RECORDS.saturating_mul(growth).min(most))
+                    .await
+            }
+        }
+    }
+
+    async fn step_by_key(
+        &self,
+        cursor: &mut Cursor,
+        key: &Bytes,
+        bounds: SearchBounds,
+    ) -> Result<(), JobError> {
+        let topic = &self.topics[&cursor.topic].topic;
+        for (partition, searched) in self
+            .jobs
+            .reader
+            .find_records(topic, Some(cursor.partition), key, bounds)
+            .await
+        {
+            let searched = searched?;
+            if let Some(error) = searched.error {
+                return Err(JobError::Search(topic.name_of(partition), error));
+            }
+            let positions = searched
+                .hits
+                .iter()
+                .map(|it| self.position(cursor, it.offset))
+                .collect();
+            for (hit, reading) in searched.hits.iter().zip(self.read(positions).await?).rev() {
+                let is_wanted = self.wanted_phase(&reading).is_some();
+                cursor.found.push_back(Candidate {
+                    offset: hit.offset,
+                    time: hit.appended,
+                    is_wanted,
+                });
+            }
+            cursor.before = Some(if searched.is_complete {
+                Offset::ZERO
+            } else {
+                searched.from
+            });
+            cursor.cheap_steps += 1;
+        }
+        Ok(())
+    }
+
+    async fn step_by_state(&self, cursor: &mut Cursor, most: usize) -> Result<(), JobError> {
+        let (start, end) = self
+            .jobs
+            .reader
+            .bounds(&cursor.topic, cursor.partition)
+            .await?;
+        let before = cursor.before.map_or(end, |it| it.min(end));
+        let request = FindJobs {
+            queue: self.queue.clone(),
+            before: self.position(cursor, before),
+            phases: self.phases.clone(),
+            most,
+        };
+        let mut found = match self.jobs.coordinators.request(self.queue, request).await {
+            Err(error) if error.code() == Code::GroupNotFound => {
+                FoundJobs::unfollowed(before, &self.phases, most)
+            }
+            found => found?,
+        };
+        found.jobs.retain(|(offset, _)| start <= *offset);
+        cursor.before = Some(if start < found.before {
+            found.before
+        } else {
+            Offset::ZERO
+        });
+        let bytes = self.read_candidates(cursor, found.jobs).await?;
+        cursor.cheap_steps += u32::from((1..CHEAP_STEP_BYTES).contains(&bytes));
+        Ok(())
+    }
+
+    /// Reads the times of jobs, which come the newest first, and returns the bytes of their records.
+    async fn read_candidates(
+        &self,
+        cursor: &mut Cursor,
+        mut jobs: Vec<(Offset, Status)>,
+    ) -> Result<usize, JobError> {
+        let (now, mut bytes) = (self.jobs.node.now(), 0);
+        while let Some(&(from, _)) = jobs.last() {
+            let run = jobs
+                .iter()
+                .rev()
+                .zip(from.0..)
+                .take_while(|(job, offset)| job.0.0 == *offset)
+                .count();
+            let read = self.jobs.reader.records_from(
+                &cursor.topic,
+                cursor.partition,
+                from.into(),
+                RECORD_BYTES * run,
+            );
+            let (records, next) = match read.await {
+                Ok((records, next)) => (records, next.offset),
+                Err(error) => (Vec::new(), error.goes_on().ok_or(error)?),
+            };
+            while let Some((offset, status)) = jobs.pop_if(|it| it.0 == from || it.0 < next) {
+                // Compaction and transactions leave gaps.
+                let Ok(index) = records.binary_search_by_key(&offset, |it| it.offset) else {
+                    continue;
+                };
+                let due = match status {
+                    Status::Undelivered(Some(due)) | Status::Retrying(_, due) => Some(due),
+                    _ => Origin::of(&records[index]).due,
+                };
+                let is_wanted = status
+                    .phase()
+                    .is_some_and(|it| passes(&self.query.states, it, due, now));
+                cursor.found.push_front(Candidate {
+                    offset,
+                    time: records[index].timestamp,
+                    is_wanted,
+                });
+                bytes += records[index].record.size();
+            }
+        }
+        Ok(bytes)
+    }
+}

@@ -1,0 +1,207 @@
+//! What a job tells of its failures and its end, its timeout, and its retry.
+
+use serde_json::{Value, json};
+
+use crate::support::api::{Api, list};
+use crate::support::jobs::{
+    ACKNOWLEDGE, ACQUIRE, JOBS, QUEUE, complete, id_of, running, take, untimed,
+};
+use crate::support::{Node, eventually, require};
+
+const STACK: &str = "Traceback:\n  File \"<app>\", line 1\nValueError: no";
+
+fn path(message: &Value) -> String {
+    format!("{JOBS}/{}", id_of(message))
+}
+
+async fn start(settings: Value) -> (Node, Api) {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    for topic in ["ai", "ai.results"] {
+        api.caller.create(topic, json!({"partitions": 1})).await;
+    }
+    api.put(QUEUE, settings).await;
+    (node, api)
+}
+
+async fn trim(api: &Api, topic: &str, before: u64) {
+    api.delete(&format!(
+        "/v1/topics/{topic}/partitions/0/records?before={before}"
+    ))
+    .await;
+}
+
+#[tokio::test]
+async fn a_retried_job_runs_once_more_and_all_its_history_outlasts_a_kill() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut node = Node::start_in(&dir.path().join("data"), &[]).await;
+    let api = Api::of(&node);
+    api.put(QUEUE, json!({"max_deliveries": 1})).await;
+    let jobs = running(&api, 4).await;
+    let failure = |job: &Value| json!({"token": job["token"], "reason": "no", "stack": STACK});
+    let verdicts = json!({"release": [failure(&jobs[0])], "reject": [failure(&jobs[2])], "renew": [{"token": jobs[3]["token"], "lock": "1h"}]});
+    api.post(ACKNOWLEDGE, verdicts).await;
+    api.post(&format!("{}/cancel", path(&jobs[1])), json!({}))
+        .await;
+    let retry = async |api: &Api, job: &Value| {
+        api.caller
+            .post(&format!("{}/retry", path(job)), json!({}))
+            .await
+    };
+    retry(&api, &jobs[3])
+        .await
+        .failed(409, "neither dead nor cancelled");
+    for job in &jobs[..2] {
+        let (one, other) = tokio::join!(retry(&api, job), retry(&api, job));
+        assert_eq!(one.ok(), other.ok());
+    }
+    assert_eq!(
+        api.post(&format!("{QUEUE}/redrive"), json!({})).await["redriven"],
+        1
+    );
+    let copies = take(&api, 3).await;
+    let mut before = Vec::new();
+    for job in &jobs {
+        before.push(api.get(&path(job)).await);
+    }
+    assert!(
+        before.iter().all(|it| it["started_at"].is_i64()),
+        "{before:?}"
+    );
+    assert!(
+        before[..3].iter().all(|it| it["ended_at"].is_i64()),
+        "{before:?}"
+    );
+    for n in [0, 2] {
+        let dead = json!({"id": id_of(&jobs[n]), "state": "dead", "attempt": 1, "last_error": "no", "stack": STACK, "retried_as": id_of(&copies[n])});
+        assert_eq!(
+            (untimed(before[n].clone()), &copies[n]["headers"]),
+            (dead, &jobs[n]["headers"])
+        );
+    }
+
+    node.kill();
+    let node = Node::start_in(&dir.path().join("data"), &[]).await;
+    let api = Api::of(&node);
+    for (job, before) in jobs.iter().zip(before) {
+        assert_eq!(api.get(&path(job)).await, before);
+    }
+    for (job, copy) in jobs.iter().zip(&copies) {
+        assert_eq!(retry(&api, job).await.ok()["id"], id_of(copy));
+    }
+    assert_eq!(api.post(ACQUIRE, json!({})).await["messages"], json!([]));
+    assert_eq!(
+        api.caller
+            .get(&format!("{JOBS}?state=dead"))
+            .await
+            .each("jobs", "last_error"),
+        ["no"; 2]
+    );
+    let other = api
+        .post(
+            "/v1/queues/other/acquire",
+            json!({"topics": ["ai"], "max": 10}),
+        )
+        .await;
+    assert_eq!(list(&other["messages"]).len(), 4);
+}
+
+#[tokio::test]
+async fn a_job_keeps_its_key_with_its_result_and_tells_an_expired_result_from_none() {
+    let (_node, api) = start(json!({})).await;
+    let records = json!([{"key_base64": "/w==", "value": 0}, {"key": "ada", "value": 1}, {"value": 2}, {"value": 3}]);
+    api.post("/v1/topics/ai/records", records).await;
+    let jobs = take(&api, 4).await;
+    complete(&api.caller, &jobs[..3]).await;
+    api.post(ACKNOWLEDGE, json!({"accept": [jobs[3]["token"]]}))
+        .await;
+    let before = [
+        api.get(&path(&jobs[0])).await,
+        api.get(&path(&jobs[1])).await,
+    ];
+    trim(&api, "ai", 2).await;
+    assert_eq!(
+        [
+            api.get(&path(&jobs[0])).await,
+            api.get(&path(&jobs[1])).await
+        ],
+        before
+    );
+
+    trim(&api, "ai.results", 3).await;
+    assert_eq!(
+        untimed(api.get(&path(&jobs[2])).await),
+        json!({"id": id_of(&jobs[2]), "state": "done", "result_expired": true})
+    );
+    assert_eq!(
+        untimed(api.get(&path(&jobs[3])).await),
+        json!({"id": id_of(&jobs[3]), "state": "done"})
+    );
+}
+
+#[tokio::test]
+async fn renewals_do_not_outlast_a_timeout_and_say_why_they_are_lost() {
+    let (_node, api) = start(json!({"max_deliveries": 1, "lock": "1h"})).await;
+    let cancelled = running(&api, 1).await.remove(0);
+    api.post(&format!("{}/cancel", path(&cancelled)), json!({}))
+        .await;
+    api.post("/v1/topics/ai/publish", json!("hangs")).await;
+    let acquired = api
+        .caller
+        .post(ACQUIRE, json!({"timeout": "200ms", "wait": "50s"}))
+        .await;
+    assert!(
+        9 <= acquired
+            .header("pilgrimage-cluster-level")
+            .parse::<u32>()
+            .unwrap()
+    );
+    let acquired = acquired.ok();
+    let hung = &acquired["messages"][0];
+    let tokens = [&cancelled["token"], &hung["token"]];
+    assert_eq!(acquired["last_attempts"], json!([tokens[1]]));
+    let renewals = tokens.map(|it| json!({"token": it, "lock": "1h"}));
+    let lost = json!({"acknowledged": 0, "lost": tokens, "cancelled": [tokens[0]], "timed_out": [tokens[1]]});
+    eventually("the timeout", async || {
+        let renewed = api.post(ACKNOWLEDGE, json!({"renew": renewals})).await;
+        require(renewed == lost, &renewed)
+    })
+    .await;
+    let dead = api.get(&format!("{}?wait=50s", path(hung))).await;
+    assert_eq!(
+        [&dead["state"], &dead["last_error"]],
+        [
+            "dead",
+            "the job exceeded its timeout, and its worker did not respond"
+        ]
+    );
+    api.caller
+        .post(ACQUIRE, json!({"timeout": "0s"}))
+        .await
+        .failed(400, "timeout");
+}
+
+#[tokio::test]
+async fn a_stream_tells_each_change_of_a_job_without_progress() {
+    let (_node, api) = start(json!({"backoff": "1h", "max_backoff": "1h"})).await;
+    let job = running(&api, 1).await.remove(0);
+    let mut stream = api.caller.events(&path(&job)).await;
+    stream.receive("event: start\ndata: {\"attempt\":1}").await;
+    let renew = |lock: &str| json!({"renew": [{"token": job["token"], "lock": lock}]});
+    api.post(ACKNOWLEDGE, renew("1ms")).await;
+    stream
+        .receive("event: retrying\ndata: {\"attempt\":1,\"due\":")
+        .await;
+    api.post(ACKNOWLEDGE, renew("1h")).await;
+    stream.receive("event: resumed").await;
+    stream.received.clear();
+    api.post(
+        ACKNOWLEDGE,
+        json!({"snooze": [{"token": job["token"], "delay": "1h"}]}),
+    )
+    .await;
+    stream.receive("event: retrying").await;
+    trim(&api, "ai", 1).await;
+    stream.receive("\"state\":\"expired\"").await;
+    stream.ends().await;
+}
