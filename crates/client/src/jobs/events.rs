@@ -16,6 +16,8 @@ use pilgrimage_api::v1::{Job, JobId, SSE};
 
 /// How often a node shows that a stream without events is alive.
 const HEARTBEAT: Duration = Duration::from_secs(15);
+/// How far the due time of one retry may differ between connections, because nodes compute it from their clocks.
+const DUE_JITTER_MS: u64 = 1_000;
 
 /// What happens to a job.
 #[derive(Debug, Clone)]
@@ -83,7 +85,7 @@ struct Started {
     attempt: u32,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
+#[derive(Debug, Clone, Copy, Deserialize)]
 struct Retry {
     attempt: u32,
     due: i64,
@@ -165,7 +167,10 @@ impl JobEvents {
             b"retrying" if self.has_states => {
                 let retry @ Retry { attempt, due } = parse(&what, 200, &data)?;
                 self.comeback.note_contact();
-                let is_new = self.retry.replace(retry) != Some(retry);
+                let is_new = self
+                    .retry
+                    .replace(retry)
+                    .is_none_or(|it| it.attempt != attempt || DUE_JITTER_MS < it.due.abs_diff(due));
                 is_new.then_some(JobEvent::Retrying { attempt, due })
             }
             b"resumed" if self.has_states => {

@@ -389,7 +389,8 @@ mod tests {
     async fn states_come_only_on_request_and_once_despite_a_reconnect() {
         let retrying = "event: retrying\ndata: {\"attempt\":1,\"due\":5}\n\n";
         let resumed = "event: resumed\ndata: {\"attempt\":1}\n\n";
-        let rest = format!("{retrying}{resumed}event: end\ndata: {}\n\n", job("done"));
+        let repeated = retrying.replace('5', "6");
+        let rest = format!("{repeated}{resumed}event: end\ndata: {}\n\n", job("done"));
         let streams = [retrying, &rest, &rest].map(|it| answer("200 OK", "", it.as_bytes()));
         let (client, _) = peer(streams.into()).await;
         let (jobs, id) = (client.jobs(&"q".parse().unwrap()), ID.parse().unwrap());
