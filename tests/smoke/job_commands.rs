@@ -3,19 +3,23 @@
 use std::future::pending;
 use std::time::Duration;
 
+use axum::http::StatusCode;
+use axum::response::IntoResponse;
 use futures_util::TryStreamExt;
-use pilgrimage::api::v1::{Job, JobId, MessageState};
+use pilgrimage::api::v1::{Job, JobId, MessageState, Problem};
 use pilgrimage::client::{
     Client, ClientError, Credentials, Idempotency, JobEvent, JobOutcome, JobWorker, Jobs, Publish,
-    RunningJob,
+    RunningJob, StopReason,
 };
+use pilgrimage::types::Code;
 use serde_json::{Value, json};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use crate::support::caller::Caller;
+use crate::support::receiver::Receiver;
 use crate::support::server::Server;
-use crate::support::shell::Shell;
+use crate::support::shell::{self, Shell};
 use crate::support::{eventually, require};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -147,15 +151,257 @@ async fn a_handler_is_stopped_by_a_cancellation_a_shutdown_or_its_time_limit() {
     let interrupted = hanging(&jobs).await;
     working.stop().await;
 
-    let working = Working::start(jobs.worker().timeout(Duration::from_millis(100)));
+    let working = Working::start(jobs.worker());
     let job = ended(&jobs, &interrupted).await;
     assert_eq!(job.result.unwrap().get(), r#""hang""#);
-    let job = ended(&jobs, &submit(&jobs, "hang").await).await;
-    assert_eq!(
-        job.last_error.unwrap(),
-        "the handler exceeded its time limit of 100ms"
-    );
     working.stop().await;
+
+    let working = Working::start(jobs.worker().timeout(Duration::from_millis(100)));
+    // If the machine stalls for five seconds, the node ends the job in its own words.
+    eventually("the worker's report", async || {
+        let job = ended(&jobs, &submit(&jobs, "hang").await).await;
+        let error = job.last_error.unwrap();
+        require(
+            error == "the handler exceeded its time limit of 100ms",
+            error,
+        )
+    })
+    .await;
+    working.stop().await;
+}
+
+/// Sends the stop reason that a handler's destructors see.
+struct Cleanup(RunningJob, mpsc::UnboundedSender<Option<StopReason>>);
+
+impl Drop for Cleanup {
+    fn drop(&mut self) {
+        let _ = self.1.send(self.0.stop_reason());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handler_knows_why_it_was_stopped() {
+    use StopReason::{Cancelled, LockLost, ProgressFailed, Shutdown, Timeout};
+    let shell = Shell::start(&[]).await;
+    shell
+        .line("topic create ai.results --max-record-bytes 4KiB")
+        .ok();
+    let client = shell.node.client();
+    // Each case has a queue of its own, so that they can wait side by side.
+    let case = async |(name, expected): (&str, Option<StopReason>)| {
+        let queue = name.parse().unwrap();
+        let jobs = client.jobs(&queue);
+        submit(&jobs, "x").await;
+        let (dropped, mut reasons) = mpsc::unbounded_channel();
+        let (started, mut starts) = mpsc::unbounded_channel();
+        let handler = async |job: RunningJob| {
+            let cleanup = Cleanup(job, dropped.clone());
+            let job = &cleanup.0;
+            started.send(tokio::spawn(job.stopped())).unwrap();
+            match expected {
+                None => return JobOutcome::result("done"),
+                Some(Cancelled) => drop(jobs.cancel(&job.id).await?),
+                Some(LockLost) => {
+                    jobs.store_result(&job.id, &job.message.token, "done")
+                        .await?
+                }
+                _ => {}
+            }
+            if matches!(name, "ai" | "reporting") {
+                job.progress(&"x".repeat(5000)).await?;
+            }
+            pending().await
+        };
+        let mut worker = jobs.worker().lock(60 * TIMEOUT).grace(Duration::ZERO);
+        if expected == Some(Timeout) {
+            worker = worker.timeout(Duration::from_millis(1));
+        }
+        let shutdown = async {
+            let stopped = starts.recv().await.unwrap();
+            if expected != Some(Shutdown) {
+                assert_eq!(stopped.await.unwrap(), expected, "{name}");
+            }
+        };
+        let working = tokio::time::timeout(TIMEOUT, worker.run(shutdown, handler));
+        working.await.unwrap().unwrap();
+        assert_eq!(reasons.try_recv(), Ok(expected), "{name}");
+    };
+    let cases = [
+        ("done", None),
+        ("silent", Some(Cancelled)),
+        ("reporting", Some(Cancelled)),
+        ("lost", Some(LockLost)),
+        ("slow", Some(Timeout)),
+        ("deployed", Some(Shutdown)),
+        ("ai", Some(ProgressFailed)),
+    ];
+    futures_util::future::join_all(cases.map(|it| Box::pin(case(it)))).await;
+}
+
+#[tokio::test]
+async fn a_time_limit_holds_although_the_worker_hangs() {
+    let (_shell, jobs) = queue("--max-deliveries 1 --lock 1h").await;
+    let (id, started) = (submit(&jobs, "x").await, tokio::sync::Notify::new());
+    let worker = jobs.worker().timeout(Duration::from_millis(100));
+    let handler = async |_: RunningJob| {
+        started.notify_one();
+        pending::<Result<JobOutcome, ClientError>>().await
+    };
+    tokio::select! {
+        biased;
+        () = started.notified() => {}
+        ran = worker.run(pending::<()>(), handler) => panic!("{ran:?}"),
+    }
+    let job = ended(&jobs, &id).await;
+    assert_eq!(job.state, MessageState::Dead);
+    assert!(job.last_error.unwrap().contains("exceeded its timeout"));
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("attempt {0} is the last: {1:?}")]
+struct Jam(u32, Option<bool>, String);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failure_has_its_stack_and_a_handler_knows_its_last_attempt() {
+    let (_shell, jobs) = queue("--max-deliveries 2 --backoff 1ms --lock 1h").await;
+    let (id, seen) = (submit(&jobs, "x").await, std::sync::Mutex::new(Vec::new()));
+    let handler = async |job: RunningJob| {
+        seen.lock().unwrap().push(job.is_last_attempt);
+        match job.message.attempt {
+            1 => Ok(JobOutcome::Snooze {
+                delay: Duration::ZERO,
+                whole_key: false,
+            }),
+            // No request could carry all of it.
+            attempt => Err(Jam(
+                attempt,
+                job.is_last_attempt,
+                "ü".repeat(600_000) + "tray",
+            )),
+        }
+    };
+    let worker = jobs.worker();
+    worker
+        .run_with_stacks(ended(&jobs, &id), handler)
+        .await
+        .unwrap();
+    assert_eq!(*seen.lock().unwrap(), [false, false, true].map(Some));
+    let job = jobs.get(&id).await.unwrap();
+    assert_eq!(job.last_error.unwrap(), "attempt 3 is the last: Some(true)");
+    let stack = job.stack.unwrap();
+    assert!(
+        stack.starts_with("Jam(3, ") && stack.ends_with("tray\")"),
+        "{stack}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_tells_a_retry_on_request() {
+    let (_shell, jobs) = queue("--backoff 1h --max-backoff 1h --lock 1h").await;
+    let (id, working) = (submit(&jobs, "fail").await, Working::start(jobs.worker()));
+    let mut events = jobs.events(&id).with_states();
+    let mut next = async || {
+        tokio::time::timeout(TIMEOUT, events.next())
+            .await
+            .unwrap()
+            .unwrap()
+            .unwrap()
+    };
+    let mut event = next().await;
+    if matches!(event, JobEvent::Start { attempt: 1 }) {
+        event = next().await;
+    }
+    let is_later = |due: i64| id.timestamp + 60_000 < due;
+    assert!(
+        matches!(event, JobEvent::Retrying { attempt: 1, due, .. } if is_later(due)),
+        "{event:?}"
+    );
+    jobs.cancel(&id).await.unwrap();
+    let event = next().await;
+    assert!(matches!(event, JobEvent::End(_)), "{event:?}");
+    working.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_lists_jobs_in_pages_and_retries_them() {
+    let (shell, jobs) = queue("--lock 1h").await;
+    let text = |line: &str| shell.line(line).text().to_owned();
+    let working = Working::start(jobs.worker());
+    let [done, dead] = ["x", "reject"].map(|it| text(&format!("job submit ai {it} --key ü&")));
+    for id in [&done, &dead] {
+        ended(&jobs, &id.parse().unwrap()).await;
+    }
+    working.stop().await;
+    let waiting = text("job submit ai later --key bob");
+    let list = |flags: &str| {
+        let ran = shell.line(&format!("job list ai {flags}"));
+        let rows = ran.text().lines().skip(1);
+        let ids = Vec::from_iter(rows.map(|it| it.split(' ').next().unwrap().to_owned()));
+        (ids, ran.err.split_whitespace().last().map(str::to_owned))
+    };
+    assert_eq!(
+        text("job list ai"),
+        "JOB  STATE  ATTEMPT  DUE  KEY  LAST ERROR"
+    );
+    assert_eq!(list("--state waiting,DEAD").0, [&*waiting, &*dead]);
+    assert_eq!(list("--key Ym9i --base64"), (vec![waiting], None));
+    let (first, token) = list("--key ü& -n 1");
+    assert_eq!(first, [&*dead]);
+    let rest = list(&format!("--key ü& --page-token {}", token.unwrap()));
+    assert_eq!(rest, (vec![done.clone()], None));
+    let listed = shell.line("job list ai --state done -o json").json();
+    assert_eq!([&listed[0]["input"], &listed[0]["result"]], ["x", "x"]);
+    shell
+        .line("job list ai --state lost")
+        .failed(2, "a state is all, waiting");
+
+    let new = text(&format!("job retry ai {dead}"));
+    assert_eq!(text(&format!("job retry ai {dead}")), new);
+    assert_eq!(list("--key ü& --state waiting").0, [&*new]);
+    let old = shell.line(&format!("job get ai {dead} -o json"));
+    let job: Value = serde_json::from_slice(&old.out).unwrap();
+    assert_eq!(old.code, Some(7));
+    assert_eq!([&job["retried_as"], &job["input"]], [&*new, "reject"]);
+    assert_eq!(shell.line(&format!("job retry ai {done}")).code, Some(4));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_details_of_a_job_are_escaped_and_follow_the_lines_of_an_older_node() {
+    let node = Receiver::start(|request| {
+        let is_old = request.uri.path().contains("/old/");
+        if is_old && request.uri.query().is_some() {
+            let problem = Problem::new(Code::InvalidRequest, "says the test");
+            return Some((StatusCode::BAD_REQUEST, axum::Json(problem)).into_response());
+        }
+        let mut job = json!({"id": "ai:0:0:1", "state": "done"});
+        if !is_old {
+            (job["result_expired"], job["retried_as"]) = (json!(true), json!("ai:0:1:4"));
+            [job["submitted_at"], job["started_at"], job["ended_at"]] = [1, 2, 3].map(Value::from);
+            (job["input"], job["stack"]) = (json!("\u{9b}2J\n"), json!("\x1b[2J\nState  dead\n"));
+        }
+        Some(axum::Json(job).into_response())
+    });
+    let dir = tempfile::tempdir().unwrap();
+    let get = |queue: &str| {
+        shell::run(
+            dir.path(),
+            &["--url", &node.url, "job", "get", queue, "ai:0:0:1"],
+        )
+    };
+    let released = "Job    ai:0:0:1\nState  done";
+    assert_eq!(get("old").text(), released);
+    let details = r#"
+Expired     retention has deleted its result
+Retried as  ai:0:1:4
+Submitted   1970-01-01T00:00:00.001Z
+Started     1970-01-01T00:00:00.002Z
+Ended       1970-01-01T00:00:00.003Z
+Input       "\u{9b}2J\n"
+
+Stack trace
+  \u{1b}[2J
+  State  dead"#;
+    assert_eq!(get("new").text(), format!("{released}\n{details}"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

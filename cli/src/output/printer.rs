@@ -354,7 +354,8 @@ pub(crate) fn shown(bytes: &[u8]) -> Cow<'_, str> {
     }
 }
 
-fn escape(text: Cow<'_, str>) -> Cow<'_, str> {
+/// Writes control characters other than tabs as escapes.
+pub(crate) fn escape(text: Cow<'_, str>) -> Cow<'_, str> {
     if !text.chars().any(|c| c.is_control() && c != '\t') {
         return text;
     }

@@ -1,5 +1,8 @@
 //! Jobs: the `job` command.
 
+mod list;
+mod tables;
+
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -10,10 +13,10 @@ use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use self::tables::{describe, one_line, state, text};
 use crate::connection::target::Target;
 use crate::failure::{Exit, Failure};
 use crate::input;
-use crate::output::printer::shown;
 use crate::output::{self, Output};
 
 const EXIT_CODES: &str = "\
@@ -22,7 +25,7 @@ success, 8 cancelled, 9 not ended yet.";
 /// How long `submit --wait` waits before it looks whether the job's queue exists.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 
-/// Submit, await, list and cancel the jobs of a queue.
+/// Submit, await, list, cancel and retry the jobs of a queue.
 #[derive(Debug, Args)]
 #[command(after_help = EXIT_CODES)]
 pub(crate) struct JobArgs {
@@ -35,7 +38,7 @@ enum Action {
     /// Submit a job and print its id, or with --wait its result.
     #[command(after_help = EXIT_CODES)]
     Submit(Submit),
-    /// Show a job with its progress and its result.
+    /// Show a job with its input, times, progress, result and stack trace.
     #[command(after_help = EXIT_CODES)]
     Get {
         /// The queue's name.
@@ -48,11 +51,18 @@ enum Action {
         /// Print each value of its progress until the job has ended.
         #[arg(long, short, conflicts_with = "wait")]
         follow: bool,
+        /// With --follow, also print when the job waits for a retry, and until when.
+        #[arg(long, requires = "follow", conflicts_with = "wait")]
+        states: bool,
     },
-    /// List the running and retrying jobs with their last errors.
-    List {
+    /// List the running and retrying jobs, or with --state, --key or --limit any jobs, the newest first.
+    List(list::List),
+    /// Submit a dead or cancelled job again, and print the new job's id. The exit code is 4 in any other state.
+    Retry {
         /// The queue's name.
         queue: GroupName,
+        /// The job's id, as `submit` prints it.
+        id: JobId,
     },
     /// Cancel a job, even a running one. The exit code is 4 if it has ended in another way.
     Cancel {
@@ -97,6 +107,8 @@ enum Format {
 enum Event<'a> {
     Start { attempt: u32 },
     Progress { value: &'a RawValue },
+    Retrying { attempt: u32, due: i64 },
+    Resumed { attempt: u32 },
     End { job: &'a Job },
 }
 
@@ -110,22 +122,25 @@ pub(crate) async fn run(args: JobArgs, target: &Target, output: Output) -> Resul
             id,
             wait,
             follow,
+            states,
         } => {
             let jobs = client.jobs(&queue);
             // A wait would take a wrong address for a failover, and retry it for a minute.
-            let mut job = jobs.get(&id).await?;
+            let mut job = get(&jobs, &id).await?;
             if follow {
-                return print_events(&jobs, &id, output).await;
+                return print_events(&jobs, job, states, output).await;
             }
             if let Some(wait) = wait.filter(|_| job.state.is_unfinished()) {
-                job = jobs.wait(&id, wait.unwrap_or(Duration::MAX)).await?;
+                let later = jobs.wait(&id, wait.unwrap_or(Duration::MAX)).await?;
+                job = with_input_of(job, later);
             }
             output.one(&job, || describe(&job))?;
             end_with(&job, String::new())
         }
-        Action::List { queue } => {
-            let jobs = client.jobs(&queue).list().await?;
-            output.many(&jobs, || list(&jobs))
+        Action::List(args) => list::run(&client, args, output).await,
+        Action::Retry { queue, id } => {
+            let job = client.jobs(&queue).retry(&id).await?;
+            output.one(&job, || job.id.to_string())
         }
         Action::Cancel { queue, id } => {
             let job = client.jobs(&queue).cancel(&id).await?;
@@ -136,6 +151,20 @@ pub(crate) async fn run(args: JobArgs, target: &Target, output: Output) -> Resul
             output.one(&job, || format!("job {id} cancelled"))
         }
     }
+}
+
+/// A job, with its input unless the node refuses that, as one of version 0.7.0 does.
+async fn get(jobs: &Jobs, id: &JobId) -> Result<Job, ClientError> {
+    match jobs.get_with_input(id).await {
+        Err(error) if matches!(error.status(), Some(400 | 403 | 409)) => jobs.get(id).await,
+        found => found,
+    }
+}
+
+/// Waits and streams return a job without its input.
+fn with_input_of(earlier: Job, mut job: Job) -> Job {
+    (job.input, job.input_base64) = (earlier.input, earlier.input_base64);
+    job
 }
 
 async fn submit(client: &Client, args: Submit, output: Output) -> Result<(), Failure> {
@@ -237,7 +266,7 @@ async fn require_consumed(
     Err(Failure::usage(why).hint(hint))
 }
 
-async fn print_events(jobs: &Jobs, id: &JobId, output: Output) -> Result<(), Failure> {
+async fn print_events(jobs: &Jobs, job: Job, states: bool, output: Output) -> Result<(), Failure> {
     let print = |event: Event<'_>| {
         if output == Output::Yaml {
             output::line("---")?;
@@ -245,15 +274,23 @@ async fn print_events(jobs: &Jobs, id: &JobId, output: Output) -> Result<(), Fai
         output.one(&event, || match &event {
             Event::Start { attempt } => format!("attempt {attempt}"),
             Event::Progress { value } => format!("  {}", one_line(value)),
+            Event::Retrying { due, .. } => format!("retrying at {}", output::time(*due)),
+            Event::Resumed { attempt } => format!("resumed attempt {attempt}"),
             Event::End { job } => describe(job),
         })
     };
-    let mut events = jobs.events(id);
+    let mut events = jobs.events(&job.id);
+    if states {
+        events = events.with_states();
+    }
     while let Some(event) = events.next().await? {
         match event {
             JobEvent::Start { attempt } => print(Event::Start { attempt })?,
             JobEvent::Progress(value) => print(Event::Progress { value: &value })?,
-            JobEvent::End(job) => {
+            JobEvent::Retrying { attempt, due, .. } => print(Event::Retrying { attempt, due })?,
+            JobEvent::Resumed { attempt, .. } => print(Event::Resumed { attempt })?,
+            JobEvent::End(ended) => {
+                let job = with_input_of(job, *ended);
                 print(Event::End { job: &job })?;
                 return end_with(&job, String::new());
             }
@@ -273,62 +310,4 @@ fn end_with(job: &Job, message: String) -> Result<(), Failure> {
         _ => Exit::JobFailed,
     };
     Err(Failure::new(exit, message))
-}
-
-fn state(job: &Job) -> String {
-    output::word(&job.state)
-}
-
-fn safe(text: &str) -> String {
-    shown(text.as_bytes()).into_owned()
-}
-
-fn one_line(value: &RawValue) -> String {
-    shown(&output::json::compact(value.get().as_bytes())).into_owned()
-}
-
-/// A string without its quotes, and any other value as JSON.
-fn text(value: &RawValue) -> String {
-    match serde_json::from_str::<String>(value.get()) {
-        Ok(text) => Vec::from_iter(text.split('\n').map(safe)).join("\n"),
-        Err(_) => one_line(value),
-    }
-}
-
-fn key(job: &Job) -> Option<String> {
-    let encoded = job.key_base64.as_ref().map(|it| format!("{it} (base64)"));
-    job.key.as_deref().map(safe).or(encoded)
-}
-
-fn describe(job: &Job) -> String {
-    let fields = [
-        ("Job", Some(job.id.to_string())),
-        ("Key", key(job)),
-        ("State", Some(state(job))),
-        ("Attempt", job.attempt.map(|it| it.to_string())),
-        ("Due", job.due.map(output::time)),
-        ("Last error", job.last_error.as_deref().map(safe)),
-        ("Progress", job.progress.as_deref().map(one_line)),
-        ("Result", job.result.as_deref().map(one_line)),
-    ];
-    let present = fields
-        .into_iter()
-        .filter_map(|(name, value)| Some((name, value?)));
-    output::fields(&Vec::from_iter(present))
-}
-
-fn list(jobs: &[Job]) -> String {
-    let rows = jobs.iter().map(|job| {
-        let cells = [
-            Some(job.id.to_string()),
-            Some(state(job)),
-            job.attempt.map(|it| it.to_string()),
-            job.due.map(output::time),
-            key(job),
-            job.last_error.as_deref().map(safe),
-        ];
-        Vec::from(cells.map(Option::unwrap_or_default))
-    });
-    let headings = ["JOB", "STATE", "ATTEMPT>", "DUE", "KEY", "LAST ERROR"];
-    output::table(&headings, rows.collect())
 }

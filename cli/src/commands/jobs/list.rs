@@ -1,0 +1,61 @@
+//! The `job list` command.
+
+use std::ffi::OsString;
+use std::num::NonZeroUsize;
+
+use clap::Args;
+use pilgrimage::api::v1::JobFilter;
+use pilgrimage::client::{Client, ListJobs};
+use pilgrimage::types::{GroupName, limits};
+
+use super::tables;
+use crate::failure::Failure;
+use crate::input::key::key_bytes;
+use crate::output::{self, Output};
+
+#[derive(Debug, Args)]
+pub(super) struct List {
+    /// The queue's name.
+    queue: GroupName,
+    /// Only jobs in these states: all, waiting, delayed, running, retrying, done, dead, cancelled.
+    #[arg(long, value_delimiter = ',')]
+    state: Vec<JobFilter>,
+    /// Only jobs with this key.
+    #[arg(long, short, allow_negative_numbers = true)]
+    key: Option<OsString>,
+    /// KEY is in base64, as `consume` shows binary keys.
+    #[arg(long, requires = "key")]
+    base64: bool,
+    /// Maximum number of jobs. Default: 100.
+    #[arg(long, short = 'n')]
+    limit: Option<NonZeroUsize>,
+    /// Continue the list that has printed this token, with the same states and key.
+    #[arg(long, value_name = "TOKEN", allow_hyphen_values = true)]
+    page_token: Option<String>,
+}
+
+pub(super) async fn run(client: &Client, args: List, output: Output) -> Result<(), Failure> {
+    let (jobs, mut which) = (client.jobs(&args.queue), ListJobs::default());
+    (which.states, which.page_token) = (args.state, args.page_token);
+    which.key = args.key.map(|it| key_bytes(&it, args.base64)).transpose()?;
+    which.limit = args.limit.map(NonZeroUsize::get);
+    if which == ListJobs::default() {
+        let all = jobs.list().await?;
+        return output.many(&all, || tables::list(&all));
+    }
+    let (limit, mut found) = (which.limit.unwrap_or(limits::PAGE_DEFAULT), Vec::new());
+    while found.len() < limit {
+        which.limit = Some((limit - found.len()).min(limits::PAGE_MAX));
+        let page = jobs.list_page(&which).await?;
+        found.extend(page.jobs);
+        which.page_token = page.next_page_token;
+        if which.page_token.is_none() {
+            break;
+        }
+    }
+    output.many(&found, || tables::history(&found))?;
+    if let Some(token) = which.page_token {
+        output::remark(&format!("for older jobs, add --page-token {token}"));
+    }
+    Ok(())
+}

@@ -1,0 +1,138 @@
+//! Jobs as people read them.
+
+use pilgrimage::api::v1::Job;
+use serde_json::value::RawValue;
+
+use crate::output;
+use crate::output::printer::{escape, shown};
+
+/// The most characters of an input or an error in a row.
+const CELL_CHARS: usize = 60;
+
+pub(super) fn state(job: &Job) -> String {
+    output::word(&job.state)
+}
+
+fn safe(text: &str) -> String {
+    shown(text.as_bytes()).into_owned()
+}
+
+/// Unlike [`safe`], it also escapes in a pipe, where a line break would forge a field or a row.
+fn escaped(text: &str) -> String {
+    escape(text.into()).into_owned()
+}
+
+pub(super) fn one_line(value: &RawValue) -> String {
+    shown(&output::json::compact(value.get().as_bytes())).into_owned()
+}
+
+/// A string without its quotes, and any other value as JSON.
+pub(super) fn text(value: &RawValue) -> String {
+    match serde_json::from_str::<String>(value.get()) {
+        Ok(text) => Vec::from_iter(text.split('\n').map(safe)).join("\n"),
+        Err(_) => one_line(value),
+    }
+}
+
+fn key(job: &Job) -> Option<String> {
+    let encoded = job.key_base64.as_ref().map(|it| format!("{it} (base64)"));
+    job.key.as_deref().map(safe).or(encoded)
+}
+
+fn input(job: &Job) -> Option<String> {
+    let encoded = job.input_base64.as_ref().map(|it| format!("{it} (base64)"));
+    job.input.as_deref().map(one_line).or(encoded)
+}
+
+pub(super) fn describe(job: &Job) -> String {
+    let fields = [
+        ("Job", Some(job.id.to_string())),
+        ("Key", key(job)),
+        ("State", Some(state(job))),
+        ("Attempt", job.attempt.map(|it| it.to_string())),
+        ("Due", job.due.map(output::time)),
+        ("Last error", job.last_error.as_deref().map(safe)),
+        ("Progress", job.progress.as_deref().map(one_line)),
+        ("Result", job.result.as_deref().map(one_line)),
+    ];
+    // A block of their own leaves the lines above as scripts know them, padding included.
+    let expired = job
+        .result_expired
+        .then_some("retention has deleted its result");
+    let details = [
+        ("Expired", expired.map(str::to_owned)),
+        (
+            "Retried as",
+            job.retried_as.as_ref().map(ToString::to_string),
+        ),
+        ("Submitted", job.submitted_at.map(output::time)),
+        ("Started", job.started_at.map(output::time)),
+        ("Ended", job.ended_at.map(output::time)),
+        ("Input", input(job).as_deref().map(escaped)),
+    ];
+    let mut blocks = vec![present(fields), present(details)];
+    if let Some(stack) = &job.stack {
+        let lines = Vec::from_iter(stack.lines().map(escaped));
+        blocks.push(format!("Stack trace\n  {}", lines.join("\n  ")));
+    }
+    blocks.retain(|it| !it.is_empty());
+    blocks.join("\n\n")
+}
+
+fn present(fields: impl IntoIterator<Item = (&'static str, Option<String>)>) -> String {
+    let present = fields
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, value?)));
+    output::fields(&Vec::from_iter(present))
+}
+
+pub(super) fn list(jobs: &[Job]) -> String {
+    let rows = jobs.iter().map(|job| {
+        let cells = [
+            Some(job.id.to_string()),
+            Some(state(job)),
+            job.attempt.map(|it| it.to_string()),
+            job.due.map(output::time),
+            key(job),
+            job.last_error.as_deref().map(safe),
+        ];
+        Vec::from(cells.map(Option::unwrap_or_default))
+    });
+    let headings = ["JOB", "STATE", "ATTEMPT>", "DUE", "KEY", "LAST ERROR"];
+    output::table(&headings, rows.collect())
+}
+
+/// The jobs of a list by state or key, each on one line.
+pub(super) fn history(jobs: &[Job]) -> String {
+    let rows = jobs.iter().map(|job| {
+        let cells = [
+            Some(job.id.to_string()),
+            Some(state(job)),
+            job.attempt.map(|it| it.to_string()),
+            job.submitted_at.map(output::time),
+            job.due.or(job.ended_at).map(output::time),
+            key(job).as_deref().map(escaped),
+            input(job).as_deref().map(cell),
+            job.last_error.as_deref().map(cell),
+        ];
+        Vec::from(cells.map(Option::unwrap_or_default))
+    });
+    let headings = [
+        "JOB",
+        "STATE",
+        "ATTEMPT>",
+        "SUBMITTED",
+        "DUE OR ENDED",
+        "KEY",
+        "INPUT",
+        "LAST ERROR",
+    ];
+    output::table(&headings, rows.collect())
+}
+
+fn cell(text: &str) -> String {
+    match text.char_indices().nth(CELL_CHARS) {
+        Some((end, _)) => format!("{}...", escaped(&text[..end])),
+        None => escaped(text),
+    }
+}
