@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::body::Body;
@@ -28,6 +28,7 @@ use crate::support::server::Server;
 use crate::support::{Node, PATIENCE, eventually, http, require, shell};
 
 const PARTITION_COUNT: HeaderName = HeaderName::from_static("pilgrimage-partition-count");
+const CLUSTER_LEVEL: HeaderName = HeaderName::from_static("pilgrimage-cluster-level");
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Link {
@@ -98,8 +99,10 @@ impl Relay {
         }
         let (status, mut headers) = (response.status(), HeaderMap::new());
         if !matches!(self.link, Link::Rolling(_)) {
-            let count = response.headers().get(PARTITION_COUNT).cloned();
-            headers.extend(count.map(|it| (PARTITION_COUNT, it)));
+            for name in [PARTITION_COUNT, CLUSTER_LEVEL] {
+                let value = response.headers().get(&name).cloned();
+                headers.extend(value.map(|it| (name, it)));
+            }
         }
         let body = match self.link {
             Link::Buffering => Body::from(response.bytes().await.unwrap_or_default()),
@@ -146,7 +149,23 @@ async fn beside_worker(jobs: Jobs, places: usize, program: impl Future<Output = 
         Ok::<_, ClientError>(JobOutcome::Done(lines))
     };
     let worker = jobs.worker().at_once(places).grace(Duration::ZERO);
-    worker.run(program, echo).await.unwrap();
+    worker
+        .timeout(10 * PATIENCE)
+        .run(program, echo)
+        .await
+        .unwrap();
+}
+
+/// The client stops sharing requests and checking topics after a slow response, so a check that fails is repeated if it
+/// has taken long enough for that.
+async fn unless_stalled<T>(what: &str, check: impl AsyncFn() -> Result<T, String>) -> T {
+    const STALL_MIN: Duration = Duration::from_millis(250);
+    eventually(what, async || {
+        let began = Instant::now();
+        let checked = check().await;
+        checked.inspect_err(|seen| assert!(STALL_MIN <= began.elapsed(), "{what}: {seen}"))
+    })
+    .await
 }
 
 fn result(job: &Job) -> Value {
@@ -166,10 +185,10 @@ async fn publish(client: &Client, topic: &str, record: Publish) -> Result<Publis
 }
 
 /// It shares a request although the client does not know the number of partitions yet.
-fn keyed(value: &'static str) -> Publish {
+fn keyed(value: &str) -> Publish {
     Publish {
         key: Some("k".into()),
-        ..Publish::new(value)
+        ..Publish::new(value.to_owned())
     }
 }
 
@@ -282,21 +301,26 @@ async fn jobs_end_behind_a_buffering_proxy_and_while_older_nodes_answer() {
 async fn a_submit_refuses_a_topic_that_its_queue_does_not_consume() {
     let (node, api) = node_with_queue().await;
     for link in [Link::Direct, Link::Rolling(0)] {
-        let (jobs, topic) = (Relay::start(&node, link).await.jobs(), "t".parse().unwrap());
+        let (relay, topic) = (Relay::start(&node, link).await, "t".parse().unwrap());
         let all = ["a".to_owned(), "b".to_owned(), "c".repeat(100_000)].map(Publish::new);
-        let submits = all
-            .iter()
-            .map(|it| jobs.submit_to(&topic, it, Idempotency::Own));
-        for refused in join_all(submits).await {
-            let error = refused.unwrap_err();
-            assert!(
-                error.to_string().contains("does not consume topic t"),
-                "{error}"
-            );
-            assert_eq!(error.outcome(), Outcome::Refused);
-        }
+        unless_stalled("three refusals", async || {
+            let (jobs, before) = (relay.jobs(), api.read("t").await.values());
+            let submits = all
+                .iter()
+                .map(|it| jobs.submit_to(&topic, it, Idempotency::Own));
+            for refused in join_all(submits).await {
+                let error = refused.err().ok_or("a job was taken")?;
+                require(
+                    error.to_string().contains("does not consume topic t"),
+                    &error,
+                )?;
+                assert_eq!(error.outcome(), Outcome::Refused);
+            }
+            assert_eq!(api.read("t").await.values(), before);
+            Ok(())
+        })
+        .await;
     }
-    assert_eq!(api.read("t").await.values(), [""; 0]);
 }
 
 #[tokio::test]
@@ -354,21 +378,27 @@ fn varied() -> Vec<Publish> {
 async fn concurrent_writes_share_a_request_and_store_what_lone_ones_do() {
     let (node, api) = node_with_queue().await;
     let relay = Relay::start(&node, Link::Direct).await;
-    let (client, mut lone) = (relay.client(), Vec::new());
-    // The client learns the number of partitions.
-    join_all(["a", "b"].map(|it| publish(&client, "t", keyed(it)))).await;
-    relay.take();
     let records = [vec![Publish::new("first")], varied()].concat();
-    let shared = join_all(records.iter().map(|it| publish(&client, "t", it.clone()))).await;
-    let mut seen = relay.take();
-    seen.sort();
-    let expected = ["publish", "publish", "publish", "records"];
-    assert_eq!(seen, expected.map(|it| format!("POST /v1/topics/t/{it}")));
+    let expected =
+        ["publish", "publish", "publish", "records"].map(|it| format!("POST /v1/topics/t/{it}"));
+    let shared = unless_stalled("a shared request", async || {
+        let client = relay.client();
+        // The client learns the number of partitions.
+        join_all(["a", "b"].map(|it| publish(&client, "t", keyed(it)))).await;
+        relay.take();
+        let shared = join_all(records.iter().map(|it| publish(&client, "t", it.clone()))).await;
+        let mut seen = relay.take();
+        seen.sort();
+        require(seen == expected, format!("{seen:?}")).map(|()| shared)
+    })
+    .await;
+    let (client, mut lone) = (relay.client(), Vec::new());
     for record in records {
         lone.push(publish(&client, "t", record).await);
     }
     let exact = api.with_header("pilgrimage-values", "exact");
-    let stored = exact.read("t").await.ok()["records"].take();
+    let all = "/v1/topics/t/records?from=earliest&limit=10000";
+    let stored = exact.get(all).await.ok()["records"].take();
     let content = |published| {
         let mut record = stored[offset(published) as usize].clone();
         let fields = record.as_object_mut().unwrap();
@@ -391,7 +421,7 @@ async fn a_bad_record_a_cancellation_and_a_missing_right_affect_only_their_own_c
     let admin = client.with_credentials(Credentials::token(server.admin.token()));
     let reader = server.admin.user("reader", &["consumer"]).await;
     let reader = client.with_credentials(Credentials::token(reader.token()));
-    let write = |client, value: &str| publish(client, "t", Publish::new(value.to_owned()));
+    let write = |client, value: &str| publish(client, "t", keyed(value));
 
     let cancelled = async { assert!(write(&admin, "cancelled").now_or_never().is_none()) };
     let (a, (), b, denied) = tokio::join!(
@@ -426,22 +456,27 @@ async fn a_burst_without_keys_is_spread_over_the_partitions() {
     for link in [Link::Direct, Link::Rolling(0)] {
         api.create("wide", json!({"partitions": 4})).await;
         let relay = Relay::start(&node, link).await;
-        let client = relay.client();
-        let burst = async || {
-            let writes = (0..41).map(|_| publish(&client, "wide", Publish::new("x")));
+        let burst = async |client: &Client| {
+            let writes = (0..41).map(|_| publish(client, "wide", Publish::new("x")));
             let written = join_all(writes).await.into_iter();
             BTreeSet::from_iter(written.map(|it| it.unwrap().position.unwrap().partition)).len()
         };
-        burst().await;
-        relay.take();
-        let (partitions, requests) = (burst().await, relay.take().len());
-        match link {
-            Link::Direct => assert_eq!((partitions, requests), (4, 2)),
-            _ => assert!(1 < partitions && 40 <= requests, "{partitions} {requests}"),
-        }
+        let client = unless_stalled("a spread burst", async || {
+            let client = relay.client();
+            // The client learns the number of partitions.
+            join_all(["a", "b"].map(|it| publish(&client, "wide", Publish::new(it)))).await;
+            relay.take();
+            let (partitions, requests) = (burst(&client).await, relay.take().len());
+            let is_spread = match link {
+                Link::Direct => (partitions, requests) == (4, 2),
+                _ => 1 < partitions && 40 <= requests,
+            };
+            require(is_spread, format!("{partitions} {requests}")).map(|()| client)
+        })
+        .await;
         // The next write creates it with fewer partitions.
         api.delete("/v1/topics/wide").await.success();
-        burst().await;
+        burst(&client).await;
         assert_eq!(api.read("wide").await.values().len(), 41);
         api.delete("/v1/topics/wide").await.success();
     }
