@@ -1,11 +1,12 @@
 // The messages that a worker holds, and the bodies in which it acknowledges them.
 
-import { type Reject, release, Retry, shortened, Snooze, snooze } from "./outcomes.js";
+import { byteLength } from "./bytes.js";
+import { Reject, release, Retry, shortened, Snooze, snooze } from "./outcomes.js";
 import type * as wire from "./wire.js";
 
-/** Both together keep a request with the longest reasons below the node's limit of 1 MiB. */
+/** Both together keep a request below the node's limit of 1 MiB. */
 export const ACKNOWLEDGEMENTS_MAX = 500;
-const RESULTS_BYTES = 256 << 10;
+const TEXTS_BYTES = 256 << 10;
 
 export type Verdict = "accept" | Retry | Snooze | Reject;
 
@@ -35,6 +36,27 @@ export interface Held {
   controller: AbortController;
   /** Set from the end of the handler until the node has responded. */
   verdict: Verdict | Result | undefined;
+  /** When its acquire was sent. */
+  askedAt: number;
+  /** Set if the node ends this delivery after that time, whatever renewals follow. */
+  timeout: string | undefined;
+  /** While this is set, each renewal starts `timeout` again. */
+  movesDeadline?: boolean;
+  isLastAttempt: boolean | undefined;
+  /** Why the node has reported the lock as lost. */
+  loss?: "cancelled" | "timeout" | "lock_lost";
+  /** Sent with the verdict's reason. */
+  stack?: string | undefined;
+}
+
+export function lossOf({ token }: Held, response: Pick<wire.Acknowledged, "cancelled" | "timed_out">): Held["loss"] {
+  return response.cancelled?.includes(token) ? "cancelled" : response.timed_out?.includes(token) ? "timeout" : "lock_lost";
+}
+
+/** An entry of `release` or `reject`. The node refuses a stack without a reason. */
+function failure({ token, stack }: Held, verdict: Retry | Reject): wire.Release {
+  const entry = verdict instanceof Retry ? release(token, verdict) : { token, reason: shortened(verdict.message) };
+  return entry.reason ? { ...entry, stack } : entry;
 }
 
 /** Removes from `ready` as many as fit into a request. */
@@ -44,7 +66,8 @@ export function takeBatch(ready: Set<Held>, isWanted: (held: Held) => boolean): 
   for (const held of ready) {
     if (!isWanted(held)) continue;
     if (held.verdict instanceof Result) bytes += held.verdict.bytes;
-    if (bytes > RESULTS_BYTES || batch.length === ACKNOWLEDGEMENTS_MAX) break;
+    else if (held.verdict instanceof Retry || held.verdict instanceof Reject) bytes += byteLength(JSON.stringify(failure(held, held.verdict)));
+    if (bytes > TEXTS_BYTES || batch.length === ACKNOWLEDGEMENTS_MAX) break;
     ready.delete(held);
     batch.push(held);
   }
@@ -55,12 +78,13 @@ export function takeBatch(ready: Set<Held>, isWanted: (held: Held) => boolean): 
 export function acknowledgements(batch: Held[]): string {
   const request: wire.AcknowledgeRequest = {};
   const results: string[] = [];
-  for (const { token, verdict } of batch) {
+  for (const held of batch) {
+    const { token, verdict } = held;
     if (verdict instanceof Result) results.push(verdict.entry);
     else if (verdict === "accept") (request.accept ??= []).push(token);
-    else if (verdict instanceof Retry) (request.release ??= []).push(release(token, verdict));
+    else if (verdict instanceof Retry) (request.release ??= []).push(failure(held, verdict));
     else if (verdict instanceof Snooze) (request.snooze ??= []).push(snooze(token, verdict));
-    else if (verdict) (request.reject ??= []).push({ token, reason: shortened(verdict.message) });
+    else if (verdict) (request.reject ??= []).push(failure(held, verdict) as wire.Reject);
   }
   const text = JSON.stringify(request);
   return results.length === 0 ? text : `{"complete":[${results.join(",")}]${text === "{}" ? "" : ","}${text.slice(1)}`;

@@ -4,10 +4,11 @@ export type { ClientOptions, IssuedToken, LookupOptions, PublishOptions, TokenOp
 export { AuthError, ConflictError, InvalidError, NotFoundError, PilgrimageError, SignatureError, UnavailableError } from "./errors.js";
 export type { ErrorCode } from "./errors.js";
 export type { ConsumeOptions, Group, ProcessOptions, Transaction } from "./group.js";
-export type { JobEvent } from "./job_events.js";
+export type { RunningJob, StopReason } from "./job_attempt.js";
+export type { JobEvent, JobStateEvent } from "./job_events.js";
 export type { JobInfo, JobState } from "./job_info.js";
-export type { JobWorkOptions, RunningJob } from "./job_worker.js";
-export type { EventsUrlOptions, GetJobOptions, Jobs, SubmitOptions } from "./jobs.js";
+export type { JobHook, JobWorkOptions } from "./job_worker.js";
+export type { EventsUrlOptions, GetJobOptions, JobFilter, JobPage, Jobs, ListJobsOptions, SubmitOptions } from "./jobs.js";
 export { LiveStream } from "./live.js";
 export type { Gap, LiveStreamOptions } from "./live.js";
 export type { ConsumerTrace, Trace, TracedRecord, TraceOptions } from "./message_traces.js";

@@ -15,9 +15,18 @@ export type JobEvent<Result = unknown, Progress = unknown> =
   | { type: "progress"; value: Progress }
   | { type: "end"; job: JobInfo<Result, Progress> };
 
+/** `retrying`: the attempt has failed, was snoozed or has lost its lock, and the next is `due`. `resumed`: its worker has renewed an expired lock. */
+export type JobStateEvent = { type: "retrying"; attempt: number; due: number } | { type: "resumed"; attempt: number };
+
 const RECONNECT_BACKOFF = 250;
 
-export async function* jobEvents<Result, Progress>(transport: Transport, path: string, signal: AbortSignal | undefined): AsyncGenerator<JobEvent<Result, Progress>, void> {
+export async function* jobEvents<Result, Progress>(
+  transport: Transport,
+  path: string,
+  states: boolean,
+  signal: AbortSignal | undefined,
+): AsyncGenerator<JobEvent<Result, Progress> | JobStateEvent, void> {
+  let lastState: string | undefined;
   const headers: Record<string, string> = { accept: "text/event-stream" };
   while (!signal?.aborted) {
     try {
@@ -26,6 +35,12 @@ export async function* jobEvents<Result, Progress>(transport: Transport, path: s
         if (id) headers["last-event-id"] = id;
         if (type === "start") yield { type, attempt: (parse(data) as { attempt: number }).attempt };
         if (type === "progress") yield { type, value: parse(data) as Progress };
+        // A new connection repeats the present state.
+        if (states && (type === "retrying" || type === "resumed") && lastState !== type + data) {
+          lastState = type + data;
+          const { attempt, due } = parse(data) as { attempt: number; due: number };
+          yield type === "retrying" ? { type, attempt, due } : { type, attempt };
+        }
         if (type === "end") return yield { type, job: jobInfo(parse(data) as wire.Job) };
       }
       await sleep(RECONNECT_BACKOFF, signal);

@@ -1,12 +1,29 @@
 // A job's id, and what the node says about the job.
 
+import { fromBase64 } from "./bytes.js";
 import { keyOf, type Position } from "./records.js";
 import type * as wire from "./wire.js";
 
 export type JobState = wire.MessageState;
 
+/** What nodes tell since 0.8.0. Any of it may be missing. Times are milliseconds since the epoch. */
+interface JobDetails {
+  /** JSON, a string or a `Uint8Array`. Only in a list by state or key, and from `get` with `input`. */
+  input?: unknown;
+  submittedAt?: number | undefined;
+  /** The start of its latest attempt. */
+  startedAt?: number | undefined;
+  endedAt?: number | undefined;
+  /** The stack trace of `lastError`. Lists leave it out. */
+  stack?: string | undefined;
+  /** True if it had a result, which retention has deleted. */
+  resultExpired?: boolean | undefined;
+  /** The id of the job that retries it. */
+  retriedAs?: string | undefined;
+}
+
 /** A job as its callers see it. `Result` and `Progress` are what you expect; they are not checked. */
-export interface JobInfo<Result = unknown, Progress = unknown> {
+export interface JobInfo<Result = unknown, Progress = unknown> extends JobDetails {
   id: string;
   /** Bytes only if it is not UTF-8. */
   key: string | Uint8Array | undefined;
@@ -35,8 +52,9 @@ export function checkedId(id: string): string {
   throw new TypeError(`${given} is not a job's id, which is TOPIC:PARTITION:OFFSET:TIMESTAMP`);
 }
 
-export function jobInfo<Result, Progress>(job: wire.Job): JobInfo<Result, Progress> {
-  return {
+/** The details are enumerable only on request, because older programs compare whole jobs, or send them to browsers. */
+export function jobInfo<Result, Progress>(job: wire.Job, enumerable = false): JobInfo<Result, Progress> {
+  const info = {
     id: job.id,
     key: keyOf(job),
     state: job.state,
@@ -47,4 +65,17 @@ export function jobInfo<Result, Progress>(job: wire.Job): JobInfo<Result, Progre
     result: job.result as Result | undefined,
     lastError: job.last_error ?? undefined,
   };
+  const details: JobDetails = {
+    input: job.input_base64 == null ? job.input : fromBase64(job.input_base64),
+    submittedAt: job.submitted_at ?? undefined,
+    startedAt: job.started_at ?? undefined,
+    endedAt: job.ended_at ?? undefined,
+    stack: job.stack ?? undefined,
+    resultExpired: job.result_expired ?? undefined,
+    retriedAs: job.retried_as ?? undefined,
+  };
+  for (const [name, value] of Object.entries(details)) {
+    if (value !== undefined) Object.defineProperty(info, name, { value, enumerable, writable: true, configurable: true });
+  }
+  return info;
 }

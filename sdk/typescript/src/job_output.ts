@@ -39,8 +39,8 @@ export class JobOutput {
     private readonly transport: Transport,
     private readonly path: string,
     private readonly token: string,
-    /** Called if progress cannot be stored. */
-    private readonly onFailure: (error: unknown) => void,
+    /** Called if progress cannot be stored, and awaited before any call rejects. */
+    private readonly onFailure: (error: unknown) => Promise<void>,
   ) {}
 
   /** Buffers a value at once, so that calls keep their order even if they are not awaited. */
@@ -104,8 +104,8 @@ export class JobOutput {
         if (!this.#isDue()) await this.#due.wait(LINGER);
       }
     } catch (error) {
+      if (!this.#aborted.signal.aborted) await this.onFailure(error);
       this.abort(error);
-      this.onFailure(error);
     }
     this.#sending = undefined;
   }

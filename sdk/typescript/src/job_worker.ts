@@ -1,115 +1,50 @@
 import { type Completion, type Held, Result, type Verdict } from "./acknowledgements.js";
 import { byteLength } from "./bytes.js";
 import { AuthError, hasCode, lockLost, PilgrimageError } from "./errors.js";
+import { Attempt, type Ending, type RunningJob, STOP_TIMEOUT } from "./job_attempt.js";
 import { checkJobs } from "./job_check.js";
-import { jobId } from "./job_info.js";
-import { JobOutput, wellFormed } from "./job_output.js";
+import { wellFormed } from "./job_output.js";
 import { stringify } from "./json.js";
 import { described, isFailure, outcomeOf, Reject, Retry, Snooze } from "./outcomes.js";
-import { withSignal } from "./signals.js";
+import { stackTrace } from "./stack_trace.js";
 import { after, type Duration, milliseconds } from "./time.js";
 import { inTraceOf } from "./trace.js";
 import type { Transport } from "./transport.js";
 import type * as wire from "./wire.js";
-import { type AcquiredMessage, acquiredMessage, Worker, type WorkOptions } from "./worker.js";
+import { ACQUIRE_WAIT, type JobTerms, Worker, type WorkOptions } from "./worker.js";
 
-export interface JobWorkOptions extends WorkOptions {
+/** Calls `run` once. That runs the handler, and rejects after its error has gone to `onError`, or with the reason of the job's signal. */
+export type JobHook<T = unknown> = (job: RunningJob<T>, run: () => Promise<unknown>) => unknown;
+
+export interface JobWorkOptions<T = unknown> extends WorkOptions {
   /** How long a handler may run. Then it is told to stop, and its attempt has failed. Default: no limit. */
   timeout?: Duration | undefined;
   /** How long running handlers may continue at a shutdown. Then they are told to stop, and their jobs are snoozed. Default: 20 s. */
   grace?: Duration | undefined;
+  /** Wraps the handler and the report of its error, within the job's trace and `timeout`. It can fail a job, but not make it succeed. */
+  around?: JobHook<T> | undefined;
   /** Begins the shutdown. `client.close()` does so too. */
   signal?: AbortSignal | undefined;
-}
-
-export interface RunningJob<T = unknown> extends AcquiredMessage<T> {
-  id: string;
-  /** Aborts if the job is cancelled, loses its lock, or outlasts `timeout` or `grace`. What the handler then returns or throws is ignored. */
-  signal: AbortSignal;
-  /** Reports a JSON value. It waits while 1 MiB is not stored yet, and rejects once `signal` has aborted. */
-  progress(value: unknown): Promise<void>;
 }
 
 /** Kubernetes kills a process after 30 seconds. */
 const GRACE = 20_000;
 /** A worker learns of a cancellation when it renews the lock. */
 const RENEWAL_INTERVAL_MAX = 2000;
-/** How long a handler that was told to stop may clean up. Nothing can end it, so the worker then goes on without it. */
-const STOP_TIMEOUT = 2000;
+/** The cluster level that has deadlines, last attempts, stack traces and the causes of lost locks. */
+const TERMS_LEVEL = 9;
+/** The node's deadline is this much later than the handler's, so that a healthy worker reports a timeout first. */
+const DEADLINE_MARGIN = 5000;
+const DEADLINE_MAX = 7 * 864e5;
+/** A job that starts later than this after its acquire was sent has too little of that margin left. */
+const LATE_START = ACQUIRE_WAIT + 1000;
 /** A larger result gets a request of its own, which may be compressed. */
 const SHARED_RESULT_BYTES = 32 << 10;
 
 const named = (name: string, message: string): Error => Object.assign(new Error(message), { name });
 
-type Ending = { value: unknown } | { error: unknown };
-
-/** One delivery of a job, until it has a result or a verdict. */
-class Attempt {
-  isInterrupted = false;
-  /** Set while the handler runs. */
-  #onInterrupt: (() => void) | undefined;
-  #output: JobOutput | undefined;
-  #aborted: { reason: unknown } | undefined;
-
-  constructor(
-    private readonly transport: Transport,
-    private readonly queuePath: string,
-    readonly id: string,
-    readonly held: Held,
-  ) {}
-
-  /** Created on first use, because most jobs need no request of their own. */
-  get output(): JobOutput {
-    if (!this.#output) {
-      this.#output = new JobOutput(this.transport, `${this.queuePath}/jobs/${this.id}`, this.held.token, (error) => this.interrupt(error));
-      if (this.#aborted) this.#output.abort(this.#aborted.reason);
-    }
-    return this.#output;
-  }
-
-  get hasOutput(): boolean {
-    return this.#output !== undefined;
-  }
-
-  progress(value: unknown): Promise<void> {
-    // Closing takes effect at once, so that progress after the handler's end is refused.
-    if (!this.#onInterrupt && !this.#output) this.output.close().catch(() => {});
-    return this.output.progress(value);
-  }
-
-  /** Resolves with nothing if the handler has ignored an interruption. */
-  run(handler: () => unknown): Promise<Ending | undefined> {
-    return new Promise((resolve) => {
-      let cancel: (() => void) | undefined;
-      const end = (ending?: Ending) => {
-        this.#onInterrupt = undefined;
-        cancel?.();
-        resolve(ending);
-      };
-      this.#onInterrupt = () => (cancel ??= after(STOP_TIMEOUT, end));
-      try {
-        Promise.resolve(handler()).then((value) => end({ value }), (error) => end({ error }));
-      } catch (error) {
-        end({ error });
-      }
-    });
-  }
-
-  /** Ends the requests of its output, also future ones. */
-  abort(reason: unknown): void {
-    this.#aborted ??= { reason };
-    this.#output?.abort(reason);
-  }
-
-  /** Tells the handler to stop, unless it has ended: a job also loses its lock when its own result is stored. */
-  interrupt(reason: unknown): void {
-    if (!this.#onInterrupt) return;
-    this.isInterrupted = true;
-    this.#onInterrupt();
-    this.abort(reason);
-    this.held.controller.abort(reason);
-  }
-}
+/** How a handler has ended, with its result as JSON text, or else the verdict. */
+type Outcome = { value: unknown; result: string } | { error: unknown; result: Retry | Snooze | Reject };
 
 /** The worker of `jobs.work`. It stores what a handler returns, and stops handlers that may not continue. */
 export class JobWorker<T> extends Worker {
@@ -119,6 +54,7 @@ export class JobWorker<T> extends Worker {
   readonly #stopping = new AbortController();
   readonly #shutdown = named("AbortError", "the worker is shutting down");
   #timeout = Infinity;
+  #around: JobHook<T> | undefined;
   /** A refusal that every job would meet. It ends the worker, which would otherwise turn them all into dead letters. */
   #fatal: PilgrimageError | undefined;
 
@@ -130,13 +66,15 @@ export class JobWorker<T> extends Worker {
     super(transport, path);
   }
 
-  override async run({ timeout = Infinity, grace = GRACE, signal, ...options }: JobWorkOptions): Promise<void> {
+  override async run({ timeout = Infinity, grace = GRACE, around, signal, ...options }: JobWorkOptions<T>): Promise<void> {
+    if (around !== undefined && typeof around !== "function") throw new TypeError("around must be a function");
+    this.#around = around;
     this.#timeout = milliseconds("timeout", timeout);
     if (this.#timeout === 0) throw new RangeError("timeout must be greater than 0; Infinity turns it off");
     const gracePeriod = milliseconds("grace", grace);
     let cancel: (() => void) | undefined;
     const endGrace = () => {
-      for (const attempt of this.#attempts.values()) attempt.interrupt(this.#shutdown);
+      for (const attempt of this.#attempts.values()) attempt.interrupt(this.#shutdown, "shutdown");
       // The results of handlers that have returned get a little longer.
       cancel = after(STOP_TIMEOUT, () => this.#attempts.forEach((attempt) => attempt.abort(this.#shutdown)));
     };
@@ -156,11 +94,17 @@ export class JobWorker<T> extends Worker {
   protected override async prepare(signal: AbortSignal | undefined): Promise<void> {
     while (!signal?.aborted) {
       try {
-        return await checkJobs(this.transport, this.path, signal);
+        return await checkJobs(this.transport, this.path, signal, this.noteLevel);
       } catch (error) {
         await this.transport.survive(error, signal);
       }
     }
+  }
+
+  protected override terms(): JobTerms | undefined {
+    if (this.level < TERMS_LEVEL) return undefined;
+    const timeout = this.#timeout + DEADLINE_MARGIN;
+    return { last_attempts: true, timeout: timeout <= DEADLINE_MAX ? `${timeout}ms` : undefined };
   }
 
   protected renewalInterval(lock: number): number {
@@ -173,7 +117,7 @@ export class JobWorker<T> extends Worker {
 
   protected onLost(held: Held): void {
     const attempt = this.#attempts.get(held);
-    attempt?.interrupt(lockLost(`the job ${attempt.id} was cancelled, or its lock was lost`));
+    attempt?.interrupt(held.loss === "timeout" ? this.#timeoutError() : lockLost(`the job ${attempt.id} was cancelled, or its lock was lost`), held.loss);
   }
 
   protected override onFinished(held: Held): void {
@@ -181,21 +125,95 @@ export class JobWorker<T> extends Worker {
   }
 
   protected async handle(message: wire.Message, held: Held): Promise<Verdict | Result | Completion> {
-    const id = jobId(message.topic, message);
-    const attempt = new Attempt(this.transport, this.path, id, held);
+    // Another handler may have blocked the event loop for so long that this job has gone to another worker, or soon would.
+    const lateAfter = held.timeout ? LATE_START : Math.max(LATE_START, held.lock);
+    for (let since = held.askedAt; performance.now() - since > lateAfter; ) {
+      held.movesDeadline = true;
+      since = await this.renewals.check(held);
+      if (held.loss || this.#stopping.signal.aborted) return new Snooze();
+    }
+    held.movesDeadline = false;
+    const attempt: Attempt<T> = new Attempt(this.transport, this.path, message, held, (error) => this.#onProgressFailure(attempt, error));
     this.#attempts.set(held, attempt);
-    const timeOut = () => attempt.interrupt(named("TimeoutError", `the job ran longer than its timeout of ${this.#timeout} ms`));
-    const cancel = this.#timeout === Infinity ? undefined : after(this.#timeout, timeOut);
-    const ending = await attempt.run(() => {
-      const job: RunningJob<T> = withSignal(Object.assign(acquiredMessage<T>(message), { id, progress: (value: unknown) => attempt.progress(value) }), held.controller);
-      return inTraceOf(job, () => this.handler(job));
-    });
+    const cancel = this.#timeout === Infinity ? undefined : after(this.#timeout, () => attempt.interrupt(this.#timeoutError(), "timeout"));
+    const { result } = await inTraceOf(attempt.job, () => (this.#around ? this.#runHook(attempt, this.#around) : this.#runHandler(attempt)));
     cancel?.();
-    if (!ending) this.transport.report(new Error(`the handler of the job ${id} ignores its signal, and may still be running`));
-    if (!ending || attempt.isInterrupted) return this.#verdictAfter(held.controller.signal.reason, held);
-    const result = this.#resultOf(ending);
-    if (attempt.hasOutput) return () => this.#afterProgress(attempt, result);
+    // The timeout does not cover the storing of the output.
+    held.movesDeadline = true;
+    if (attempt.hasOutput && !attempt.isInterrupted) return () => this.#afterProgress(attempt, result);
     return typeof result === "string" ? this.#toStore(attempt, result) : result;
+  }
+
+  async #runHandler(attempt: Attempt<T>): Promise<Outcome> {
+    const ending = await attempt.run(async () => {
+      try {
+        return attempt.isInterrupted ? undefined : await this.handler(attempt.job);
+      } finally {
+        // A handler that blocks the event loop ends before its timer can fire, although the node has ended its delivery.
+        if (attempt.held.timeout && performance.now() - attempt.startedAt > this.#timeout + DEADLINE_MARGIN) attempt.interrupt(this.#timeoutError(), "timeout");
+      }
+    });
+    return this.#conclude(attempt, ending);
+  }
+
+  async #runHook(attempt: Attempt<T>, around: JobHook<T>): Promise<Outcome> {
+    let handling: Promise<Outcome> | undefined;
+    let mayRun = true;
+    const runOnce = async () => {
+      if (!mayRun) throw new Error("around may call run only once, and only before it has ended");
+      mayRun = false;
+      const outcome = await (handling = this.#runHandler(attempt));
+      if ("error" in outcome) throw outcome.error;
+      return outcome.value;
+    };
+    const run = () => {
+      const running = runOnce();
+      // A failed job must not end a process whose hook does not await it.
+      running.catch(() => {});
+      return running;
+    };
+    const ending = await attempt.run(() => around(attempt.job, run));
+    mayRun = false;
+    const thrown = ending && "error" in ending ? ending : undefined;
+    const outcome = await handling;
+    if (!outcome) return this.#conclude(attempt, ending && (thrown ?? { error: new Error("around has ended without calling run") }));
+    if (!("error" in outcome)) return thrown || attempt.isInterrupted ? this.#conclude(attempt, ending) : outcome;
+    if (!thrown || Object.is(thrown.error, outcome.error) || attempt.isInterrupted) return outcome;
+    // A hook may choose the verdict on the handler's error, but a failure of its own must not hide that error.
+    if (!isFailure(thrown.error)) return { ...outcome, result: outcomeOf(thrown.error) };
+    this.transport.report(thrown.error);
+    return outcome;
+  }
+
+  /** Reports a failure in the caller's context, which is that of the job. */
+  #conclude({ id, held, isInterrupted }: Attempt, ending: Ending | undefined): Outcome {
+    if (!ending) this.transport.report(new Error(`the handler of the job ${id} ignores its signal, and may still be running`));
+    if (!ending || isInterrupted) {
+      const error: unknown = held.controller.signal.reason;
+      return { error, result: this.#verdictAfter(error, held) };
+    }
+    if ("error" in ending) {
+      if (isFailure(ending.error)) this.transport.report(ending.error);
+      if (this.level >= TERMS_LEVEL) held.stack = stackTrace(ending.error);
+      return { error: ending.error, result: outcomeOf(ending.error) };
+    }
+    try {
+      return { value: ending.value, result: wellFormed(stringify(ending.value ?? null)) };
+    } catch (error) {
+      this.transport.report(error);
+      return { error, result: new Reject(`the result cannot be stored: ${described(error)}`) };
+    }
+  }
+
+  #timeoutError(): Error {
+    return named("TimeoutError", `the job ran longer than its timeout of ${this.#timeout} ms`);
+  }
+
+  async #onProgressFailure(attempt: Attempt, error: unknown): Promise<void> {
+    const isLost = hasCode(error, "lock_lost");
+    // Only a renewal tells the cause, with which `onLost` then interrupts the handler.
+    if (isLost && this.level >= TERMS_LEVEL) await this.renewals.check(attempt.held);
+    attempt.interrupt(error, isLost ? "lock_lost" : undefined);
   }
 
   /** Progress is stored before the job ends. */
@@ -221,26 +239,12 @@ export class JobWorker<T> extends Worker {
     return new Result(entry, bytes + entry.length - result.length, storeAlone, onLost);
   }
 
-  /** The result as JSON text, or else the verdict. */
-  #resultOf(ending: Ending): string | Retry | Snooze | Reject {
-    if ("error" in ending) {
-      if (isFailure(ending.error)) this.transport.report(ending.error);
-      return outcomeOf(ending.error);
-    }
-    try {
-      return wellFormed(stringify(ending.value ?? null));
-    } catch (error) {
-      this.transport.report(error);
-      return new Reject(`the result cannot be stored: ${described(error)}`);
-    }
-  }
-
   /** The verdict on a job whose handler was interrupted, or whose output was not stored. */
-  #verdictAfter(cause: unknown, held: Held): Verdict {
+  #verdictAfter(cause: unknown, held: Held): Retry | Snooze | Reject {
     if (cause === this.#shutdown) return new Snooze();
     if (hasCode(cause, "lock_lost")) {
       // A lock that ends early was cancelled, which is no failure.
-      if (held.expiresAt <= performance.now()) this.transport.report(cause);
+      if (held.loss === "timeout" || (held.loss !== "cancelled" && held.expiresAt <= performance.now())) this.transport.report(cause);
       return new Retry();
     }
     if (cause instanceof AuthError || hasCode(cause, "topic_not_found", "conflict", "route_not_found")) {

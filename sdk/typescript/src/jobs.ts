@@ -1,10 +1,13 @@
+import { isBytes } from "./bytes.js";
 import type { PublishOptions } from "./client.js";
 import type { Consumers } from "./consumers.js";
 import { hasCode } from "./errors.js";
-import { type JobEvent, jobEvents } from "./job_events.js";
+import { IN_WORKERD } from "./host.js";
+import type { RunningJob } from "./job_attempt.js";
+import { type JobEvent, jobEvents, type JobStateEvent } from "./job_events.js";
 import { checkedId, type JobInfo, jobInfo } from "./job_info.js";
 import { WAIT_MAX } from "./job_waits.js";
-import { JobWorker, type JobWorkOptions, type RunningJob } from "./job_worker.js";
+import { JobWorker, type JobWorkOptions } from "./job_worker.js";
 import { PAGE_MAX } from "./messages.js";
 import { integer, onlyOptions, pathOf } from "./options.js";
 import { longPoll } from "./polls.js";
@@ -23,9 +26,26 @@ export interface SubmitOptions extends Omit<PublishOptions, "expectedOffset"> {
 export interface GetJobOptions {
   /** How long to wait for the job to end. It may be `Infinity`. Default: 0. */
   wait?: Duration | undefined;
+  /** Also returns the job's `input`, which takes another request after a wait. */
+  input?: boolean | undefined;
   /** Ends the wait, which then rejects with the signal's reason. */
   signal?: AbortSignal | undefined;
 }
+
+/** A retry is also `waiting` once it is due, and `delayed` before that. */
+export type JobFilter = "all" | "waiting" | "delayed" | "running" | "retrying" | "done" | "dead" | "cancelled" | "not_reached" | "in_flight";
+
+export interface ListJobsOptions {
+  state?: JobFilter | readonly JobFilter[] | undefined;
+  key?: string | Uint8Array | undefined;
+  /** Default: 100. */
+  limit?: number | undefined;
+  /** The `nextPageToken` of a page with the same `state` and `key`. */
+  pageToken?: string | undefined;
+}
+
+/** A list by state or key has a `nextPageToken` if more jobs may follow. */
+export type JobPage = JobInfo[] & { nextPageToken?: string | undefined };
 
 export interface EventsUrlOptions {
   /** How long the URL's token is valid, from a second to a day. Default: 15 minutes. */
@@ -66,8 +86,13 @@ export class Jobs {
 
   /** Returns a job as soon as it has ended, or else as it is after `wait`. The wait outlasts outages. */
   async get<Result = unknown, Progress = unknown>(id: string, options: GetJobOptions = {}): Promise<JobInfo<Result, Progress>> {
-    onlyOptions(options, ["wait", "signal"]);
+    onlyOptions(options, ["wait", "input", "signal"]);
     const { signal } = options;
+    if (options.input) {
+      if (options.wait !== undefined) await this.get(id, { wait: options.wait, signal });
+      const read = () => this.#transport.json<wire.Job>("GET", this.#pathOf(id), { query: { input: true }, signal });
+      return jobInfo(await (IN_WORKERD ? read() : this.#sharing.gate.pass(read, signal)), true);
+    }
     id = checkedId(id);
     const wait = milliseconds("wait", options.wait === undefined ? 0 : options.wait);
     const deadline = performance.now() + wait;
@@ -114,25 +139,43 @@ export class Jobs {
     return jobInfo(await this.#transport.json<wire.Job>("POST", `${this.#pathOf(id)}/cancel`));
   }
 
-  /** The first `limit` running and retrying jobs (default: 100), without their progress. */
-  async list(options: { limit?: number | undefined } = {}): Promise<JobInfo[]> {
-    onlyOptions(options, ["limit"]);
+  /** Submits a dead or cancelled job again, and returns the new job, also if the call is repeated. Any other gets a `ConflictError`. */
+  async retry<Result = unknown, Progress = unknown>(id: string): Promise<JobInfo<Result, Progress>> {
+    return jobInfo(await this.#transport.json<wire.Job>("POST", `${this.#pathOf(id)}/retry`), true);
+  }
+
+  /**
+   * A page of the jobs in a `state` or with a `key`, newest first. It may be short although more follow, but only the last can be empty.
+   * Without either, the first `limit` running and retrying jobs, without their progress.
+   */
+  async list(options: ListJobsOptions = {}): Promise<JobPage> {
+    onlyOptions(options, ["state", "key", "limit", "pageToken"]);
     const limit = integer("limit", options.limit ?? 100, 1, Number.MAX_SAFE_INTEGER);
-    const found: JobInfo[] = [];
-    let token: string | undefined;
+    const [state, key] = [options.state?.toString(), options.key];
+    if (key !== undefined && typeof key !== "string" && !isBytes(key)) throw new TypeError("the key must be a string or a Uint8Array");
+    const isFiltered = state !== undefined || key !== undefined;
+    const found: JobPage = [];
+    let token = options.pageToken || undefined;
     do {
-      const query = { limit: Math.min(limit - found.length, PAGE_MAX), page_token: token };
+      const query = { state, key, limit: Math.min(limit - found.length, PAGE_MAX), page_token: token };
       const page: wire.JobList = await this.#transport.json("GET", `${this.#path}/jobs`, { query });
-      found.push(...page.jobs.map(jobInfo));
+      found.push(...page.jobs.map((job) => jobInfo(job, isFiltered)));
       token = page.next_page_token ?? undefined;
-    } while (token && found.length < limit);
+    } while (token && found.length < (isFiltered ? 1 : limit));
+    if (isFiltered && token) found.nextPageToken = token;
     return found;
   }
 
+  /** With `states`, the events also tell when the job waits for a retry. */
+  events<Result = unknown, Progress = unknown>(
+    id: string,
+    options: { states: boolean; signal?: AbortSignal | undefined },
+  ): AsyncGenerator<JobEvent<Result, Progress> | JobStateEvent, void>;
   /** The events of a job, stored ones first, until it ends or `signal` aborts. Each comes once, through any outage. */
-  events<Result = unknown, Progress = unknown>(id: string, options: { signal?: AbortSignal | undefined } = {}): AsyncGenerator<JobEvent<Result, Progress>, void> {
-    onlyOptions(options, ["signal"]);
-    return jobEvents(this.#transport, this.#pathOf(id), options.signal);
+  events<Result = unknown, Progress = unknown>(id: string, options?: { signal?: AbortSignal | undefined }): AsyncGenerator<JobEvent<Result, Progress>, void>;
+  events(id: string, options: { states?: boolean; signal?: AbortSignal | undefined } = {}): AsyncGenerator<JobEvent | JobStateEvent, void> {
+    onlyOptions(options, ["states", "signal"]);
+    return jobEvents(this.#transport, this.#pathOf(id), options.states ?? false, options.signal);
   }
 
   /** The URL for a page's `EventSource`, with a token for this job alone. Ids can be guessed, so check first that the job is the user's. */
@@ -154,8 +197,8 @@ export class Jobs {
    * Runs `handler` for each job until `signal` aborts. What it returns is stored as the job's result, in JSON. If it throws,
    * the job is delivered again; see also `Reject`, `Retry` and `Snooze`.
    */
-  async work<T = unknown>(handler: (job: RunningJob<T>) => unknown, options: JobWorkOptions = {}): Promise<void> {
-    onlyOptions(options, ["concurrency", "timeout", "grace", "lock", "decode", "signal"]);
+  async work<T = unknown>(handler: (job: RunningJob<T>) => unknown, options: JobWorkOptions<T> = {}): Promise<void> {
+    onlyOptions(options, ["concurrency", "timeout", "grace", "around", "lock", "decode", "signal"]);
     await this.#consumers.run(handler, options.signal, (handler, signal) => new JobWorker(this.#transport, this.#path, handler).run({ ...options, signal }), true);
   }
 

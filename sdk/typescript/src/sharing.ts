@@ -30,8 +30,8 @@ export class Sharing {
     const path = pathOf("topics", topic);
     return this.#publishes.get(`${path} ${encode} ${token}`, () => {
       const spread = new Spread();
-      const onSuccess: Call["onSuccess"] = (headers) => spread.onResponse(headers.get("pilgrimage-partition-count"));
-      const append = (records: string[], call: Call) => this.append(path, records, { ...call, token, query: { encode }, onSuccess });
+      const onResponse: Call["onResponse"] = (headers) => spread.onResponse(headers.get("pilgrimage-partition-count"));
+      const append = (records: string[], call: Call) => this.append(path, records, { ...call, token, query: { encode }, onResponse });
       return new SharedWrites({ append, spread, valueAt: (position) => position, mayBeMocked: () => this.transport.mayBeMocked() });
     });
   }

@@ -58,7 +58,8 @@ export interface Call {
   onRefusal?: () => void;
   /** Called after each failed attempt. If it returns true, there is no retry. */
   onFailure?: (error: PilgrimageError) => boolean;
-  onSuccess?: (headers: HttpResponse["headers"]) => void;
+  /** Called for each response, whatever its status. */
+  onResponse?: (headers: HttpResponse["headers"]) => void;
   /** Set if an earlier request for the same operation may have had an effect. */
   isUncertain?: boolean;
   /** What `callerToken` has just returned, for the first attempt. */
@@ -236,12 +237,12 @@ export class Transport {
       call.signal?.throwIfAborted();
       const reply = await this.#attempt(what, url + path + queryString(call.query), { method, headers, body }, call);
       const failed = reply instanceof PilgrimageError;
+      if (!failed) call.onResponse?.(reply.headers);
       if (!failed && reply.status >= 200 && reply.status < 300) {
         if (attempt > 1) this.#current = node;
         // Reads are polled, and would repeat their warning.
         const warning = method !== "GET" && reply.headers.get("pilgrimage-warning");
         if (warning) console.warn(`${method} ${path}: ${warning}`);
-        call.onSuccess?.(reply.headers);
         return reply;
       }
 

@@ -11,14 +11,18 @@ export type AcknowledgeRequest = {
 
 export type Acknowledged = {
   acknowledged: number;
+  cancelled?: Array<string>;
   lost: Array<string>;
   refused?: Array<RefusedResult>;
+  timed_out?: Array<string>;
 };
 
 export type AcquireRequest = {
   acknowledge?: AcknowledgeRequest;
+  last_attempts?: boolean;
   lock?: string | null;
   max?: number | null;
+  timeout?: string | null;
   topics?: Array<string> | null;
   wait?: string | null;
 };
@@ -26,9 +30,12 @@ export type AcquireRequest = {
 export type Acquired = {
   acknowledged?: number;
   acquire_error?: string;
+  cancelled?: Array<string>;
+  last_attempts?: Array<string>;
   lost?: Array<string>;
   messages: Array<Message>;
   refused?: Array<RefusedResult>;
+  timed_out?: Array<string>;
 };
 
 export type CommitRequest = {
@@ -385,13 +392,21 @@ export type ApiKeyRotation = {
 export type Job = {
   attempt?: number | null;
   due?: number | null;
+  ended_at?: number | null;
   id: string;
+  input?: unknown;
+  input_base64?: string | null;
   key?: string | null;
   key_base64?: string | null;
   last_error?: string | null;
   progress?: unknown;
   result?: unknown;
+  result_expired?: boolean;
+  retried_as?: string | null;
+  stack?: string | null;
+  started_at?: number | null;
   state: MessageState;
+  submitted_at?: number | null;
 };
 
 export type JobList = {
@@ -408,17 +423,20 @@ export type JobCompletion = {
 
 export type Reject = {
   reason?: string;
+  stack?: string | null;
   token: string;
 };
 
 export type Release = {
   delay?: string | null;
   reason?: string | null;
+  stack?: string | null;
   token: string;
 };
 
 export type Renew = {
   lock: string;
+  timeout?: string | null;
   token: string;
 };
 

@@ -1,4 +1,4 @@
-import { acknowledgements, type Completion, type Held, Result, takeBatch, timeoutFor, type Verdict } from "./acknowledgements.js";
+import { acknowledgements, type Completion, type Held, lossOf, Result, takeBatch, timeoutFor, type Verdict } from "./acknowledgements.js";
 import { PilgrimageError } from "./errors.js";
 import { integer } from "./options.js";
 import { FEW_CONNECTIONS, longPoll } from "./polls.js";
@@ -32,7 +32,7 @@ export interface Message<T = unknown> extends AcquiredMessage<T> {
 }
 
 /** Short, because a shutdown waits for the acquires: cancelling one could lose messages, which uses up an attempt. */
-const ACQUIRE_WAIT = 2000;
+export const ACQUIRE_WAIT = 2000;
 /** The most acquires that wait at once. One more may carry verdicts without waiting. */
 const WAITING_MAX = 4;
 /** An acquire that follows a full one, and is answered within this time, has found a backlog. */
@@ -46,6 +46,12 @@ export function acquiredMessage<T>(message: wire.Message): AcquiredMessage<T> {
   return Object.assign(deserialise<T>(message.topic, message), { token: message.token, attempt: message.attempt });
 }
 
+/** The fields of an acquire that only the workers of jobs send. */
+export interface JobTerms {
+  last_attempts: true;
+  timeout: string | undefined;
+}
+
 const isResult = (held: Held): boolean => held.verdict instanceof Result;
 
 /**
@@ -53,7 +59,7 @@ const isResult = (held: Held): boolean => held.verdict instanceof Result;
  * Every change of state ends in `#dispatch`, which decides what to send.
  */
 export abstract class Worker {
-  readonly #renewals: Renewals;
+  protected readonly renewals: Renewals;
   /** Those whose verdicts are not sent yet. */
   readonly #ready = new Set<Held>();
   #held = 0;
@@ -73,12 +79,17 @@ export abstract class Worker {
   #options: Omit<WorkOptions, "lock"> & { lock?: string | undefined } = {};
   #failure: { error: unknown } | undefined;
   #onEnd = () => {};
+  /** The highest cluster level that a response has named. Nodes before 0.8.0 name none. */
+  protected level = 0;
+  protected readonly noteLevel: Call["onResponse"] = (headers) => {
+    this.level = Math.max(this.level, Number(headers.get("pilgrimage-cluster-level")) || 0);
+  };
 
   constructor(
     protected readonly transport: Transport,
     protected readonly path: string,
   ) {
-    this.#renewals = new Renewals(transport, path, (lock) => this.renewalInterval(lock), (held) => this.onLost(held));
+    this.renewals = new Renewals(transport, path, (lock) => this.renewalInterval(lock), (held) => this.onLost(held));
   }
 
   /** Whether acquires do not wait until the backlog that the worker finds at its start has ended. */
@@ -98,6 +109,8 @@ export abstract class Worker {
   /** Called when nothing more is sent for a message. */
   protected onFinished?(held: Held): void;
 
+  protected terms?(): JobTerms | undefined;
+
   /** Runs before the first acquire. */
   protected prepare?(signal: AbortSignal | undefined): Promise<void>;
 
@@ -109,7 +122,7 @@ export abstract class Worker {
       this.#onEnd = resolve;
       this.#schedule();
     });
-    await this.#renewals.stop();
+    await this.renewals.stop();
     if (this.#failure) throw this.#failure.error;
   }
 
@@ -150,13 +163,14 @@ export abstract class Worker {
 
   async #acquire(max: number, wait: number, batch: Held[]): Promise<void> {
     const { signal } = this.#options;
-    const [wasFull, sentAt] = [this.#wasFull, performance.now()];
+    const [wasFull, sentAt, terms] = [this.#wasFull, performance.now(), this.terms?.()];
     this.#count(1, max, wait);
     try {
-      const { messages } = await longPoll(wait, signal, (wait) => this.#exchange(max, wait, batch), (page) => page.messages.length);
+      const { messages, last_attempts } = await longPoll(wait, signal, (wait) => this.#exchange(max, wait, terms, batch), (page) => page.messages.length);
       this.#wasFull = messages.length === max;
       this.#wereAllFull &&= this.#wasFull;
-      const held = messages.map((message) => this.#hold(message));
+      const last = terms && new Set(last_attempts);
+      const held = messages.map((message) => this.#hold(message, sentAt, terms?.timeout, last?.has(message.token)));
       const hasWaited = wait > 0 && !(wasFull && performance.now() - sentAt < PROMPT);
       const verdicts = messages.length > 0 && signal?.aborted ? await this.turnAway(messages, hasWaited) : [];
       held.forEach((entry, index) => {
@@ -178,13 +192,13 @@ export abstract class Worker {
   }
 
   /** With verdicts, it makes one attempt. After an error, the separate requests retry and report it. */
-  async #exchange(max: number, wait: number, batch: Held[]): Promise<wire.Acquired> {
+  async #exchange(max: number, wait: number, terms: JobTerms | undefined, batch: Held[]): Promise<wire.Acquired> {
     const { lock, decode, signal } = this.#options;
-    const fields = `"max":${max},"wait":"${wait}ms"${lock ? `,"lock":"${lock}"` : ""}`;
-    const call: Call = { body: `{${fields}}`, query: { decode }, headers: EXACT_VALUES, wait, signal, finishAttempt: true };
+    const fields = JSON.stringify({ max, wait: `${wait}ms`, lock, ...terms }).slice(1, -1);
+    const call: Call = { body: `{${fields}}`, query: { decode }, headers: EXACT_VALUES, wait, signal, finishAttempt: true, onResponse: this.noteLevel };
     if (batch.length === 0) return this.transport.json<wire.Acquired>("POST", `${this.path}/acquire`, call);
     // The node commits them before it waits.
-    for (const held of batch) this.#renewals.delete(held);
+    for (const held of batch) this.renewals.delete(held);
     try {
       call.body = `{${fields},"acknowledge":${acknowledgements(batch)}}`;
       [call.timeout, call.retryFor] = [timeoutFor(batch), 0];
@@ -201,7 +215,7 @@ export abstract class Worker {
   async #acknowledge(batch: Held[]): Promise<void> {
     this.#isAcknowledging = true;
     const hasResults = batch.some(isResult);
-    for (const held of batch) if (!isResult(held)) this.#renewals.delete(held);
+    for (const held of batch) if (!isResult(held)) this.renewals.delete(held);
     try {
       const call = { body: acknowledgements(batch), timeout: timeoutFor(batch), retryFor: hasResults ? 0 : Infinity };
       this.#onAcknowledged(batch, await this.transport.json<wire.Acknowledged>("POST", `${this.path}/acknowledge`, call));
@@ -218,9 +232,11 @@ export abstract class Worker {
     this.#schedule();
   }
 
-  #onAcknowledged(batch: Held[], { lost, refused }: Pick<wire.Acquired, "lost" | "refused">): void {
+  #onAcknowledged(batch: Held[], response: wire.Acquired | wire.Acknowledged): void {
+    const { lost, refused } = response;
     for (const held of batch) {
       const isLost = lost?.includes(held.token);
+      if (isLost) held.loss ??= lossOf(held, response);
       if (refused?.some(({ token }) => token === held.token)) this.#sendAgain(held);
       else if (isLost && held.verdict instanceof Result) this.#settle(held, held.verdict.onLost());
       else {
@@ -239,15 +255,16 @@ export abstract class Worker {
 
   #sendAgain(held: Held): void {
     this.#ready.delete(held);
-    this.#renewals.add(held);
+    this.renewals.add(held);
     this.#settle(held, held.verdict instanceof Result ? held.verdict.storeAlone : held.verdict);
   }
 
-  #hold({ token, lock_ms: lock }: wire.Message): Held {
+  #hold({ token, lock_ms: lock }: wire.Message, askedAt: number, timeout: string | undefined, isLastAttempt: boolean | undefined): Held {
     const now = performance.now();
-    const held: Held = { token, lock, renewAt: now + this.renewalInterval(lock), expiresAt: now + lock, controller: new AbortController(), verdict: undefined };
+    const renewAt = now + this.renewalInterval(lock);
+    const held: Held = { token, lock, renewAt, expiresAt: now + lock, controller: new AbortController(), verdict: undefined, askedAt, timeout, isLastAttempt };
     this.#held++;
-    this.#renewals.add(held);
+    this.renewals.add(held);
     return held;
   }
 
@@ -267,7 +284,7 @@ export abstract class Worker {
 
   #finish(held: Held): void {
     this.#held--;
-    this.#renewals.delete(held);
+    this.renewals.delete(held);
     this.onFinished?.(held);
   }
 }

@@ -1,13 +1,10 @@
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { before, describe, test } from "node:test";
 import { gzipSync } from "node:zlib";
 import { AuthError, Client, NotFoundError, Snooze } from "pilgrimage-client";
 import { collect, http, intercepting, losingResponses, range, serve, start, stopNodesAfterwards, until } from "./support.mjs";
+import { ended, forever, startWorker, untilStopped, withoutLevel } from "./job_support.mjs";
 
-const forever = () => new Promise(() => {});
-const untilStopped = ({ signal }) => once(signal, "abort");
-const ended = (jobs, id) => jobs.get(id, { wait: "2m" });
 const problem = (status, code) => Response.json({ status, code, detail: "says the test", outcome: "refused", retryable: status === 503 }, { status });
 
 describe("jobs", { concurrency: 8 }, () => {
@@ -15,15 +12,7 @@ describe("jobs", { concurrency: 8 }, () => {
   before(async () => (client = new Client((node = await start(["--partitions", "1"])).url)));
   stopNodesAfterwards();
 
-  /** Runs a worker on a client of its own until the test ends. */
-  function work(t, queue, handler, options = {}, clientOptions = {}) {
-    const [errors, stop] = [[], new AbortController()];
-    const own = new Client(node.url, { onError: (error) => errors.push(error), ...clientOptions });
-    const working = own.jobs(queue).work(handler, { signal: stop.signal, ...options });
-    const close = () => (stop.abort(), working);
-    t.after(close);
-    return { errors, own, close };
-  }
+  const work = (...parameters) => startWorker(node, ...parameters);
 
   test("a job has all its progress in order and then its result, although responses are lost", async (t) => {
     const jobs = new Client(node.url, { fetch: losingResponses(/jobs$/) }).jobs("words");
@@ -97,7 +86,7 @@ describe("jobs", { concurrency: 8 }, () => {
     const [begun, reasons] = [[], []];
     const handler = async (job) => {
       begun.push(job.id);
-      job.signal.onabort = () => reasons.push(job.signal.reason.code);
+      job.signal.onabort = () => reasons.push([job.signal.reason.code, job.stopReason]);
       if (job.value === "silent") await untilStopped(job);
       if (job.value === "talking") await until("a rejection", () => job.progress("word"));
       return "result";
@@ -109,7 +98,7 @@ describe("jobs", { concurrency: 8 }, () => {
       assert.equal((await jobs.cancel(id)).state, "cancelled");
     }
     assert.equal((await ended(jobs, last)).result, "result");
-    assert.deepEqual([(await jobs.cancel(last)).state, (await jobs.get(silent)).result, reasons, errors], ["done", undefined, ["lock_lost", "lock_lost"], []]);
+    assert.deepEqual([(await jobs.cancel(last)).state, (await jobs.get(silent)).result, reasons, errors], ["done", undefined, Array(2).fill(["lock_lost", "cancelled"]), []]);
   });
 
   test("queue.work frees the place of a cancelled job once its handler has ended", async () => {
@@ -173,7 +162,7 @@ describe("jobs", { concurrency: 8 }, () => {
     const handlers = { hangs: forever, stops: (job) => untilStopped(job).then(() => "partial"), fails: () => Promise.reject(new Error("out of paper")) };
     const jobs = client.jobs("failures");
     for (const name in handlers) await jobs.submit(name);
-    const { errors } = work(t, "failures", (job) => handlers[job.value](job), { timeout: 100 });
+    const { errors } = work(t, "failures", (job) => handlers[job.value](job), { timeout: 100 }, { fetch: withoutLevel });
     await until("three failures", async () => (await jobs.list()).filter(({ state }) => state === "retrying").length === 3);
     const timedOut = "TimeoutError: the job ran longer than its timeout of 100 ms";
     assert.deepEqual((await jobs.list()).map(({ lastError }) => lastError), [timedOut, timedOut, "Error: out of paper"]);
