@@ -114,7 +114,7 @@ from typing import Unpack
 from . import _wire
 from ._api_keys import AsyncApiKeys
 from ._client import AsyncRecordCalls, AsyncTopics
-from ._job_info import Job
+from ._job_info import Job, JobFilter, JobPage
 from ._jobs import AsyncJobCalls
 from ._keys import WaitingKeys
 from ._message_traces import Trace

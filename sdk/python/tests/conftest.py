@@ -1,8 +1,10 @@
+import asyncio
 import uuid
 
 import httpx
 import pytest
-from pilgrimage import Client
+from pilgrimage import AsyncClient, Client
+from pilgrimage._gathering import Lane
 from pilgrimage.testing import Node
 from relay import relaying
 from support import TIMEOUT
@@ -30,6 +32,31 @@ def http(node):
 def relay(node):
     with relaying(node.url) as relay:
         yield relay
+
+
+@pytest.fixture(params=["Client", "AsyncClient"])
+def work(request, node, client, name):
+    """`jobs.work` of each client."""
+
+    def work_async(handler, **options):
+        asyncio.run(AsyncClient(node.url).jobs(name).work(handler, **options))
+
+    return client.jobs(name).work if request.param == "Client" else work_async
+
+
+@pytest.fixture
+def slow_stops(monkeypatch):
+    """On a busy machine, a worker can take so long to stop a handler that the job is given up first."""
+    monkeypatch.setattr("pilgrimage._job_deadlines._MARGIN", TIMEOUT)
+    monkeypatch.setattr("pilgrimage._job_worker._STOP_TIMEOUT", TIMEOUT)
+
+
+@pytest.fixture
+def joined(monkeypatch):
+    """Gets an entry for each write that has joined a batch."""
+    batches, join = [], Lane.join
+    monkeypatch.setattr(Lane, "join", lambda *arguments: batches.append(batch := join(*arguments)) or batch)
+    return batches
 
 
 @pytest.fixture

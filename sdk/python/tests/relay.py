@@ -86,7 +86,7 @@ def relaying(url):
                         response.readline()
                         raise ConnectionError
                     if relay.buffers or not response.chunked:
-                        return self.respond(response.status, response.read(), response.getheader("pilgrimage-partition-count"))
+                        return self.respond(response.status, response.read(), response.getheaders())
                     self.send_response(response.status)
                     self.send_header("transfer-encoding", "chunked")
                     self.end_headers()
@@ -94,10 +94,11 @@ def relaying(url):
                         self.wfile.write(b"%x\r\n%b\r\n" % (len(chunk), chunk))
                     self.wfile.write(b"0\r\n\r\n")
 
-        def respond(self, status, body, partition_count=None):
+        def respond(self, status, body, headers=()):
             self.send_response(status)
-            if partition_count and not relay.is_old:
-                self.send_header("pilgrimage-partition-count", partition_count)
+            for name, value in headers:
+                if name.lower() in ("pilgrimage-partition-count", "pilgrimage-cluster-level") and not relay.is_old:
+                    self.send_header(name, value)
             self.send_header("content-length", len(body))
             self.end_headers()
             self.wfile.write(body)

@@ -80,13 +80,15 @@ def use_every_option(client, name, monkeypatch):
         ids = [jobs.submit(number, encode=True) for number in range(4)]
     for result in (None, "x" * 300_000):
         stop.clear()
-        jobs.work(lambda job, result=result: (job.progress(1), stop.set()) and result, stop=stop)
+        jobs.work(lambda job, result=result: (job.progress(1), stop.set()) and result, stop=stop, timeout="1h")
     wait_until(lambda: client.queue(f"{name}-jobs").acquire(limit=2) == [])
     jobs.list()
     jobs.cancel(ids[2])
     jobs.get(ids[2], wait=30)
     monkeypatch.setattr("pilgrimage._job_feeds._MAX_DIRECT", 0)
-    jobs.get(ids[2], wait=30)
+    jobs.get(ids[2], wait=30, input=True)
+    jobs.retry(ids[2])
+    jobs.list(state="all", key="k")
 
 
 def test_every_operation_and_parameter_is_offered_or_left_out_on_purpose(http, name, monkeypatch):

@@ -6,6 +6,7 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
@@ -26,21 +27,15 @@ from pilgrimage.testing import Node
 from support import TIMEOUT, first_of_each, proxy, running, serving, values, wait_until
 
 
-@pytest.fixture(params=["Client", "AsyncClient"])
-def work(request, node, client, name):
-    def work_async(handler, **options):
-        asyncio.run(AsyncClient(node.url).jobs(name).work(handler, **options))
-
-    return client.jobs(name).work if request.param == "Client" else work_async
-
-
 class Endless:
     """Handlers that run until they are stopped."""
 
     def __init__(self):
         self.began, self.stopped = threading.Event(), threading.Event()
+        self.jobs = []
 
     async def coroutine(self, job):
+        self.jobs.append(job)
         self.began.set()
         try:
             await asyncio.Event().wait()
@@ -48,6 +43,7 @@ class Endless:
             self.stopped.set()
 
     def thread(self, job):
+        self.jobs.append(job)
         self.began.set()
         wait_until(lambda: job.stopping)
         with pytest.raises(JobStopped):
@@ -209,11 +205,29 @@ def test_a_cancellation_stops_the_handler_and_frees_its_slot(client, name, work,
         following = jobs.submit("next")
         assert (jobs.cancel(id).state, endless.stopped.wait(TIMEOUT)) == ("cancelled", True)
         wait_until(lambda: jobs.get(following).state == "in_flight")
-    assert (jobs.get(id).state, jobs.get(id).has_result) == ("cancelled", False)
+    assert (jobs.get(id).state, jobs.get(id).has_result, endless.jobs[0].stop_reason) == ("cancelled", False, "cancelled")
+
+
+@pytest.mark.parametrize("reason", ["cancelled", "lock_lost"])
+def test_refused_progress_tells_the_handler_why_it_must_stop(client, name, reason, monkeypatch):
+    monkeypatch.setattr("pilgrimage._job_worker.JobWorker._MAX_RENEWAL_INTERVAL", 3600)
+    jobs, seen = client.jobs(name), []
+
+    def handle(job):
+        seen.append(job.stop_reason)
+        jobs.cancel(job.id) if reason == "cancelled" else client.queue(name).reject(job)
+        with suppress(JobStopped):
+            job.progress("late")
+        seen.append(wait_until(lambda: job.stop_reason))
+
+    jobs.submit("job")
+    with running(jobs.work, handle, lock="1h"):
+        wait_until(lambda: len(seen) == 2)
+    assert seen == [None, reason]
 
 
 @pytest.mark.parametrize("kind", ["coroutine", "thread"])
-def test_a_timeout_uses_up_a_delivery(client, name, work, kind):
+def test_a_timeout_uses_up_a_delivery(client, name, work, slow_stops, kind):
     client.queue(name).configure(max_deliveries=2, backoff=0.01, lock="1h")
     jobs = client.jobs(name)
     id = jobs.submit("job")
@@ -232,6 +246,7 @@ def test_a_shutdown_uses_up_no_delivery(client, name, work, kind):
         assert endless.began.wait(TIMEOUT)
     with running(work, lambda _: "finished"):
         assert (endless.stopped.is_set(), ended(jobs, id)[::2]) == (True, ("done", "finished"))
+    assert endless.jobs[0].stop_reason == "shutdown"
 
 
 def test_a_thread_that_hangs_loses_its_place_to_the_next_job(client, name, work):

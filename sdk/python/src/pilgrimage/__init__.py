@@ -21,8 +21,8 @@ from ._errors import (
     UnavailableError,
 )
 from ._group import AsyncGroup, Transaction
-from ._job_events import JobEvent
-from ._job_info import Job
+from ._job_events import JobEvent, JobStateEvent
+from ._job_info import Job, JobFilter, JobPage
 from ._jobs import AsyncJobs
 from ._keys import WaitingKey, WaitingKeys
 from ._message_traces import Trace, TracedRecord
@@ -32,7 +32,7 @@ from ._producer import AsyncProducer, Producer
 from ._push import verify_push
 from ._queue import AsyncQueue
 from ._records import TOMBSTONE, Delayed, Message, Position, Record, RecordOptions
-from ._running_job import JobStopped, RunningJob
+from ._running_job import JobStopped, RunningJob, StopReason
 from ._schedules import AsyncSchedules
 from ._sender import Delivery
 from ._sources import AsyncSources
@@ -85,6 +85,9 @@ __all__ = [
     "IssuedToken",
     "Job",
     "JobEvent",
+    "JobFilter",
+    "JobPage",
+    "JobStateEvent",
     "JobStopped",
     "Jobs",
     "Message",
@@ -109,6 +112,7 @@ __all__ = [
     "Source",
     "SourceSettings",
     "Sources",
+    "StopReason",
     "Subscription",
     "SubscriptionInfo",
     "SubscriptionPatch",

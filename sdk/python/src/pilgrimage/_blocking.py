@@ -7,7 +7,7 @@ from typing import Unpack
 from . import _wire
 from ._api_keys import AsyncApiKeys
 from ._client import AsyncRecordCalls, AsyncTopics
-from ._job_info import Job
+from ._job_info import Job, JobFilter, JobPage
 from ._jobs import AsyncJobCalls
 from ._keys import WaitingKeys
 from ._message_traces import Trace
@@ -286,21 +286,30 @@ class JobCalls:
         """Stores a job, and returns its id. `topic` is one of the queue's topics, by default that of the queue's name."""
         return finish(self._twin.submit(value, topic=topic, encode=encode, idempotency_key=idempotency_key, **options))
 
-    def get(self, id: str, *, wait: Duration = 0) -> Job:
-        """Waits up to `wait` for a job to end, also through an outage, and returns it as it is then."""
-        return finish(self._twin.get(id, wait=wait))
+    def get(self, id: str, *, wait: Duration = 0, input: bool = False) -> Job:
+        """Waits up to `wait` for a job to end, also through an outage, and returns it as it is then. `input` adds the submitted value."""
+        return finish(self._twin.get(id, wait=wait, input=input))
 
     def cancel(self, id: str) -> Job:
         """Cancels a job, and returns it. One that has ended keeps its state and its result."""
         return finish(self._twin.cancel(id))
 
+    def retry(self, id: str) -> Job:
+        """Submits a dead or cancelled job again, and returns the new job, also if the call is repeated. Raises `ConflictError` in other states."""
+        return finish(self._twin.retry(id))
+
     def events_url(self, id: str, *, expires_in: Duration = 900, base_url: str | None = None) -> str:
         """A URL at which a page follows this job alone with `EventSource`. `base_url` is the cluster's address as browsers know it."""
         return finish(self._twin.events_url(id, expires_in=expires_in, base_url=base_url))
 
-    def list(self, *, limit: int = 100) -> list[Job]:
-        """The first `limit` running and retrying jobs, by topic, partition and offset, without their progress."""
-        return finish(self._twin.list(limit=limit))
+    def list(
+        self, *, state: JobFilter | Iterable[JobFilter] | None = None, key: str | bytes | None = None, limit: int = 100, page_token: str | None = None
+    ) -> JobPage:
+        """Up to `limit` jobs in a `state` or with a `key`, newest first. A page may be short although more follow, but only the last can be empty.
+
+        Without either, the first `limit` running and retrying jobs, by topic, partition and offset, without their progress.
+        """
+        return finish(self._twin.list(state=state, key=key, limit=limit, page_token=page_token))
 
 
 class RecordCalls:

@@ -170,6 +170,10 @@ class Runner(ABC):
         """Blocks a thread of the consumer while no handler could start, so that other workers get the messages."""
 
     @abstractmethod
+    def call_soon(self, callback: Callable[[], None]) -> None:
+        """Calls back as soon as a handler could start."""
+
+    @abstractmethod
     async def result(self, future: Future[None]) -> None:
         """Waits for a thread of the consumer."""
 
@@ -244,15 +248,15 @@ class TaskRunner(Runner):
     def start(self, record: Record, ended: Ended) -> None:
         with self._mutex:
             self._unbegun[id(record)] = record
-        self._call_soon(partial(self._start_task, record, ended))
+        self.call_soon(partial(self._start_task, record, ended))
 
     def wait_until_responsive(self) -> None:
         responded = threading.Event()
-        self._call_soon(responded.set)
+        self.call_soon(responded.set)
         while not responded.wait(STOP_CHECK_INTERVAL) and not self.stopping():
             pass
 
-    def _call_soon(self, callback: Callable[[], None]) -> None:
+    def call_soon(self, callback: Callable[[], None]) -> None:
         # The loop may be closed.
         with suppress(RuntimeError):
             self._loop.call_soon_threadsafe(callback)
@@ -314,6 +318,7 @@ class ThreadRunner(Runner):
     def run(self, consumer: Job) -> None:
         """The first interrupt lets the consumer finish its work, and the second does not wait for that."""
         self._consumer: Future[None] | None = None
+        self._loop: asyncio.AbstractEventLoop | None = None
 
         def start() -> None:
             self._consumer = in_thread(lambda: finish(self._supervise(consumer)), "pilgrimage-consumer")
@@ -350,6 +355,12 @@ class ThreadRunner(Runner):
     def wait_until_responsive(self) -> None:
         """Each handler has a thread to itself."""
 
+    def call_soon(self, callback: Callable[[], None]) -> None:
+        if self._loop is None:
+            callback()
+        else:
+            self._loop.call_soon_threadsafe(callback)
+
     async def result(self, future: Future[None]) -> None:
         future.result()
 
@@ -357,7 +368,7 @@ class ThreadRunner(Runner):
         if not inspect.isawaitable(result := self._handler(*arguments)):
             return result
         try:
-            loop = _HANDLER_LOOP.get()
+            loop = self._loop = _HANDLER_LOOP.get()
         except RuntimeError:
             self.stop()
             raise

@@ -2,6 +2,8 @@
 
 from collections.abc import Callable
 
+import httpx
+
 from . import _wire
 from ._errors import AuthError, NotFoundError, PilgrimageError
 from ._transport import Transport
@@ -11,7 +13,7 @@ _NO_POSITION = "2147483647:0:0"
 _NO_PROGRESS = {"token": "0000000000", "values": []}
 
 
-async def check_jobs(transport: Transport, route: str, until: Callable[[], bool]) -> None:
+async def check_jobs(transport: Transport, route: str, until: Callable[[], bool], observe: Callable[[httpx.Response], None]) -> None:
     """Raises the refusal that every result would meet. An outage is retried until `until` is true."""
     # A missing queue is created with the topic of its name.
     topic = route.rpartition("/")[2]
@@ -22,7 +24,7 @@ async def check_jobs(transport: Transport, route: str, until: Callable[[], bool]
         if error.retryable:
             return
     try:
-        await transport.request("POST", f"{route}/jobs/{topic}:{_NO_POSITION}/progress", _NO_PROGRESS, until=until)
+        await transport.request("POST", f"{route}/jobs/{topic}:{_NO_POSITION}/progress", _NO_PROGRESS, until=until, observe=observe)
     except PilgrimageError as error:
         if error.code == "route_not_found":
             raise NotFoundError(f"jobs need nodes of version 0.7.0 or later: {error}", error.code, status=error.status, outcome="refused", problem=error.problem) from None

@@ -23,11 +23,20 @@ class JobEvent(NamedTuple):
     value: Any
 
 
+class JobStateEvent(NamedTuple):
+    """`retrying` has a dict with the `attempt` that is over, and when the next is `due`. `resumed` has the number of an attempt that goes on after all."""
+
+    type: Literal["retrying", "resumed"]
+    value: Any
+
+
 class EventReader:
     """Reconnects after the last event that it has read, so it neither skips nor repeats one."""
 
-    def __init__(self, transport: Transport, route: str) -> None:
-        self._transport, self._route = transport, route
+    def __init__(self, transport: Transport, route: str, states: bool) -> None:
+        self._transport, self._route, self._states = transport, route, states
+        # A node repeats this event after a reconnect.
+        self._last_retrying: object = None
         self._headers, self._pending = {"accept": "text/event-stream"}, b""
         self._stream: Stream | None = None
         self.ended = False
@@ -41,7 +50,7 @@ class EventReader:
         if self._stream is not None:
             await self._stream.close()
 
-    async def read(self) -> list[JobEvent]:
+    async def read(self) -> list[JobEvent | JobStateEvent]:
         transport = self._transport
         transport.check_open()
         while self._stream is None:
@@ -60,7 +69,7 @@ class EventReader:
         blocks, _, self._pending = self._pending.rpartition(b"\n\n")
         return [event for block in blocks.split(b"\n\n") if (event := self._parse(block))]
 
-    def _parse(self, block: bytes) -> JobEvent | None:
+    def _parse(self, block: bytes) -> JobEvent | JobStateEvent | None:
         fields = {name: value for name, _, value in (line.partition(b": ") for line in block.split(b"\n"))}
         if b"id" in fields:
             self._headers["last-event-id"] = fields[b"id"].decode()
@@ -70,6 +79,12 @@ class EventReader:
                 return JobEvent("start", data["attempt"])
             case b"progress":
                 return JobEvent("progress", data)
+            case b"retrying" if self._states and data != self._last_retrying:
+                self._last_retrying = dict(data)
+                return JobStateEvent("retrying", data)
+            case b"resumed" if self._states:
+                self._last_retrying = None
+                return JobStateEvent("resumed", data["attempt"])
             case b"end":
                 self.ended = True
                 return JobEvent("end", decode_job(data))

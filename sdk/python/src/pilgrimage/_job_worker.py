@@ -1,32 +1,29 @@
 """A queue worker that also stores progress and results, and stops handlers."""
 
-import asyncio
-import inspect
 import math
 import time
 import uuid
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from dataclasses import fields
 from functools import partial
+from typing import Any
+
+import httpx
 
 from . import _wire
 from ._errors import AuthError, NotFoundError, PilgrimageError
-from ._handlers import (
-    LAST_TIMEOUT,
-    POLL_WAIT,
-    Runner,
-    awaited,
-    check_handler,
-    is_unstarted_generator,
-)
+from ._handlers import LAST_TIMEOUT, POLL_WAIT, Runner
 from ._job_check import check_jobs
+from ._job_deadlines import Deadlines
+from ._job_handler import log_failure
 from ._job_info import job_id
-from ._locks import MAX_RESULT_BYTES, Result
-from ._outcomes import Outcome, Reject, Retry, Snooze, is_failure, outcome_of
-from ._records import Message, json_list, to_json
-from ._running_job import Attempt, RunningJob
+from ._locks import MAX_ACKNOWLEDGEMENTS, MAX_RESULT_BYTES, Result, Verdicts, renewal
+from ._outcomes import Outcome, Reject, Retry, Snooze, outcome_of
+from ._records import decode_message, json_list, to_json
+from ._running_job import Attempt, RunningJob, StopReason
+from ._stacks import stack_of
 from ._threads import Threads, finish, in_thread
-from ._time import Duration, seconds
+from ._time import Duration, duration_text, seconds
 from ._transport import log
 from ._worker import Worker
 
@@ -35,36 +32,12 @@ GRACE = 20
 _STOP_TIMEOUT = 2.0
 _WATCH_INTERVAL = 0.05
 _MAX_SENDERS = 32
+# While a job has waited this long for its handler to begin, the worker takes no others.
+_BEGIN_TIMEOUT = 1.0
+# From this cluster level on, nodes know deadlines, last attempts and stack traces. Older nodes refuse those fields.
+_DETAILS_LEVEL = 9
 _LOST = "it was cancelled, or its lock was lost"
-
-
-def adapted(handler: Callable[[RunningJob], object]) -> Callable[[RunningJob], object]:
-    """Wraps a handler for a runner, so that it can be stopped and its result is kept."""
-    check_handler(handler)
-
-    async def in_task(job: RunningJob, pending: Awaitable[object] | None = None) -> object:
-        job._attempt.begin(asyncio.current_task())
-        result = handler(job) if pending is None else pending
-        assert inspect.isawaitable(result)
-        return _keep(job._attempt, await awaited(result))
-
-    def blocking(job: RunningJob) -> object:
-        job._attempt.begin()
-        result = handler(job)
-        return in_task(job, result) if inspect.isawaitable(result) else _keep(job._attempt, result)
-
-    return in_task if inspect.iscoroutinefunction(handler) else blocking
-
-
-def _keep(attempt: Attempt, result: object) -> object:
-    """Encodes a result in the handler's own thread, because that may run its code. The runner refuses a generator."""
-    if not is_unstarted_generator(result):
-        try:
-            attempt.result = to_json(result)
-        except (TypeError, ValueError, RecursionError) as error:
-            log.error("the result of job %s cannot be encoded as JSON: %s", attempt.id, error)
-            raise Reject(f"the result cannot be encoded as JSON: {error}") from error
-    return result
+_SHUTDOWN = "the worker shuts down"
 
 
 class JobWorker(Worker):
@@ -89,12 +62,79 @@ class JobWorker(Worker):
         # The tokens of the handlers that still run, but have lost their places. `_mutex` guards it.
         self._replaced: set[str] = set()
         self._is_watching = True
+        self._deadlines, self._has_details = Deadlines(self._timeout), False
+        self._last_begin = self._caught_up_at = -math.inf
+        # Whether the handlers' event loop owes a response, and whether a handler was given up meanwhile. `_mutex` guards both.
+        self._awaits_loop = self._loop_hangs = False
 
     def _acquire_all(self) -> None:
         self._senders = Threads(min(self._concurrency, _MAX_SENDERS), "pilgrimage-job-output")
         in_thread(partial(self._stop_on_error, self._watch), "pilgrimage-job-limits")
-        finish(check_jobs(self._transport, self._route, self._runner.stopping))
+        finish(check_jobs(self._transport, self._route, self._runner.stopping, self._note_level))
         super()._acquire_all()
+
+    def _note_level(self, response: httpx.Response) -> None:
+        if not self._has_details and (level := response.headers.get("pilgrimage-cluster-level", "")).isdecimal() and int(level) >= _DETAILS_LEVEL:
+            self._has_details = True
+
+    def _has_deadlines(self) -> bool:
+        return self._has_details and self._deadlines.is_supported
+
+    def _acquire_request(self, wanted: int, wait: float) -> _wire.AcquireRequest:
+        request = super()._acquire_request(wanted, wait)
+        if self._has_details:
+            request["last_attempts"] = True
+        if self._has_deadlines():
+            request["timeout"] = duration_text(self._deadlines.timeout)
+        return request
+
+    def _post_acquire(self, request: _wire.AcquireRequest, verdicts: Verdicts, timeout: float, **options: Any) -> _wire.Acquired:
+        acquired = super()._post_acquire(request, verdicts, timeout, observe=self._note_level, **options)
+        if "last_attempts" in request:
+            acquired.setdefault("last_attempts", [])
+        return acquired
+
+    def _acknowledge(self, verdicts: Verdicts, renewals: list[_wire.Renew], timeout: float) -> list[str]:
+        now = time.monotonic()
+        moved = self._add_timeouts(renewals, now)
+        lost = super()._acknowledge(verdicts, renewals, timeout)
+        for attempt in moved:
+            attempt.deadline_from = now
+        return lost
+
+    def _add_timeouts(self, renewals: list[_wire.Renew], now: float) -> list[Attempt]:
+        """Returns the attempts whose deadlines the renewals will move."""
+        moved = []
+        for entry in renewals if self._has_deadlines() else ():
+            attempt = self._attempts.get(entry["token"])
+            if timeout := self._deadlines.moved(attempt, now):
+                entry["timeout"] = duration_text(timeout)
+                moved += [attempt] if attempt else []
+        return moved
+
+    def _renew_now(self, attempts: list[Attempt], timeout: float) -> None:
+        """Makes one attempt, in the calling thread."""
+        renewals, now = [renewal(attempt.token, attempt.lock) for attempt in attempts], time.monotonic()
+        moved = self._add_timeouts(renewals, now)
+        try:
+            for first in range(0, len(renewals), MAX_ACKNOWLEDGEMENTS):
+                body = {"renew": renewals[first : first + MAX_ACKNOWLEDGEMENTS]}
+                self._confirmed({}, finish(self._transport.json("POST", f"{self._route}/acknowledge", body, timeout=timeout, retry_for=0)))
+        except PilgrimageError as error:
+            log.info("locks were not renewed: %s", error)
+        else:
+            for attempt in moved:
+                attempt.deadline_from = now
+
+    def _before_begin(self, attempt: Attempt) -> None:
+        """Handlers that hold the GIL one after another leave the other threads no time to move the deadlines of the jobs that wait."""
+        now = time.monotonic()
+        if self._has_deadlines() and self._deadlines.is_too_near(attempt, now) and self._caught_up_at + LAST_TIMEOUT <= now:
+            with self._mutex:
+                idle = [other for other in self._attempts.values() if other.began is None or other.has_ended]
+            self._renew_now(idle, LAST_TIMEOUT)
+            self._caught_up_at = time.monotonic()
+        self._last_begin = time.monotonic()
 
     def _wait_for_handlers(self) -> None:
         self._is_watching = False
@@ -110,32 +150,51 @@ class JobWorker(Worker):
         self._has_verdicts()
         return []
 
-    def _start(self, message: Message) -> None:
-        attempt = Attempt(job_id(message.topic, message.partition, message.offset, message.timestamp), message.token, self._send_soon)
+    def _start(self, delivery: _wire.Message, acquired: _wire.Acquired, since: float) -> None:
+        message, last = decode_message(delivery), acquired.get("last_attempts")
+        id = job_id(message.topic, message.partition, message.offset, message.timestamp)
+        attempt = Attempt(id, delivery, since, None if last is None else message.token in last, self._before_begin, self._send_soon)
         with self._mutex:
             self._attempts[attempt.token] = attempt
         job = RunningJob(**{field.name: getattr(message, field.name) for field in fields(message)}, id=attempt.id, _attempt=attempt)
-        self._runner.start(job, partial(self._ended, job))
+        self._runner.start(job, partial(self._ended, attempt))
 
-    def _ended(self, job: RunningJob, error: Exception | None) -> None:
+    def _ended(self, attempt: Attempt, error: Exception | None) -> None:
         """Runs in the handler's thread. The job is settled even if the exception's own code, or a logging handler, fails."""
         outcome: Outcome | None = Retry()
         try:
             outcome = None if error is None else outcome_of(error)
-            if error is not None and is_failure(error) and not job.stopping:
-                log.error("attempt %d of job %s failed", job.attempt, job.id, exc_info=error)
+            # The failure may have come from the hook or the runner.
+            attempt.context.copy().run(log_failure, attempt, error)
+            if error is not None and attempt.stopped is None:
+                self._add_stack(outcome, error)
         finally:
-            job._attempt.end(outcome)
+            attempt.end(outcome)
 
-    def _lost(self, tokens: list[str]) -> None:
+    def _add_stack(self, outcome: Outcome | None, error: Exception) -> None:
+        if self._has_details and isinstance(outcome, Retry | Reject):
+            outcome._stack = stack_of(error)
+
+    def _lost(self, response: _wire.Acquired | _wire.Acknowledged) -> None:
         """A handler that has ended is left alone: its own result may have ended the lock, and the response to that will tell."""
-        for token in tokens:
-            if attempt := self._attempts.get(token):
-                self._stop(attempt, _LOST, Retry(0))
+        for attempt in filter(None, map(self._attempts.get, response["lost"])):
+            if attempt.token in (response.get("cancelled") or ()):
+                self._stop(attempt, "cancelled", "it was cancelled", Retry(0))
+            elif attempt.token in (response.get("timed_out") or ()) and attempt.began is not None:
+                self._time_out(attempt)
+            else:
+                self._stop(attempt, "lock_lost", _LOST, Retry(0))
 
-    def _stop(self, attempt: Attempt, why: str, outcome: Outcome) -> None:
-        if attempt.stop(why, outcome):
-            log.warning("stopping job %s: %s", attempt.id, why)
+    def _time_out(self, attempt: Attempt) -> None:
+        if attempt.stopped is None and not attempt.has_ended:
+            why = f"the handler exceeded its timeout of {self._timeout:g} s"
+            error, outcome = TimeoutError(why).with_traceback(attempt.traceback()), Retry(reason=why)
+            self._add_stack(outcome, error)
+            self._stop(attempt, "timeout", why, outcome, error)
+
+    def _stop(self, attempt: Attempt, reason: StopReason, why: str, outcome: Outcome, error: Exception | None = None, unless_begun: bool = False) -> None:
+        if attempt.stop(reason, why, outcome, error, unless_begun):
+            attempt.context.copy().run(log.warning, "stopping job %s: %s", attempt.id, why)
 
     def _settle(self, attempt: Attempt, outcome: Outcome | None, frees_place: bool = False) -> None:
         """Only the first outcome counts. Without one, a stored result has accepted the job."""
@@ -170,21 +229,44 @@ class JobWorker(Worker):
     def _enforce_limits(self, attempt: Attempt, now: float, grace_end: float) -> None:
         is_dropped = self._runner.has_dropped_handlers()
         if attempt.began is not None and attempt.began + self._timeout <= now:
-            why = f"the handler exceeded its timeout of {self._timeout:g} s"
-            self._stop(attempt, why, Retry(reason=why))
+            self._time_out(attempt)
         if grace_end <= now or is_dropped:
-            self._stop(attempt, "the worker shuts down", Snooze())
-        if (stopped := attempt.stopped) and (is_dropped or stopped.since + _STOP_TIMEOUT <= now):
-            self._settle(attempt, stopped.outcome)
-            if not attempt.has_ended and not is_dropped:
-                log.warning("job %s is given up while its handler still runs; a thread must check job.stopping", attempt.id)
-                self._replace(attempt)
+            self._stop(attempt, "shutdown", _SHUTDOWN, Snooze())
+        if attempt.began is None and attempt.arrived + _BEGIN_TIMEOUT <= now:
+            self._await_loop(hangs=False)
+            # A loop on which handlers keep beginning within their timeout is only busy.
+            if self._loop_hangs or max(attempt.arrived, self._last_begin) + self._timeout + _STOP_TIMEOUT <= now:
+                self._stop(attempt, "lock_lost", "its handler cannot begin, so it goes to another worker", Snooze(), unless_begun=True)
+        if (stopped := attempt.stopped) and (is_dropped or attempt.began is None or stopped.since + _STOP_TIMEOUT <= now):
+            if attempt.began is not None and not attempt.has_ended and not is_dropped:
+                self._await_loop(hangs=True)
+                self._settle(attempt, stopped.outcome)
+                attempt.context.copy().run(self._give_up, attempt)
+            else:
+                self._settle(attempt, stopped.outcome)
         elif grace_end + _STOP_TIMEOUT <= now:
             # Its output could not be stored in time.
             self._settle(attempt, attempt.outcome or Snooze())
 
-    def _replace(self, attempt: Attempt) -> None:
+    def _await_loop(self, hangs: bool) -> None:
+        """Takes no jobs until the handlers' event loop responds."""
+        with self._mutex:
+            self._loop_hangs |= hangs
+            if self._awaits_loop:
+                return
+            self._awaits_loop = True
+            self._pauses += 1
+        self._runner.call_soon(self._loop_responded)
+
+    def _loop_responded(self) -> None:
+        with self._mutex:
+            self._awaits_loop = self._loop_hangs = False
+        self._resume()
+
+    def _give_up(self, attempt: Attempt) -> None:
         """Gives the place of a handler that hangs to another job."""
+        log_failure(attempt, None)
+        log.warning("job %s is given up while its handler still runs; a thread must check job.stopping", attempt.id)
         with self._mutex:
             if not attempt.has_ended and len(self._replaced) < self._SPARE_THREADS:
                 self._replaced.add(attempt.token)
@@ -206,7 +288,10 @@ class JobWorker(Worker):
             return
         if batch:
             if outcome := self._store(attempt, "progress", b'"values":%b' % json_list(batch), uuid.uuid4().hex):
-                self._stop(attempt, getattr(outcome, "reason", None) or _LOST, outcome)
+                if isinstance(outcome, Snooze):
+                    self._stop(attempt, "shutdown", _SHUTDOWN, outcome)
+                else:
+                    self._stop(attempt, "lock_lost", getattr(outcome, "reason", None) or _LOST, outcome)
                 attempt.discard(outcome)
             attempt.sent(batch)
             self._send_soon(attempt)
@@ -257,9 +342,12 @@ class JobWorker(Worker):
             is_fatal = error.code in ("conflict", "route_not_found")
             if not is_fatal and (error.retryable or error.code == "lock_lost" or isinstance(error, NotFoundError)):
                 log.info("the %s of job %s was not stored: %s", what, attempt.id, error)
+                if error.code == "lock_lost" and self._has_details and attempt.stopped is None and not attempt.has_ended:
+                    # Only the response to a renewal has the cause.
+                    self._renew_now([attempt], self._transport.timeout)
                 return Retry(0)
             reason = f"the {what} was refused: {error.problem['detail'] if error.problem else error}"
-            log.error("job %s: %s", attempt.id, reason)
+            attempt.context.copy().run(log.error, "job %s: %s", attempt.id, reason)
             if is_fatal:
                 # Every other job would run in vain too. Such a node may be too old to snooze this one.
                 self._fail(error)

@@ -1,17 +1,18 @@
 """Jobs: the messages of a queue, with an id, progress and a result."""
 
-from collections.abc import AsyncIterator, Callable
-from typing import Unpack
+from collections.abc import AsyncIterator, Callable, Iterable
+from typing import Literal, Unpack, overload
 from urllib.parse import urlencode
 
 from . import _wire
 from ._errors import ConflictError
 from ._handlers import Stop, TaskRunner
-from ._job_events import EventReader, JobEvent
-from ._job_info import Job, checked_id, decode_job, job_route
+from ._job_events import EventReader, JobEvent, JobStateEvent
+from ._job_handler import Around, adapted
+from ._job_info import Job, JobFilter, JobPage, checked_id, decode_job, job_route
 from ._job_submits import submit
 from ._job_waits import Wait
-from ._job_worker import GRACE, JobWorker, adapted
+from ._job_worker import GRACE, JobWorker
 from ._records import Draft, RecordOptions
 from ._running_job import RunningJob
 from ._time import Duration, seconds
@@ -35,21 +36,25 @@ class AsyncJobCalls:
         topic = self._queue if topic is None else topic
         return await submit(self._transport, self._route, topic, Draft(value, options, encode), encode, idempotency_key)
 
-    async def get(self, id: str, *, wait: Duration = 0) -> Job:
-        """Waits up to `wait` for a job to end, also through an outage, and returns it as it is then."""
+    async def get(self, id: str, *, wait: Duration = 0, input: bool = False) -> Job:
+        """Waits up to `wait` for a job to end, also through an outage, and returns it as it is then. `input` adds the submitted value."""
         id = checked_id(id)
         if limit := seconds(wait):
             scope = await self._transport.enter()
             try:
-                if job := await Wait(self._transport, scope, self._route, id, limit).run():
+                if (job := await Wait(self._transport, scope, self._route, id, limit).run()) and not input:
                     return job
             finally:
                 scope.leave()
-        return decode_job(await self._transport.json("GET", job_route(self._route, id)))
+        return decode_job(await self._transport.json("GET", job_route(self._route, id), query={"input": input}))
 
     async def cancel(self, id: str) -> Job:
         """Cancels a job, and returns it. One that has ended keeps its state and its result."""
         return decode_job(await self._transport.json("POST", f"{job_route(self._route, id)}/cancel"))
+
+    async def retry(self, id: str) -> Job:
+        """Submits a dead or cancelled job again, and returns the new job, also if the call is repeated. Raises `ConflictError` in other states."""
+        return decode_job(await self._transport.json("POST", f"{job_route(self._route, id)}/retry"))
 
     async def events_url(self, id: str, *, expires_in: Duration = 900, base_url: str | None = None) -> str:
         """A URL at which a page follows this job alone with `EventSource`. `base_url` is the cluster's address as browsers know it."""
@@ -62,24 +67,34 @@ class AsyncJobCalls:
             pass
         return f"{origin or self._transport.current_url}{job_route(self._route, id)}{query}"
 
-    async def list(self, *, limit: int = 100) -> list[Job]:
-        """The first `limit` running and retrying jobs, by topic, partition and offset, without their progress."""
-        found: list[Job] = []
-        token = None
+    async def list(
+        self, *, state: JobFilter | Iterable[JobFilter] | None = None, key: str | bytes | None = None, limit: int = 100, page_token: str | None = None
+    ) -> JobPage:
+        """Up to `limit` jobs in a `state` or with a `key`, newest first. A page may be short although more follow, but only the last can be empty.
+
+        Without either, the first `limit` running and retrying jobs, by topic, partition and offset, without their progress.
+        """
+        found, is_filtered = JobPage(), state is not None or key is not None
+        states = state if state is None or isinstance(state, str) else ",".join(state)
         while True:
-            query = {"limit": min(limit - len(found), _PAGE_MAX), "page_token": token}
+            query = {"state": states, "key": key, "limit": min(limit - len(found), _PAGE_MAX), "page_token": page_token or None}
             page: _wire.JobList = await self._transport.json("GET", f"{self._route}/jobs", query=query)
-            found += map(decode_job, page["jobs"])
-            if not (token := page.get("next_page_token")) or len(found) >= limit:
+            found.extend(map(decode_job, page["jobs"]))
+            page_token = found.next_page_token = page.get("next_page_token")
+            if not page_token or len(found) >= (1 if is_filtered else limit):
                 return found
 
 
 class AsyncJobs(AsyncJobCalls):
     """The jobs of a queue."""
 
-    async def events(self, id: str) -> AsyncIterator[JobEvent]:
-        """Yields the events of a job, stored ones first, until it ends. Each comes once, through any outage."""
-        reader = EventReader(self._transport, job_route(self._route, id))
+    @overload
+    def events(self, id: str, *, states: Literal[False] = False) -> AsyncIterator[JobEvent]: ...
+    @overload
+    def events(self, id: str, *, states: bool) -> AsyncIterator[JobEvent | JobStateEvent]: ...
+    async def events(self, id: str, *, states: bool = False) -> AsyncIterator[JobEvent | JobStateEvent]:
+        """Yields the events of a job, stored ones first, until it ends. Each comes once, through any outage. `states` adds `retrying` and `resumed`."""
+        reader = EventReader(self._transport, job_route(self._route, id), states)
         try:
             while not reader.ended:
                 for event in await reader.read():
@@ -97,10 +112,12 @@ class AsyncJobs(AsyncJobCalls):
         decode: bool = False,
         stop: Stop | None = None,
         lock: Duration | None = None,
+        around: Around | None = None,
     ) -> None:
         """As `AsyncQueue.work`, and stores what `handler` returns as its job's result.
 
         A handler is stopped when its job is cancelled, after `timeout`, or `grace` after a shutdown has begun. The last uses up no delivery.
+        `around(job)` returns a context manager, inside which the handler runs and its error is logged.
         """
-        runner = TaskRunner(self._transport, adapted(handler), stop)
+        runner = TaskRunner(self._transport, adapted(handler, around), stop)
         await runner.run(JobWorker(self._route, runner, concurrency, decode, lock, timeout, grace).run)

@@ -41,6 +41,15 @@ def release(token: str, retry: Retry) -> _wire.Release:
     entry: _wire.Release = {"token": token, "delay": None if retry.delay is None else duration_text(retry.delay)}
     if retry.reason:
         entry["reason"] = shortened(retry.reason)
+        if retry._stack:
+            entry["stack"] = retry._stack
+    return entry
+
+
+def _rejection(token: str, reject: Reject) -> _wire.Reject:
+    entry: _wire.Reject = {"token": token, "reason": shortened(reject)}
+    if entry["reason"] and reject._stack:
+        entry["stack"] = reject._stack
     return entry
 
 
@@ -66,7 +75,7 @@ def acknowledgement(verdicts: Verdicts, renewals: list[_wire.Renew]) -> bytes:
         elif isinstance(verdict, Snooze):
             request.setdefault("snooze", []).append(snooze(token, verdict))
         else:
-            request["reject"].append({"token": token, "reason": shortened(verdict)})
+            request["reject"].append(_rejection(token, verdict))
     return with_field(to_json(request), b"complete", json_list(completions)) if completions else to_json(request)
 
 
@@ -78,7 +87,9 @@ def with_field(body: bytes, name: bytes, value: bytes) -> bytes:
 def _size(verdict: Outcome | Result | None) -> int:
     if isinstance(verdict, Result):
         return len(verdict.id) + len(verdict.value)
-    return _REASON_BYTES if isinstance(verdict, Reject) or (isinstance(verdict, Retry) and verdict.reason) else 0
+    if isinstance(verdict, Reject) or (isinstance(verdict, Retry) and verdict.reason):
+        return _REASON_BYTES + (len(to_json(verdict._stack)) if verdict._stack else 0)
+    return 0
 
 
 @dataclass

@@ -27,6 +27,7 @@ class Retry(Exception):
 
     delay: float | None = None
     reason: str | None = None
+    _stack: str | None = None
 
     def __init__(self, delay: Duration | datetime | None = None, *, reason: str | None = None) -> None:
         super().__init__(delay)
@@ -50,6 +51,8 @@ class Snooze(Exception):
 
 class Reject(Exception):
     """Raised by a handler to make its message a dead letter. The first 1,024 bytes of the reason are kept."""
+
+    _stack: str | None = None
 
 
 Outcome = Retry | Snooze | Reject

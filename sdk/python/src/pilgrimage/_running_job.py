@@ -1,20 +1,27 @@
 """One attempt of a job: what its handler sees, and the state that the handler shares with its worker's threads."""
 
 import asyncio
+import inspect
 import threading
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import suppress
+from contextvars import Context, copy_context
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from types import TracebackType
+from typing import Any, Literal, NamedTuple
 
+from . import _wire
 from ._outcomes import Outcome
 from ._records import Message, to_json
+from ._stacks import present_traceback
 
 _BUFFER_BYTES = 2**20
 _MAX_VALUES = 10_000
 _FULL_POLL_INTERVAL = 0.01
+
+StopReason = Literal["cancelled", "timeout", "shutdown", "lock_lost"]
 
 
 class JobStopped(Exception):
@@ -24,16 +31,27 @@ class JobStopped(Exception):
 class Stopped(NamedTuple):
     """Why and when a handler was told to stop, and how its job is then settled."""
 
+    reason: StopReason
     why: str
     outcome: Outcome
     since: float
+    error: Exception | None
+    """What the hook and the log get instead of the handler's own ending."""
 
 
 class Attempt:
-    """`on_output` is called when there is something to send, and not again until `take` has found nothing."""
+    """`before_begin` is called in the handler's thread. `on_output` is called when there is something to send, and not again until `take` has found nothing."""
 
-    def __init__(self, id: str, token: str, on_output: Callable[["Attempt"], object]) -> None:
-        self.id, self.token, self._on_output = id, token, on_output
+    def __init__(
+        self, id: str, delivery: _wire.Message, since: float, is_last: bool | None, before_begin: Callable[["Attempt"], object], on_output: Callable[["Attempt"], object]
+    ) -> None:
+        self.id, self.token, self.number, self.lock = id, delivery["token"], delivery["attempt"], delivery["lock_ms"] / 1000
+        self.is_last, self._before_begin, self._on_output = is_last, before_begin, on_output
+        # The node counts the delivery's timeout from no earlier than this.
+        self.deadline_from = since
+        self.arrived = time.monotonic()
+        # The job's trace and what its hook has set, for what other threads log about it.
+        self.context: Context = copy_context()
         self.began: float | None = None
         self.stopped: Stopped | None = None
         self.has_ended = self.has_progress = False
@@ -44,23 +62,43 @@ class Attempt:
         self._values: deque[bytes] = deque()
         self._bytes, self._is_sending = 0, False
         self._task: asyncio.Task[Any] | None = None
+        self._thread, self._has_failure = 0, False
+        self._pending: object = None
 
-    def begin(self, task: asyncio.Task[Any] | None = None) -> None:
-        """Called before the handler's code runs in a thread, or in a `task` that a stop must cancel."""
+    def begin(self) -> None:
+        """Called before the hook and the handler run."""
+        self._check()
+        self._before_begin(self)
         with self._mutex:
             self._check()
-            self.began, self._task = self.began or time.monotonic(), task
+            self.began, self._thread = time.monotonic(), threading.get_ident()
+
+    def enter_task(self, pending: Awaitable[object]) -> None:
+        """Called before the current task awaits the handler. A stop must cancel that task."""
+        with self._mutex:
+            if self.stopped is not None and inspect.iscoroutine(pending):
+                pending.close()
+            self._check()
+            self._task, self._thread, self._pending = asyncio.current_task(), threading.get_ident(), pending
+
+    def traceback(self) -> TracebackType | None:
+        return present_traceback(self._thread, self._pending)
+
+    def is_first_failure(self) -> bool:
+        with self._mutex:
+            had_failure, self._has_failure = self._has_failure, True
+        return not had_failure
 
     def _check(self) -> None:
         if self.stopped is not None:
             raise JobStopped(f"job {self.id} must stop: {self.stopped.why}")
 
-    def stop(self, why: str, outcome: Outcome) -> bool:
+    def stop(self, reason: StopReason, why: str, outcome: Outcome, error: Exception | None, unless_begun: bool) -> bool:
         """Tells the handler to stop, unless it has ended or has been told. What it returns or raises afterwards does not count."""
         with self._mutex:
-            if self.has_ended or self.stopped is not None:
+            if self.has_ended or self.stopped is not None or (unless_begun and self.began is not None):
                 return False
-            self.stopped, task = Stopped(why, outcome, time.monotonic()), self._task
+            self.stopped, task = Stopped(reason, why, outcome, time.monotonic(), error), self._task
         if task is not None:
             # The loop may be closed.
             with suppress(RuntimeError):
@@ -146,6 +184,16 @@ class RunningJob(Message):
     def stopping(self) -> bool:
         """Whether the handler must stop. A coroutine is also cancelled, but a thread has to check this."""
         return self._attempt.stopped is not None
+
+    @property
+    def stop_reason(self) -> StopReason | None:
+        """Why the handler must stop. Below cluster level 9, a cancellation counts as `lock_lost`."""
+        return None if (stopped := self._attempt.stopped) is None else stopped.reason
+
+    @property
+    def is_last_attempt(self) -> bool | None:
+        """Whether the job is dead if this attempt fails. It is `None` below cluster level 9."""
+        return self._attempt.is_last
 
     def progress(self, value: object) -> Awaitable[None]:
         """Reports a JSON value, which is stored in order and before the result. Await it in a coroutine, and only call it in a thread.

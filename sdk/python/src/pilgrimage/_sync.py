@@ -2,7 +2,7 @@
 
 import ssl
 from collections.abc import Callable, Iterator, Sequence
-from typing import Self
+from typing import Literal, Self, overload
 
 from . import _reading
 from ._api_keys import AsyncApiKeys
@@ -21,9 +21,10 @@ from ._client import AsyncRecordCalls, AsyncTopics
 from ._group import AsyncGroup, Member, Transaction
 from ._handlers import Stop, ThreadRunner
 from ._http import BlockingHttp, client_options
-from ._job_events import EventReader, JobEvent
+from ._job_events import EventReader, JobEvent, JobStateEvent
+from ._job_handler import Around, adapted
 from ._job_info import job_route
-from ._job_worker import GRACE, JobWorker, adapted
+from ._job_worker import GRACE, JobWorker
 from ._jobs import AsyncJobs
 from ._lifetime import CLOSE_TIMEOUT, Lifetime
 from ._producer import Producer, Producers
@@ -57,9 +58,13 @@ class Queue(QueueCalls):
 class Jobs(JobCalls):
     """The jobs of a queue."""
 
-    def events(self, id: str) -> Iterator[JobEvent]:
-        """Yields the events of a job, stored ones first, until it ends. Each comes once, through any outage."""
-        reader = EventReader(self._twin._transport, job_route(self._twin._route, id))
+    @overload
+    def events(self, id: str, *, states: Literal[False] = False) -> Iterator[JobEvent]: ...
+    @overload
+    def events(self, id: str, *, states: bool) -> Iterator[JobEvent | JobStateEvent]: ...
+    def events(self, id: str, *, states: bool = False) -> Iterator[JobEvent | JobStateEvent]:
+        """Yields the events of a job, stored ones first, until it ends. Each comes once, through any outage. `states` adds `retrying` and `resumed`."""
+        reader = EventReader(self._twin._transport, job_route(self._twin._route, id), states)
         try:
             while not reader.ended:
                 yield from finish(reader.read())
@@ -76,12 +81,14 @@ class Jobs(JobCalls):
         decode: bool = False,
         stop: Stop | None = None,
         lock: Duration | None = None,
+        around: Around | None = None,
     ) -> None:
         """As `Queue.work`, and stores what `handler` returns as its job's result.
 
         A handler is stopped when its job is cancelled, after `timeout`, or `grace` after a shutdown has begun. The last uses up no delivery.
+        `around(job)` returns a context manager, inside which the handler runs and its error is logged.
         """
-        runner = ThreadRunner(self._twin._transport, adapted(handler), stop)
+        runner = ThreadRunner(self._twin._transport, adapted(handler, around), stop)
         runner.run(JobWorker(self._twin._route, runner, concurrency, decode, lock, timeout, grace).run)
 
 

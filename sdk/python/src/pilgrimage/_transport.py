@@ -179,13 +179,14 @@ class Transport:
         admitted: bool = False,
         uncertain: bool = False,
         send: Callable[[Request], Awaitable[httpx.Response]] | None = None,
+        observe: Callable[[httpx.Response], None] | None = None,
     ) -> httpx.Response:
         """Sends a request until it succeeds. With `until`, retries end when that is true instead of after `retry_for`.
 
         A `movable` write that a node has refused gets a new idempotency key, and with it another partition.
         A body that `has_records` may be compressed. A `query` that is a function is called for each attempt.
         `gives_up` sees each failure, and can end the retries. An `admitted` call began before any `close`, and still gets one attempt.
-        An `uncertain` request may have had its effect already. `send` makes an attempt in another way.
+        An `uncertain` request may have had its effect already. `send` makes an attempt in another way. `observe` sees each response.
         """
         content = body if body is None or isinstance(body, bytes) else to_json(body)
         headers = {} if content is None else {"content-type": "application/json"}
@@ -210,6 +211,8 @@ class Transport:
             except (httpx.RequestError, ssl.SSLError) as cause:
                 error = _from_exception(f"{method} {url}{route}", cause)
             else:
+                if observe is not None:
+                    observe(response)
                 if response.is_success:
                     attempts.succeeded()
                     # Reads are polled, and would repeat their warning.

@@ -43,8 +43,10 @@ class Acknowledged(TypedDict):
     """The result of an acknowledgement."""
 
     acknowledged: int
+    cancelled: NotRequired[list[str]]
     lost: list[str]
     refused: NotRequired[list[RefusedResult]]
+    timed_out: NotRequired[list[str]]
 
 
 class JobCompletion(TypedDict):
@@ -60,6 +62,7 @@ class Reject(TypedDict):
     """A message to reject: it is not delivered again."""
 
     reason: NotRequired[str]
+    stack: NotRequired[str | None]
     token: str
 
 
@@ -68,6 +71,7 @@ class Release(TypedDict):
 
     delay: NotRequired[str | None]
     reason: NotRequired[str | None]
+    stack: NotRequired[str | None]
     token: str
 
 
@@ -75,6 +79,7 @@ class Renew(TypedDict):
     """A message whose lock is renewed."""
 
     lock: str
+    timeout: NotRequired[str | None]
     token: str
 
 
@@ -101,8 +106,10 @@ class AcquireRequest(TypedDict, total=False):
     """A request to acquire messages. A missing queue is created, consuming the given topics or the topic with its name."""
 
     acknowledge: AcknowledgeRequest
+    last_attempts: bool
     lock: str | None
     max: int | None
+    timeout: str | None
     topics: list[str] | None
     wait: str | None
 
@@ -134,9 +141,12 @@ class Acquired(TypedDict):
 
     acknowledged: NotRequired[int]
     acquire_error: NotRequired[str]
+    cancelled: NotRequired[list[str]]
+    last_attempts: NotRequired[list[str]]
     lost: NotRequired[list[str]]
     messages: list[Message]
     refused: NotRequired[list[RefusedResult]]
+    timed_out: NotRequired[list[str]]
 
 
 class ApiKey(TypedDict):
@@ -236,17 +246,25 @@ class Job(TypedDict):
 
     attempt: NotRequired[int | None]
     due: NotRequired[int | None]
+    ended_at: NotRequired[int | None]
     id: str
+    input: NotRequired[Any]
+    input_base64: NotRequired[str | None]
     key: NotRequired[str | None]
     key_base64: NotRequired[str | None]
     last_error: NotRequired[str | None]
     progress: NotRequired[Any]
     result: NotRequired[Any]
+    result_expired: NotRequired[bool]
+    retried_as: NotRequired[str | None]
+    stack: NotRequired[str | None]
+    started_at: NotRequired[int | None]
     state: MessageState
+    submitted_at: NotRequired[int | None]
 
 
 class JobList(TypedDict):
-    """Running and retrying jobs, without their progress. A page may be short or empty although there are more."""
+    """Jobs of a queue. A page may be short or empty although there are more."""
 
     jobs: list[Job]
     next_page_token: NotRequired[str | None]

@@ -43,6 +43,7 @@ _MIN_CARRIED_LOCK = 10.0
 _CARRY_BACKOFF = 60.0
 # For the last acquire of an abandoned worker, and for giving its messages back.
 _ABANDON_TIMEOUT = POLL_WAIT + LAST_TIMEOUT
+_NOTHING: _wire.Acquired = {"messages": []}
 
 
 class Worker:
@@ -67,7 +68,7 @@ class Worker:
         self._to_acknowledge, self._to_acquire = threading.Event(), threading.Event()
         # Whether no acquire will carry the verdicts that there are.
         self._is_separate = False
-        # Nothing is acquired while a thread waits for a sign that handlers can start.
+        # Nothing is acquired while the worker waits for a sign that handlers can start.
         self._pauses = 0
         self._carries_from = self._completes_from = self._shortest_lock = 0.0
         self._is_acquiring, self._was_full, self._drained = True, False, False
@@ -156,14 +157,15 @@ class Worker:
         """Sends one acquire, and starts the handlers of its messages."""
         began, began_ms, follows_full, started = time.monotonic(), 1000 * time.time(), self._was_full, 0
         try:
-            found = self._hold(self._acquire(acquire, wait), began)
+            acquired = self._acquire(acquire, wait)
+            found = self._hold(acquired["messages"], began)
             self._was_full = len(found) == acquire.wanted
             # Messages from a backlog count as begun, so that a shutdown adds no attempt to them. A wrong clock only changes which are given back.
             is_backlog = follows_full and any(message["timestamp"] <= began_ms for message in found)
             if found and self._is_too_late(has_waited=wait > 0 and not is_backlog):
                 found = self._give_back(found)
-            for message in map(decode_message, found):
-                self._start(message)
+            for message in found:
+                self._start(message, acquired, began)
                 started += 1
         except BaseException as error:
             halt_if_inherited()
@@ -178,6 +180,9 @@ class Worker:
 
     def _resume_when_responsive(self) -> None:
         self._runner.wait_until_responsive()
+        self._resume()
+
+    def _resume(self) -> None:
         with self._mutex:
             self._pauses -= 1
         self._to_acquire.set()
@@ -186,34 +191,39 @@ class Worker:
         """Whether the messages of the acquire that has just returned must be given back."""
         return self._runner.has_dropped_handlers() or (has_waited and self._runner.stopping())
 
-    def _start(self, message: Message) -> None:
+    def _start(self, delivery: _wire.Message, acquired: _wire.Acquired, since: float) -> None:
+        message = decode_message(delivery)
         self._runner.start(message, partial(self._handled, message))
 
-    def _acquire(self, acquire: Acquire, wait: float) -> list[_wire.Message]:
-        request: _wire.AcquireRequest = {"max": acquire.wanted, "wait": duration_text(wait)}
+    def _acquire_request(self, wanted: int, wait: float) -> _wire.AcquireRequest:
+        request: _wire.AcquireRequest = {"max": wanted, "wait": duration_text(wait)}
         if self._lock is not None:
             request["lock"] = self._lock
+        return request
+
+    def _acquire(self, acquire: Acquire, wait: float) -> _wire.Acquired:
+        request = self._acquire_request(acquire.wanted, wait)
         if acquire.verdicts:
             return self._exchange(request, acquire.verdicts)
         try:
-            return self._post_acquire(request, self._transport.timeout, until=self._runner.stopping)["messages"]
+            return self._post_acquire(request, {}, self._transport.timeout, until=self._runner.stopping)
         except PilgrimageError as error:
             # The retries have ended because the worker stops.
             if error.retryable:
-                return []
+                return _NOTHING
             raise
 
-    def _post_acquire(self, request: _wire.AcquireRequest | bytes, timeout: float, **options: Any) -> _wire.Acquired:
+    def _post_acquire(self, request: _wire.AcquireRequest, verdicts: Verdicts, timeout: float, **options: Any) -> _wire.Acquired:
+        body = with_field(to_json(request), b"acknowledge", acknowledgement(verdicts, [])) if verdicts else request
         acquired: _wire.Acquired = finish(
-            self._transport.json("POST", f"{self._route}/acquire", request, query={"decode": self._decode}, timeout=POLL_WAIT + timeout, **options)
+            self._transport.json("POST", f"{self._route}/acquire", body, query={"decode": self._decode}, timeout=POLL_WAIT + timeout, **options)
         )
         return acquired
 
-    def _exchange(self, request: _wire.AcquireRequest, verdicts: Verdicts) -> list[_wire.Message]:
+    def _exchange(self, request: _wire.AcquireRequest, verdicts: Verdicts) -> _wire.Acquired:
         """Makes one attempt. After an error, the separate requests retry and report it."""
-        body = with_field(to_json(request), b"acknowledge", acknowledgement(verdicts, []))
         try:
-            acquired = self._post_acquire(body, min(self._transport.timeout, self._shortest_lock / 3), retry_for=0)
+            acquired = self._post_acquire(request, verdicts, min(self._transport.timeout, self._shortest_lock / 3), retry_for=0)
         except PilgrimageError as error:
             log.info("acknowledging separately for a while: %s", error)
             if not (isinstance(error, InvalidError) and results_in(verdicts)):
@@ -222,9 +232,9 @@ class Worker:
             with self._mutex:
                 self._locks.restore(others)
             self._to_acknowledge.set()
-            return []
+            return _NOTHING
         self._confirmed(verdicts, acquired)
-        return acquired["messages"]
+        return acquired
 
     def _without_results(self, verdicts: Verdicts, error: PilgrimageError) -> Verdicts:
         """After a failed request, each result goes to its job's own route, which all nodes have."""
@@ -242,7 +252,7 @@ class Worker:
         self._standby.drop([*(token for token in verdicts if token not in refused), *lost])
         if results := results_in(verdicts):
             self._results_ended([token for token in results if token not in refused], list(refused))
-        self._lost(lost)
+        self._lost(response)
 
     def _results_ended(self, settled: list[str], unstored: list[str]) -> None:
         """Only the workers of jobs have results. Those that are `settled` are stored, or their locks are lost."""
@@ -347,8 +357,8 @@ class Worker:
         self._confirmed(verdicts, response)
         return response["lost"]
 
-    def _lost(self, tokens: list[str]) -> None:
-        for token in tokens:
+    def _lost(self, response: _wire.Acquired | _wire.Acknowledged) -> None:
+        for token in response["lost"]:
             log.warning("the lock of message %s was lost, so it may be processed twice", token)
 
 

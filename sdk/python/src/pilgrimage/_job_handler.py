@@ -1,0 +1,127 @@
+"""The call of a job's handler: inside its hook, so that it can be stopped, with its result kept and its failure logged."""
+
+import asyncio
+import inspect
+import types
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterator
+from contextlib import (
+    AbstractContextManager,
+    ExitStack,
+    contextmanager,
+    nullcontext,
+    suppress,
+)
+from contextvars import Context, copy_context
+from typing import Any
+
+from ._handlers import awaited, check_handler, is_unstarted_generator
+from ._outcomes import Reject, is_failure
+from ._records import to_json
+from ._running_job import Attempt, RunningJob
+from ._transport import log
+
+Around = Callable[[RunningJob], AbstractContextManager[object]]
+
+
+def adapted(handler: Callable[[RunningJob], object], around: Around | None) -> Callable[[RunningJob], object]:
+    """Wraps a handler for a runner."""
+    check_handler(handler)
+    if around is not None:
+        _check_hook(around)
+
+    async def in_task(job: RunningJob) -> object:
+        job._attempt.begin()
+        with _scope(job, around):
+            result = handler(job)
+            assert inspect.isawaitable(result)
+            return await _await(job._attempt, result)
+
+    def in_thread(job: RunningJob) -> object:
+        job._attempt.begin()
+        context = copy_context()
+        return context.run(call, job, context)
+
+    def call(job: RunningJob, context: Context) -> object:
+        with ExitStack() as scope:
+            scope.enter_context(_scope(job, around))
+            if inspect.isawaitable(result := handler(job)):
+                return _within(context, resume(job, result, scope.pop_all()))
+            return _keep(job._attempt, result)
+
+    async def resume(job: RunningJob, pending: Awaitable[object], scope: ExitStack) -> object:
+        with scope:
+            return await _await(job._attempt, pending)
+
+    return in_task if inspect.iscoroutinefunction(handler) else in_thread
+
+
+def _check_hook(around: Around) -> None:
+    """Such a hook would fail every job."""
+    if not callable(around) or inspect.isgeneratorfunction(around) or inspect.iscoroutinefunction(around) or inspect.isasyncgenfunction(inspect.unwrap(around)):
+        raise TypeError("around must return a context manager for a plain `with`, as a function with @contextmanager does")
+
+
+@contextmanager
+def _scope(job: RunningJob, around: Around | None) -> Iterator[None]:
+    """The hook sees the failure after it was logged, and cannot turn it into a success."""
+    attempt, failure = job._attempt, None
+    attempt.context = copy_context()
+    try:
+        with nullcontext() if around is None else around(job):
+            attempt.context = copy_context()
+            try:
+                yield
+            except (Exception, asyncio.CancelledError) as error:
+                failure = error
+            if attempt.stopped is not None and attempt.stopped.error is not None:
+                failure = attempt.stopped.error
+            if failure is not None:
+                log_failure(attempt, failure)
+                raise failure
+        if failure is not None:
+            raise failure
+    finally:
+        # A reference cycle would keep the handler's variables alive.
+        del failure
+
+
+def log_failure(attempt: Attempt, error: BaseException | None) -> None:
+    """Logs one error for an attempt. Of a handler that was stopped, only a timeout is an error."""
+    if attempt.stopped is not None:
+        error = attempt.stopped.error
+    if isinstance(error, Exception) and is_failure(error) and attempt.is_first_failure():
+        # A logging handler that fails must not change the job's outcome.
+        with suppress(Exception):
+            log.error("attempt %d of job %s failed", attempt.number, attempt.id, exc_info=error)
+
+
+async def _await(attempt: Attempt, pending: Awaitable[object]) -> object:
+    attempt.enter_task(pending)
+    return _keep(attempt, await awaited(pending))
+
+
+@types.coroutine
+def _within(context: Context, coroutine: Coroutine[Any, Any, object]) -> Generator[Any, Any, object]:
+    """Goes on in the context in which a thread has entered the hook, because only there can the hook reset its variables."""
+    step: Callable[[Any], Any] = coroutine.send
+    value = None
+    while True:
+        try:
+            awaits = context.run(step, value)
+        except StopIteration as end:
+            return end.value
+        try:
+            step, value = coroutine.send, (yield awaits)
+        except BaseException as error:
+            step, value = coroutine.throw, error
+
+
+def _keep(attempt: Attempt, result: object) -> object:
+    """Encodes a result in the handler's own thread, because that may run its code. The runner refuses a generator."""
+    if not is_unstarted_generator(result):
+        try:
+            attempt.result = to_json(result)
+        except (TypeError, ValueError, RecursionError) as error:
+            log.error("the result of job %s cannot be encoded as JSON: %s", attempt.id, error)
+            raise Reject(f"the result cannot be encoded as JSON: {error}") from error
+    return result

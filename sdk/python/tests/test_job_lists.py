@@ -1,0 +1,72 @@
+"""An app lists its jobs, follows their states and retries them."""
+
+import asyncio
+import json
+
+import pytest
+from pilgrimage import AsyncClient, Client, ConflictError, InvalidError
+from support import TIMEOUT, running, serving, wait_until
+
+
+def listed(jobs, **options):
+    found = list(page := jobs.list(**options))
+    while page.next_page_token:
+        found += (page := jobs.list(page_token=page.next_page_token, **options)).jobs
+    return [job.input for job in found]
+
+
+def test_jobs_are_listed_by_state_and_key_newest_first(client, name):
+    jobs, key = client.jobs(name), b"\xff &"
+    id = jobs.submit({"n": 1}, key=key)
+    with running(jobs.work, lambda _: "result"):
+        done = jobs.get(id, wait=TIMEOUT, input=True)
+    jobs.cancel(jobs.submit("cancelled", key=key))
+    jobs.submit(b"\xfe", key=key)
+    jobs.submit("other", key="bob")
+    assert listed(jobs, key=key, limit=2) == [b"\xfe", "cancelled", {"n": 1}]
+    assert (listed(jobs, state=["done", "cancelled"]), listed(jobs, state="waiting", key="bob"), jobs.list()) == (["cancelled", {"n": 1}], ["other"], [])
+    assert (done.input, jobs.get(id).input, done.result_expired) == ({"n": 1}, None, False)
+    assert done.submitted_at <= done.started_at <= done.ended_at
+    with pytest.raises(InvalidError):
+        jobs.list(state="finished")
+
+
+def test_a_list_goes_on_while_its_pages_are_empty(relay):
+    pages = [{"jobs": [], "next_page_token": "a"}, {"jobs": [{"id": "q:0:0:1", "state": "done", "result_expired": True}], "next_page_token": "b"}]
+    relay.intercept = lambda _: (200, pages.pop(0))
+    page = asyncio.run(AsyncClient(relay.url).jobs("q").list(state="done"))
+    assert ([job.result_expired for job in page], page.next_page_token, relay.seen[1].query["page_token"]) == ([True], "b", ["a"])
+
+
+def test_a_dead_job_is_retried_once(client, name):
+    jobs, queue = client.jobs(name), client.queue(name)
+    id = jobs.submit("job", key="ada")
+    queue.reject(queue.acquire(wait=30))
+    wait_until(queue.dead_letters)
+    new = jobs.retry(id)
+    assert (jobs.retry(id).id, jobs.get(id).retried_as, listed(jobs, key="ada")) == (new.id, new.id, ["job"] * 2)
+    with pytest.raises(ConflictError):
+        jobs.retry(new.id)
+
+
+def test_a_stream_tells_of_a_start_and_a_retry(client, name):
+    jobs, queue = client.jobs(name), client.queue(name)
+    events = jobs.events(id := jobs.submit("job"), states=True)
+    taken = queue.acquire(wait=30, lock="1h")
+    assert next(events) == ("start", 1)
+    queue.release(taken, delay="1h")
+    assert next(events) == ("retrying", {"attempt": 1, "due": jobs.get(id).due})
+    jobs.cancel(id)
+    assert [(kind, job.state) for kind, job in events] == [("end", "cancelled")]
+
+
+@pytest.mark.parametrize(("states", "expected"), [(False, ["end"]), (True, ["retrying", "resumed", "end"])])
+def test_state_events_come_once_and_only_on_request(states, expected):
+    retrying = "retrying", {"attempt": 1, "due": 5}
+    streams = [[retrying], [retrying, ("resumed", {"attempt": 1}), ("end", {"id": "q:0:0:1", "state": "done"})]]
+
+    def respond(*_):
+        return 200, {}, "".join(f"event: {kind}\ndata: {json.dumps(data)}\n\n" for kind, data in streams.pop(0)).encode()
+
+    with serving(respond) as url, Client(url) as client:
+        assert [event.type for event in client.jobs("q").events("q:0:0:1", states=states)] == expected
