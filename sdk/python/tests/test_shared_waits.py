@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -50,20 +51,19 @@ def test_a_job_costs_its_caller_one_request(relay, name, unhurried, echo, is_asy
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-def test_concurrent_callers_need_less_than_a_request_for_a_job(relay, name, unhurried, echo, is_async, monkeypatch):
+def test_concurrent_callers_need_less_than_a_request_for_a_job(relay, name, unhurried, echo, joined, is_async, monkeypatch):
     monkeypatch.setattr("pilgrimage._gathering._PATIENCE", TIMEOUT)
-    work = [list(range(first, first + 10)) for first in range(0, 320, 10)]
+    # The first job takes two requests. The next request is held until all callers have come.
+    relay.intercept = lambda _: wait_until(lambda: len(relay.seen) <= 2 or len(joined) == 33) and None
 
     async def main():
-        async def each(numbers):
-            return [await call_async(caller.jobs(name), n) for n in numbers]
-
         async with AsyncClient(relay.url) as caller:
-            return await asyncio.gather(*map(each, work))
+            return [await call_async(caller.jobs(name), 0), *await asyncio.gather(*(call_async(caller.jobs(name), n) for n in range(1, 33)))]
 
     with Client(relay.url) as caller, ThreadPoolExecutor(32) as pool:
-        assert (asyncio.run(main()) if is_async else list(pool.map(lambda numbers: [call(caller.jobs(name), n) for n in numbers], work))) == work
-    assert len(relay.seen) < 240
+        jobs = caller.jobs(name)
+        assert (asyncio.run(main()) if is_async else [pool.submit(call, jobs, 0).result(), *pool.map(call, [jobs] * 32, range(1, 33))]) == list(range(33))
+    assert len(relay.seen) <= 4
 
 
 def test_an_ending_is_used_once_and_only_by_a_wait(relay, name, unhurried, echo):
@@ -76,7 +76,9 @@ def test_an_ending_is_used_once_and_only_by_a_wait(relay, name, unhurried, echo)
         assert (jobs.get(id, wait=TIMEOUT).result, len(relay.seen)) == (1, 1)
 
 
-def test_a_wait_ends_at_its_deadline_and_can_outlast_the_response_to_its_submission(relay, client, name):
+def test_a_wait_ends_at_its_deadline_and_can_outlast_the_response_to_its_submission(relay, client, name, monkeypatch):
+    monkeypatch.setattr("pilgrimage._job_feeds._KEEP_SUBMISSION", TIMEOUT)
+    monkeypatch.setattr("pilgrimage._job_lines._LATE", TIMEOUT)
     with Client(relay.url) as caller, ThreadPoolExecutor(1) as pool:
         jobs = caller.jobs(name)
         assert [jobs.get(jobs.submit(0), wait=wait).state for wait in (1, 0.05, 1.2)] == ["not_reached"] * 3
@@ -129,22 +131,23 @@ def test_many_waiters_share_a_few_requests_and_each_has_its_own_fate(relay, clie
             with running(client.jobs(name).work, lambda job: [job.value], concurrency=32):
                 return [job.result for job in await asyncio.gather(*waits[:8], *waits[21:])]
 
-    results = asyncio.run(main())
+    began, results = time.monotonic(), asyncio.run(main())
     assert results == [[n] for n in [*range(8), *range(21, 300), 299]] and results[-1] is not results[-2]
-    assert len(relay.seen) < 100 and max(len(request.body["ids"]) for request in rounds(relay)) > 280
+    # A round is repeated about once a second, for as long as the test takes.
+    assert len(relay.seen) < 100 + 2 * (time.monotonic() - began) and max(len(request.body["ids"]) for request in rounds(relay)) > 280
 
 
-def test_a_round_has_at_most_ten_thousand_ids(relay):
+def test_a_round_has_at_most_ten_thousand_ids(relay, monkeypatch):
+    monkeypatch.setattr("pilgrimage._job_feeds._MAX_DIRECT", 0)
+
     def respond(request):
-        if request.method == "GET":
-            return 200, {"id": request.route, "state": "done"} if rounds(relay) else {"id": request.route, "state": "in_flight"}
         return 200, "".join(json.dumps(line) + "\n" for line in [{"ids": []}, *({"job": {"id": id, "state": "done"}} for id in request.body["ids"])]).encode()
 
     async def main():
         async with AsyncClient(relay.url) as caller:
             return [job.id for job in await asyncio.gather(*(caller.jobs("q").get(id, wait=TIMEOUT) for id in ids))]
 
-    relay.intercept, ids = respond, [f"q:0:{offset}:1" for offset in range(15_008)]
+    relay.intercept, ids = respond, [f"q:0:{offset}:1" for offset in range(15_000)]
     assert (asyncio.run(main()) == ids, sorted(len(request.body["ids"]) for request in rounds(relay))) == (True, [5000, 10_000])
 
 
@@ -176,17 +179,18 @@ def test_waiting_threads_outlast_a_killed_node():
             assert [result.result(TIMEOUT) for result in results] == list(range(20))
 
 
-def test_callers_and_workers_serve_each_other_through_an_older_node(relay, name):
-    relay.intercept = as_version_7
+def test_callers_and_workers_serve_each_other_through_an_older_node(relay, name, monkeypatch):
+    relay.intercept, relay.is_old = as_version_7, True
+    monkeypatch.setattr("pilgrimage._worker._CARRY_BACKOFF", 10 * TIMEOUT)
     with Client(relay.url) as older, running(older.jobs(name).work, lambda job: job.value), ThreadPoolExecutor(16) as pool:
         assert list(pool.map(lambda n: call(older.jobs(name), n), range(32))) == list(range(32))
     assert (len(relay.of("result")), sum("complete" in request.verdicts for request in relay.seen)) == (32, 1)
 
 
 UNHEARD = """
-import warnings, pilgrimage._job_submits as s
+import warnings, pilgrimage._job_feeds as f, pilgrimage._job_lines as l, pilgrimage._job_submits as s
 warnings.simplefilter("always", ResourceWarning)
-s.SHORT_WAIT = 15
+s.SHORT_WAIT, f._KEEP_SUBMISSION, l._LATE = 15, 600, 600
 count = lambda: (threading.active_count(), len(os.listdir("/dev/fd")))
 def use(client):
     jobs = client.jobs(name)

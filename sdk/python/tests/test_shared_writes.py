@@ -25,6 +25,13 @@ def stored(client, topic):
     return {record.value: Position(record.partition, record.offset, record.timestamp) for record in client.read(topic)}
 
 
+@pytest.fixture(autouse=True)
+def unhurried(monkeypatch):
+    """On a busy machine, a healthy request can seem stuck, and a failure can be forgotten before the next step."""
+    monkeypatch.setattr("pilgrimage._gathering._STUCK_AFTER", TIMEOUT)
+    monkeypatch.setattr("pilgrimage._gathering._TROUBLE", TIMEOUT)
+
+
 @pytest.fixture
 def patient(monkeypatch):
     """Calls gather for as long as a request is in flight."""
@@ -70,16 +77,16 @@ def test_a_mock_with_a_fixed_response_serves_concurrent_calls(relay, name):
     assert together(relay.url, lambda shared: [shared.publish(name, n, key="k") for n in range(3)]) == [(0, 7, 1)] * 3
 
 
-def test_threads_gather_behind_a_request(relay, client, name, patient):
+def test_threads_gather_behind_a_request(relay, client, name, patient, joined):
     has_come, may_go = relay.hold_first("records")
     with Client(relay.url) as shared, ThreadPoolExecutor(17) as pool:
-        futures = [pool.submit(shared.publish, name, 0)]
+        futures = [pool.submit(shared.publish, name, 0, key="k")]
         has_come.wait(TIMEOUT)
-        futures += [pool.submit(shared.publish, name, n) for n in range(1, 17)]
-        wait_until(lambda: all(future.running() for future in futures))
+        futures += [pool.submit(shared.publish, name, n, key="k") for n in range(1, 17)]
+        wait_until(lambda: len(joined) == 17)
         may_go.set()
         assert {n: future.result(TIMEOUT) for n, future in enumerate(futures)} == stored(client, name)
-    assert len(relay.seen) < 9
+    assert [len(request.body["records"]) for request in relay.seen] == [1, 16]
 
 
 def test_a_slow_request_holds_up_no_other_call(relay, client, name):
@@ -235,7 +242,7 @@ def test_greenlets_share_requests_and_survive_each_others_timeouts(relay, client
     has_come, may_go = relay.hold_first("records")
     program = """
 import gevent, pilgrimage._gathering as g
-g._PATIENCE = 600
+g._PATIENCE = g._STUCK_AFTER = 600
 client = Client(url)
 first, killed, *others = [gevent.spawn(client.publish, name, n, partition=0) for n in range(10)]
 gevent.idle()
