@@ -1,5 +1,6 @@
 """Runs the app and its workers as processes, with only the rights of pilgrimage.yaml, and follows answers as the page does."""
 
+import gzip
 import json
 import os
 import re
@@ -9,8 +10,9 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
-from time import monotonic, sleep
+from time import monotonic, sleep, time
 from typing import Any
 
 import httpx
@@ -28,7 +30,7 @@ class Service:
     def __init__(self, node: Node, stack: ExitStack) -> None:
         self.node = node
         self.admin = stack.enter_context(Client(node.url, user="admin", password=PASSWORD))
-        self.environment = {**os.environ, "PILGRIMAGE_URL": node.url, "PILGRIMAGE_TOKEN": self.admin.api_keys.create("app", user="app")["key"] or "", "GRACE": "0s"}
+        self.environment = {**os.environ, "PILGRIMAGE_URL": node.url, "PILGRIMAGE_TOKEN": self.admin.api_keys.create("app", user="app")["key"] or "", "GRACE": "0s", "SENTRY_DSN": ""}
         listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
         stack.enter_context(self.process("-m", "uvicorn", "app:app", "--fd", str(listener.fileno()), pass_fds=[listener.fileno()]))
         self.visitor = stack.enter_context(httpx.Client(base_url=f"http://127.0.0.1:{listener.getsockname()[1]}", timeout=TIMEOUT))
@@ -43,12 +45,13 @@ class Service:
 
 
 class Page:
-    """Asks a question, and keeps what index.html would show."""
+    """Asks a question unless it gets an `id`, and keeps what index.html would show."""
 
-    def __init__(self, service: Service, question: str = "Why?") -> None:
-        self.id = service.visitor.post("/answers", json={"question": question}).raise_for_status().json()
+    def __init__(self, service: Service, question: str = "Why?", id: str = "") -> None:
+        self.id = id or service.visitor.post("/answers", json={"question": question}).raise_for_status().json()
         self.url = service.visitor.get(f"/answers/{self.id}/events-url").raise_for_status().json()
         self.text, self.attempt, self.job = "", 0, dict[str, Any]()
+        self.due = 0
         self._events = self._follow()
 
     def _follow(self) -> Iterator[dict[str, str]]:
@@ -77,6 +80,8 @@ class Page:
                     self.text, self.attempt = "", json.loads(event["data"])["attempt"]
                 case "progress":
                     self.text += json.loads(event["data"])
+                case "retrying":
+                    self.attempt, self.due = (json.loads(event["data"])[name] for name in ("attempt", "due"))
                 case "end":
                     self.job = json.loads(event["data"])
                     assert kind == "end", self.job
@@ -113,11 +118,13 @@ def test_only_its_owner_reads_and_cancels_an_answer(service: Service) -> None:
         refused = [
             stranger.get(f"/answers/{page.id}/events-url"),
             stranger.post(f"/answers/{page.id}/cancel"),
+            stranger.post(f"/answers/{page.id}/retry"),
             stranger.get("/answers/nonsense/events-url"),
             httpx.get(page.url.partition("?")[0]),
             httpx.get(f"{page.url.partition('?')[0]}?{other.url.partition('?')[2]}"),
         ]
-        assert [response.status_code for response in refused] == [404, 404, 404, 401, 403]
+        assert [response.status_code for response in refused] == [404, 404, 404, 404, 401, 403]
+        assert stranger.get("/answers").json()["answers"] == []
 
         assert service.visitor.post(f"/answers/{page.id}/cancel").json() == "cancelled"
         page.read_until("end")
@@ -133,6 +140,49 @@ def test_an_answer_and_its_page_outlast_a_killed_node(service: Service) -> None:
         service.node.start()
         page.read_until("end")
     assert (page.text, page.job["state"], page.job["result"]) == (ANSWER, "done", {"text": ANSWER})
+
+
+def test_answers_are_listed_in_pages_and_a_cancelled_one_is_retried(service: Service) -> None:
+    visitor = service.visitor
+    visitor.cookies.clear()
+    ids = [Page(service).id for _ in range(12)]
+    assert visitor.post(f"/answers/{ids[-1]}/retry").status_code == 409
+    for id in ids:
+        visitor.post(f"/answers/{id}/cancel").raise_for_status()
+    again = Page(service, id=visitor.post(f"/answers/{ids[-1]}/retry").raise_for_status().json())
+    with service.process("worker.py"):
+        again.read_until("end")
+
+    pages = [visitor.get("/answers").json()]
+    while older := pages[-1]["older"]:
+        pages.append(visitor.get("/answers", params={"page": older}).json())
+    listed = [(job["id"], job["question"], job["text"], job["can_retry"]) for page in pages for job in page["answers"]]
+    assert listed == [(again.id, "Why?", ANSWER, False), *((id, "Why?", None, id != ids[-1]) for id in reversed(ids))]
+    assert len(pages) > 1 and visitor.get("/answers?page=nonsense").status_code == 404
+
+
+def test_a_failure_tells_the_page_of_its_retry_and_sentry_of_its_user(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
+    errors: list[Any] = []
+
+    class Sentry(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            envelope = gzip.decompress(self.rfile.read(int(self.headers["content-length"])))
+            errors.extend(item for item in map(json.loads, envelope.splitlines()) if "exception" in item)
+            self.send_response(200)
+            self.end_headers()
+
+    service.admin.queue("ai").configure(backoff="1h", max_backoff="1h")
+    with HTTPServer(("127.0.0.1", 0), Sentry) as sentry:
+        monkeypatch.setitem(service.environment, "SENTRY_DSN", f"http://key@127.0.0.1:{sentry.server_port}/1")
+        sentry.timeout, deadline = TIMEOUT, monotonic() + TIMEOUT
+        page = Page(service, "Will it fail?")
+        with service.process("worker.py"):
+            page.read_until("retrying")
+            while not errors and monotonic() < deadline:
+                sentry.handle_request()
+    service.admin.queue("ai").configure(backoff="5s")
+    assert page.due > 1000 * time() and service.visitor.get("/answers").json()["answers"][0]["state"] == "retrying"
+    assert [(error["user"]["id"], error["tags"]["job"]) for error in errors] == [(service.visitor.cookies["user"], page.id)]
 
 
 def test_the_guide_quotes_this_program() -> None:
