@@ -1,49 +1,53 @@
-// One job of a queue: its state, its progress as it is reported, and its result.
+// One job of a queue: its state, its input, its progress as it is reported, and its result or error.
 
 import { formDialog } from "./dialog.js";
 import { button, copyText, denied, failure, h, notice, poll, sentence, setText, stateDot, toast } from "./dom.js";
-import { count, time } from "./format.js";
-import { ID_FORMAT, cancelJob, decodeJob, followJob, hasEnded, isTemporary, parseId, readJob } from "./job_api.js";
+import { count, span, time } from "./format.js";
+import { ID_FORMAT, cancelJob, decodeJob, followJob, hasEnded, isTemporary, parseId, readJob, readJobWithInput } from "./job_api.js";
 import { progressCard } from "./job_progress.js";
-import { jobKey, jobState, toSeconds } from "./jobs.js";
-import { mayOpenJobs, positionLink, traceHref } from "./links.js";
+import { mayRetry, retryDialog } from "./job_retry.js";
+import { jobKey, jobState, jobValue, toSeconds } from "./job_table.js";
+import { jobHref, mayOpenJobs, positionLink, traceHref } from "./links.js";
 import { queueHref } from "./queues.js";
 import { valuePart } from "./record.js";
 import { may } from "./session.js";
 
 /** @typedef {import("./job_api.js").Job} Job */
 
-/** The stream has no event for a state that is not final. */
+const STATE_EVENTS = ["start", "retrying", "resumed"];
+/** The stream has no event for a job that becomes due, and that of an older node has none for a retry. */
 const POLL_MS = 2000;
 
 /** @type {(id: string) => HTMLElement[]} An id that wraps between its numbers. */
 const idParts = (id) => id.split(/(?=:)/).map((part) => h("span", { class: "id-part" }, part));
 
+/** @type {(ms: number) => string} The clocks of two nodes may differ. */
+const duration = (ms) => (ms < 1000 ? `${Math.max(0, ms)} ms` : span(ms));
+
 /**
+ * @param {string} queue
  * @param {Job} job
  * @param {NonNullable<ReturnType<typeof parseId>>} place
  */
-function factsOf(job, place) {
+function factsOf(queue, job, place) {
+  const { started_at: started, ended_at: ended, retried_as: copy } = job;
   const trace = h("a", { href: traceHref(place.topic, { position: `${place.partition}:${place.offset}` }) }, "Trace");
   const rows = [
     ["Key", jobKey(job, place.topic) ?? "None"],
     ["Record", h("span", { class: "row" }, positionLink(place), trace)],
-    ["Timestamp", time(place.timestamp)],
+    ["Submitted", time(place.timestamp)],
+    ["Started", started !== undefined && time(started)],
+    ["Ended", ended !== undefined && time(ended)],
+    ["Ran for", started !== undefined && ended !== undefined && duration(ended - started)],
     ["Attempt", job.attempt !== undefined && count(job.attempt)],
     ["Due", job.due !== undefined && toSeconds(time(job.due))],
+    ["Retried as", copy !== undefined && h("a", { class: "retried-as", href: jobHref(queue, copy) }, idParts(copy))],
   ];
   return rows.filter(([, value]) => value).map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value)));
 }
 
-/**
- * @param {Job} job
- * @param {import("./links.js").Position} place
- */
-function resultOf({ result }, place) {
-  if (result === undefined) return h("p", { class: "hint" }, "No result is stored.");
-  const isText = result.startsWith('"');
-  return valuePart({ ...place, kind: isText ? "text" : "json", text: isText ? JSON.parse(result) : result, data: null, schemaId: null });
-}
+/** @type {(value: ReturnType<typeof jobValue>, place: import("./links.js").Position, absent: string) => HTMLElement} */
+const valueOr = (value, place, absent) => (value === undefined ? h("p", { class: "hint" }, absent) : valuePart({ ...value, ...place }));
 
 /**
  * Fills the page of a job. `queue` and `id` come from the address.
@@ -55,11 +59,14 @@ function resultOf({ result }, place) {
 export function job(root, signal, queue, id) {
   const state = stateDot(jobState);
   const cancel = button("Cancel job", { kind: "quiet-danger", hidden: true, onclick: confirm });
+  const open = (/** @type {Job} */ copy) => signal.aborted || location.assign(jobHref(queue, copy.id));
+  const retry = button("Retry", { icon: "refresh", kind: "primary", hidden: true, onclick: () => retryDialog(queue, id, open) });
   const heading = h("h1", { tabindex: "-1", class: "name" }, idParts(id));
   const errors = h("div", {}, notice("loading", "Loading the job"));
   const back = h("a", { class: "button plain", href: queueHref(queue) }, "Back to the queue");
-  const actions = h("div", { class: "row", hidden: true }, button("Copy id", { icon: "copy", onclick: () => copyText(id) }), cancel);
+  const actions = h("div", { class: "row", hidden: true }, button("Copy id", { icon: "copy", onclick: () => copyText(id) }), retry, cancel);
   state.element.hidden = true;
+  state.element.setAttribute("role", "status");
   root.append(
     h("div", { class: "page-head job-head" },
       h("div", {}, h("p", { class: "crumbs" }, h("a", { href: "#/queues" }, "Queues"), " / ", h("a", { href: queueHref(queue) }, queue)), heading, state.element),
@@ -78,13 +85,15 @@ export function job(root, signal, queue, id) {
 
   const facts = h("dl", { class: "facts" });
   const errorText = h("p", {});
-  const lastError = h("section", { class: "card section last-error" }, h("h2", {}, "Last error"), errorText);
+  const stack = h("pre", { class: "code value stack", tabindex: "0", "aria-label": "Stack trace" });
+  const lastError = h("section", { class: "card section last-error" }, h("h2", {}, "Last error"), errorText, stack);
+  const input = h("section", { class: "card section job-input" }, h("div", { class: "card-head" }, h("h2", {}, "Input")));
   const result = h("div", {});
   const resultPart = h("section", { class: "card section job-result" }, h("div", { class: "card-head" }, h("h2", {}, "Result")), result);
   const progress = progressCard();
   const streamErrors = h("div", {});
   progress.element.append(streamErrors);
-  const body = h("div", { class: "job", hidden: true }, h("div", { class: "card" }, facts), lastError, resultPart, progress.element);
+  const body = h("div", { class: "job", hidden: true }, h("div", { class: "card" }, facts), lastError, input, resultPart, progress.element);
   root.append(body);
 
   const settled = new AbortController();
@@ -95,13 +104,20 @@ export function job(root, signal, queue, id) {
   const show = (now) => {
     // A slow read must not undo the end.
     if (shown !== null && hasEnded(shown) && !hasEnded(now)) return;
-    const rows = factsOf(now, place);
+    const rows = factsOf(queue, now, place);
     if (facts.textContent !== rows.map((row) => row.textContent).join("")) facts.replaceChildren(...rows);
-    if (shown === null || shown.result !== now.result) result.replaceChildren(resultOf(now, place));
+    if (shown === null) input.append(valueOr(jobValue(now.input, now.input_base64), place, "No input is stored."));
+    if (now.result === undefined || shown?.result !== now.result) {
+      const absent = now.result_expired ? `The result has expired. The retention of ${queue}.results has deleted it.` : "No result is stored.";
+      result.replaceChildren(valueOr(jobValue(now.result), place, absent));
+    }
     shown = now;
     state.set(now);
     setText(errorText, now.last_error ?? "");
     lastError.hidden = now.last_error === undefined;
+    setText(stack, now.stack ?? "");
+    stack.hidden = now.stack === undefined;
+    retry.hidden = !mayRetry(queue, place.topic, now);
     resultPart.hidden = now.state !== "done";
     cancel.hidden = hasEnded(now) || !may("alter", "group", queue);
     for (const part of [state.element, actions, body]) part.hidden = false;
@@ -131,15 +147,21 @@ export function job(root, signal, queue, id) {
       progress.add(batch);
       const end = batch.find(({ name }) => name === "end");
       if (end) show(decodeJob(end.data));
+      else if (batch.some(({ name }) => STATE_EVENTS.includes(name))) read();
     },
     failed: (error) => streamErrors.replaceChildren(isTemporary(error)
       ? h("p", { class: "hint" }, `${sentence(error.message)} Reconnecting.`)
       : failure("The progress could not be read", error)),
   });
 
-  poll(AbortSignal.any([signal, settled.signal]), POLL_MS, async () => {
+  let [reads, newestShown] = [0, 0];
+  async function read() {
+    const own = ++reads;
     try {
-      const now = await readJob(queue, id, signal);
+      // An input can be large, and never changes.
+      const now = await (shown === null ? readJobWithInput : readJob)(queue, id, signal);
+      if (own < newestShown) return;
+      newestShown = own;
       if (shown === null) follow();
       show(now);
     } catch (cause) {
@@ -153,5 +175,6 @@ export function job(root, signal, queue, id) {
       else if (error.status === 409) errors.replaceChildren(notice("empty", "Jobs are not available", sentence(error.message), back));
       else errors.replaceChildren(failure("The job could not be read", error));
     }
-  });
+  }
+  poll(AbortSignal.any([signal, settled.signal]), POLL_MS, read);
 }

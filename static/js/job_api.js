@@ -1,16 +1,20 @@
 // The requests about a queue's jobs.
 
-import { ApiError, json, request } from "./api.js";
+import { ApiError, request } from "./api.js";
 import { poll } from "./dom.js";
-import { members } from "./json.js";
+import { elements, members } from "./json.js";
 import { pathOf } from "./single_messages.js";
 
 /**
- * @typedef {{ id: string, state: string, key?: string, key_base64?: string, attempt?: number, due?: number, last_error?: string, result?: string }} Job
- *   `result` is JSON text, because parsing would round its numbers.
+ * @typedef {{
+ *   id: string, state: string, key?: string, key_base64?: string, attempt?: number, due?: number, started_at?: number, ended_at?: number,
+ *   input?: string, input_base64?: string, result?: string, result_expired?: boolean, last_error?: string, stack?: string, retried_as?: string,
+ * }} Job `input` and `result` are JSON text, because parsing would round their numbers.
  * @typedef {{ name: string, data: string, id?: string }} JobEvent
  */
 
+/** How many empty pages a list passes before it leaves the next one to the user. */
+const EMPTY_PAGES = 4;
 const RECONNECT_MS = 1000;
 /** Three of the stream's heartbeats. */
 const SILENCE_TIMEOUT_MS = 45_000;
@@ -35,16 +39,41 @@ export const hasEnded = ({ state }) => !["not_reached", "delayed", "in_flight", 
 export const isTemporary = ({ status = 0 }) => status === 0 || status === 429 || 500 <= status;
 
 /** @type {(text: string) => Job} */
-export const decodeJob = (text) => ({ ...JSON.parse(text), result: members(text).get("result") });
+export function decodeJob(text) {
+  const raw = members(text);
+  return { ...JSON.parse(text), input: raw.get("input"), result: raw.get("result") };
+}
 
-/** @type {(queue: string, id: string, signal: AbortSignal) => Promise<Job>} */
-export const readJob = async (queue, id, signal) => decodeJob(await (await request("GET", jobPath(queue, id), { signal })).text());
+/** @type {(queue: string, id: string, signal: AbortSignal, query?: object) => Promise<Job>} */
+export const readJob = async (queue, id, signal, query) => decodeJob(await (await request("GET", jobPath(queue, id), { query, signal })).text());
+
+/** @type {(queue: string, id: string, signal: AbortSignal) => Promise<Job>} Behind a load balancer, an older node may refuse `input`. */
+export const readJobWithInput = (queue, id, signal) => readJob(queue, id, signal, { input: true })
+  .catch((error) => (error.status === 400 ? readJob(queue, id, signal) : Promise.reject(error)));
 
 /** @type {(queue: string, id: string) => Promise<Job>} A job that has ended comes back as it is. */
 export const cancelJob = async (queue, id) => decodeJob(await (await request("POST", `${jobPath(queue, id)}/cancel`)).text());
 
-/** @type {(queue: string, query: { limit: number, page_token?: string }, signal: AbortSignal) => Promise<{ jobs: Job[], next_page_token?: string }>} */
-export const listJobs = async (queue, query, signal) => (await json("GET", `${pathOf("queues", queue)}/jobs`, { query, signal })).body;
+/** @type {(queue: string, id: string) => Promise<Job>} Returns the new job. */
+export const retryJob = async (queue, id) => decodeJob(await (await request("POST", `${jobPath(queue, id)}/retry`)).text());
+
+/**
+ * A page of jobs, and the token of the next.
+ * @param {string} queue
+ * @param {{ limit: number, state?: string, key?: string, page_token?: string }} query
+ * @param {AbortSignal} signal
+ * @returns {Promise<{ jobs: Job[], token?: string }>}
+ */
+export async function listJobs(queue, query, signal) {
+  let token = query.page_token;
+  for (let passed = 0; ; passed++) {
+    const response = await request("GET", `${pathOf("queues", queue)}/jobs`, { query: { ...query, page_token: token }, signal });
+    const page = members(await response.text());
+    const jobs = elements(page.get("jobs")).map(decodeJob);
+    token = JSON.parse(page.get("next_page_token") ?? "null") ?? undefined;
+    if (jobs.length !== 0 || token === undefined || passed === EMPTY_PAGES) return { jobs, token };
+  }
+}
 
 /** @type {(block: string) => JobEvent} */
 function eventOf(block) {

@@ -1,36 +1,55 @@
-// The running and retrying jobs on a queue's page, and the form that opens any job.
+// The jobs on a queue's page, by state and key, and the form that opens any job.
 
-import { button, failure, field, h, painted, sentence, setText, stateDot, table } from "./dom.js";
-import { count, shortTime } from "./format.js";
+import { param, setParams } from "./address.js";
+import { announce, button, failure, field, h, sentence, setText } from "./dom.js";
+import { count, plural } from "./format.js";
 import { ID_FORMAT, listJobs, parseId } from "./job_api.js";
-import { jobHref, keyLink, mayOpenJobs, positionLink } from "./links.js";
-import { binaryKey } from "./record.js";
+import { retryDialog } from "./job_retry.js";
+import { basicTable, filteredTable } from "./job_table.js";
+import { jobHref, mayOpenJobs } from "./links.js";
 import { may } from "./session.js";
-import { messageState } from "./trace.js";
 
 /**
  * @typedef {import("./job_api.js").Job} Job
- * @typedef {Job & import("./links.js").Position} Row
  * @typedef {{ topics: string[], dead_letter?: string }} Queue
  */
 
+const STATES = ["All", "Waiting", "Delayed", "Running", "Retrying", "Done", "Dead", "Cancelled"];
 const PAGE = 25;
 /** The node reads a record for each job, so this is slower than the page's own polling. */
 const POLL_MS = 3000;
+/** A long search is repeated only after so many times its duration. */
+const SEARCH_BACKOFF = 4;
 /** How often a cluster whose level is too low is checked again. */
 const LEVEL_POLL_MS = 60_000;
 
-/** @type {(job: Job) => { state: string, text: string }} */
-export const jobState = ({ state }) => (state === "in_flight" ? { state: "ready", text: "Running" } : messageState(state));
+/**
+ * The choice of a state and a key. The address keeps it, so it outlasts a visit to a job.
+ * @param {() => void} changed
+ */
+function jobFilters(changed) {
+  const query = { state: STATES.map((label) => label.toLowerCase()).find((state) => state === param("jobs")) ?? "all", key: param("job-key") ?? "" };
+  const input = h("input", { type: "search", name: "job-key", value: query.key, autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
+  const choices = STATES.map((label) => h("button", { type: "button", class: "segment", value: label.toLowerCase(), onclick: () => apply(label.toLowerCase()) }, label));
+  const paint = () => choices.forEach((choice) => choice.setAttribute("aria-pressed", String(choice.value === query.state)));
 
-/** @type {(job: Job, topic: string) => HTMLElement | undefined} */
-export function jobKey({ key, key_base64: binary }, topic) {
-  if (binary !== undefined) return keyLink(binaryKey(binary), null);
-  return key === undefined ? undefined : keyLink(key, topic);
+  function apply(state = query.state) {
+    Object.assign(query, { state, key: input.value });
+    setParams({ jobs: state === "all" ? "" : state, "job-key": query.key });
+    paint();
+    changed();
+  }
+  /** @param {Event} event */
+  function onsubmit(event) {
+    event.preventDefault();
+    apply();
+  }
+  paint();
+  const element = h("form", { class: "filters", hidden: true, onsubmit, oninput: () => input.value === "" && apply() },
+    h("div", { class: "segments", role: "group", "aria-label": "State of the jobs" }, choices),
+    field("Jobs of this key", input), button("Filter", { type: "submit" }));
+  return { element, query };
 }
-
-/** A due time differs by a millisecond from one read to the next, so it is shown without them. */
-export const toSeconds = (/** @type {string} */ time) => time.replace(/\.\d+$/, "");
 
 /** @param {string} queue */
 function openForm(queue) {
@@ -48,7 +67,8 @@ function openForm(queue) {
 }
 
 /**
- * The section of jobs. It is hidden from a user who may not read the queue's topics.
+ * The section of jobs. It is hidden from a user who may not read the queue's topics. Without the right to read
+ * the results, or below cluster level 9, it has no filters and lists the running and retrying jobs.
  * @param {string} queue
  * @param {AbortSignal} signal
  */
@@ -58,26 +78,40 @@ export function jobsCard(queue, signal) {
   /** @type {string | undefined} */
   let next;
   let [dueAt, reads, seesErrors] = [0, 0, true];
+  let [isFiltered, mayFilter, filtersRefusedAt] = [false, false, -Infinity];
 
-  const errorCell = () => {
-    const element = h("span", { class: "job-error" });
-    return { element, set: (/** @type {Row} */ row) => setText(element, row.last_error ?? "") };
-  };
-  const list = table("Running and retrying jobs", [
-    { label: "Job", align: "main", node: (/** @type {Row} */ row) => positionLink(row, mayOpenJobs(queue, row.topic) ? jobHref(queue, row.id) : undefined) },
-    { label: "Key", node: (/** @type {Row} */ row) => jobKey(row, row.topic) },
-    { label: "State", paint: painted(() => stateDot(jobState)) },
-    { label: "Attempt", align: "end", text: (/** @type {Row} */ { attempt = 0 }) => count(attempt) },
-    { label: "Due", text: (/** @type {Row} */ { due }) => (due === undefined ? "" : toSeconds(shortTime(due))) },
-    { label: "Last error", align: "wrap anywhere", paint: painted(errorCell) },
-  ], (/** @type {Row} */ row) => row.id);
-  const card = h("div", { class: "card flush scroll", hidden: true }, list.element);
+  const filters = jobFilters(search);
+  const [basic, filtered] = [basicTable(queue), filteredTable(queue, retry)];
+  const heading = h("h2", { tabindex: "-1" }, "Jobs");
+  const card = h("div", { class: "card flush scroll", hidden: true });
   const back = button("Previous", { onclick: () => turn(back, on) });
   const on = button("Next", { onclick: () => turn(on, back) });
   const where = h("span", { class: "hint" });
   const pager = h("div", { class: "row center", hidden: true }, back, where, on);
-  const [note, errors, form] = [h("p", { class: "hint" }), h("div", {}), h("div", {}, openForm(queue))];
-  const element = h("section", { class: "section jobs", hidden: true }, h("h2", {}, "Running and retrying jobs"), form, errors, card, pager, note);
+  const [note, errors, form] = [h("p", { class: "hint" }), h("div", {}), h("div", { class: "job-opener" }, openForm(queue))];
+  const element = h("section", { class: "section jobs", hidden: true }, heading, filters.element, errors, card, pager, note, form);
+
+  async function search() {
+    tokens.length = 0;
+    [card.hidden, pager.hidden] = [true, true];
+    setText(note, "Loading the jobs");
+    await read();
+    announce(card.hidden ? note.textContent : `${plural(card.querySelectorAll("tbody tr").length, "job")} shown.`);
+  }
+
+  /** @param {string} id */
+  function retry(id) {
+    const cell = document.activeElement?.closest("td");
+    // The button that had the focus has become a link, or has left the page.
+    retryDialog(queue, id, read).addEventListener("close", () => (cell?.isConnected ? cell.firstElementChild : heading)?.focus({ preventScroll: true }));
+  }
+
+  function whyEmpty() {
+    if (!isFiltered) return pager.hidden ? "No job is running or waiting for a retry." : "The records of this page's jobs have been deleted.";
+    if (next !== undefined) return "No job has been found yet. Next searches older ones.";
+    const { state, key } = filters.query;
+    return `There are no ${tokens.length === 0 ? "" : "older "}${state === "all" ? "" : `${state} `}jobs${key === "" ? "" : " with this key"}.`;
+  }
 
   /** @type {(pressed: HTMLButtonElement, other: HTMLButtonElement) => Promise<void>} */
   async function turn(pressed, other) {
@@ -92,34 +126,46 @@ export function jobsCard(queue, signal) {
   /** @type {(jobs: Job[], token?: string) => void} */
   function show(jobs, token) {
     next = token;
-    list.update(jobs.map((job) => ({ ...job, ...parseId(job.id) })));
+    const list = isFiltered ? filtered : basic;
+    list.update(jobs);
+    if (card.firstChild !== list.element) card.replaceChildren(list.element);
+    setText(heading, isFiltered ? "Jobs" : "Running and retrying jobs");
+    filters.element.hidden = !isFiltered;
     card.hidden = jobs.length === 0;
     [back.disabled, on.disabled] = [tokens.length === 0, next === undefined];
     pager.hidden = back.disabled && on.disabled;
     setText(where, `Page ${count(tokens.length + 1)}`);
-    const none = pager.hidden ? "No job is running or waiting for a retry." : "The records of this page's jobs have been deleted.";
-    setText(note, jobs.length === 0 ? none : seesErrors ? "" : "Last errors need the read permission on the dead-letter topic.");
+    setText(note, jobs.length === 0 ? whyEmpty() : seesErrors ? "" : "Last errors need the read permission on the dead-letter topic.");
     errors.replaceChildren();
     form.hidden = false;
   }
 
   /** @returns {Promise<void>} */
   async function read() {
-    const own = ++reads;
+    const [own, began] = [++reads, performance.now()];
     dueAt = Infinity;
+    // A page token belongs to one kind of list.
+    if (tokens.length === 0) isFiltered = mayFilter && filtersRefusedAt + LEVEL_POLL_MS <= began;
     try {
-      const { jobs, next_page_token: token } = await listJobs(queue, { limit: PAGE, page_token: tokens.at(-1) }, signal);
+      const { jobs, token } = await listJobs(queue, { ...(isFiltered && filters.query), limit: PAGE, page_token: tokens.at(-1) }, signal);
       if (own !== reads) return;
       // The jobs of the last page have ended.
-      if (jobs.length === 0 && token === undefined && tokens.pop() !== undefined) return read();
+      if (!isFiltered && jobs.length === 0 && token === undefined && tokens.pop() !== undefined) return read();
       show(jobs, token);
-      dueAt = performance.now() + POLL_MS;
+      dueAt = performance.now() + Math.max(POLL_MS, SEARCH_BACKOFF * (performance.now() - began));
     } catch (cause) {
       if (own !== reads || signal.aborted) return;
       const error = /** @type {import("./api.js").ApiError} */ (cause);
       // A token is refused once its topic has left the queue.
       if (error.status === 400 && tokens.splice(0).length !== 0) return read();
       const isLevelTooLow = error.status === 409;
+      // An older node refuses the filters with 400.
+      if (isFiltered && (isLevelTooLow || (error.status === 400 && filters.query.key === ""))) {
+        filtersRefusedAt = performance.now();
+        tokens.length = 0;
+        return read();
+      }
+      filters.element.hidden = !isFiltered;
       card.hidden = true;
       pager.hidden = true;
       form.hidden = isLevelTooLow;
@@ -134,7 +180,8 @@ export function jobsCard(queue, signal) {
     element.hidden = !topics.every((topic) => may("read", "topic", topic));
     if (element.hidden) return;
     seesErrors = letters === undefined || may("read", "topic", letters);
-    form.firstChild.hidden = !topics.some((topic) => mayOpenJobs(queue, topic));
+    mayFilter = topics.some((topic) => mayOpenJobs(queue, topic));
+    form.firstChild.hidden = !mayFilter;
     if (dueAt <= performance.now()) read();
   }
   return { element, update };

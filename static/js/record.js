@@ -95,7 +95,8 @@ function dataOf(record) {
   return record.data ?? new TextEncoder().encode(record.text ?? "");
 }
 
-function preview(record) {
+/** The beginning of a value, on one line. */
+export function preview(record) {
   if (record.kind === "tombstone") return "tombstone: no value";
   if (record.text === null) return `0x ${hexPairs(record.data, 48)}`;
   const isJson = record.kind === "json" || /^\s*[[{]/.test(record.text);

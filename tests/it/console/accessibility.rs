@@ -55,6 +55,10 @@ async fn check_all_pages(width: u32, height: u32, theme: &str) {
         check(&browser, width, page).await;
     }
 
+    site.visit(&browser, "queues/mails", ".jobs td button")
+        .await;
+    check(&browser, width, "the list of jobs").await;
+
     site.visit(&browser, "topics/orders", ".record").await;
     browser.click(".record-line", None).await;
     browser.click(".toolbar button", Some("Produce")).await;

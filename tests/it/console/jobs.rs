@@ -1,4 +1,4 @@
-//! An operator follows and cancels the jobs of a queue, in Chromium.
+//! An operator lists, follows, cancels and retries the jobs of a queue, in Chromium.
 
 use serde_json::{Value, json};
 
@@ -13,6 +13,7 @@ use crate::support::webdriver::Browser;
 
 const KEY: &str = "<img src=x onerror=alert(1)> &position=0:0#/";
 const STATE: &str = ".page-head .state";
+const CELLS: &str = ".jobs :is(.position, .key, .state, .job-text:not(:empty))";
 const PROGRESS: &str = ".progress-values li";
 
 /// The id of an acquired message's job.
@@ -65,16 +66,16 @@ async fn a_job_is_followed_through_two_attempts_and_another_is_cancelled() {
     report(&api, &taken[25], json!([PAYLOADS[1]])).await;
 
     browser.open(&format!("{}/#/queues/ai", node.url())).await;
-    let first = ".jobs tr:first-child td:not([data-label=Due])";
-    let cells = ["ai/0:0", KEY, "Retrying", "1", PAYLOADS[2]];
-    shows(&browser, first, &cells).await;
     browser.click(".jobs button", Some("Next")).await;
-    shows(&browser, ".jobs .position", &["ai/0:25"]).await;
-    browser.click(".jobs .position", None).await;
+    let cells = ["ai/0:0", KEY, "Retrying", "1", PAYLOADS[2]];
+    shows(&browser, CELLS, &cells).await;
+    browser.click(".jobs button", Some("Previous")).await;
+    browser.click(".jobs .position", Some("ai/0:25")).await;
     shows(&browser, STATE, &["Running"]).await;
     shows(&browser, PROGRESS, &[PAYLOADS[1]]).await;
 
     release(&api, &taken[25], "1ms").await;
+    shows(&browser, STATE, &["Retrying"]).await;
     let again = &acquire(&api, 1).await[0];
     report(&api, again, json!([{"id": u64::MAX}])).await;
     shows(&browser, PROGRESS, &[r#"{"id":18446744073709551615}"#]).await;
@@ -104,7 +105,7 @@ async fn a_job_is_followed_through_two_attempts_and_another_is_cancelled() {
     let id = id_of(&taken[1]);
     let pasted = format!(" \"{id}\",");
     browser.type_into("[name=job-id]", &pasted).await;
-    browser.click(".jobs button[type=submit]", None).await;
+    browser.click(".job-opener button", None).await;
     browser.click(".page-head button", Some("Cancel job")).await;
     browser.click("dialog button[type=submit]", None).await;
     shows(&browser, STATE, &["Cancelled"]).await;
@@ -114,6 +115,101 @@ async fn a_job_is_followed_through_two_attempts_and_another_is_cancelled() {
     browser.click(".job a.key", None).await;
     says(&browser, ".trace [role=status]", "Found ").await;
     shows(&browser, ".timeline > li:last-child .record-key", &[KEY]).await;
+    assert_eq!(browser.troubles().await, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn jobs_are_found_by_state_and_key_and_retried_and_their_texts_stay_text() {
+    let (node, browser) = (Node::start().await, Browser::start().await);
+    let api = Caller::anonymous(&node);
+    let records = json!([
+        {"key": KEY, "value": PAYLOADS[0]},
+        {"key": "ann", "value": [u64::MAX]},
+        {"key": "ann", "value_base64": "/wA="},
+    ]);
+    api.post("/v1/topics/ai/records", records).await.success();
+    let taken = acquire(&api, 3).await;
+    let stack = PAYLOADS.join("\n  ");
+    let verdicts = json!({
+        "reject": [{"token": taken[0]["token"], "reason": PAYLOADS[2], "stack": stack}],
+        "complete": [{"token": taken[1]["token"], "id": id_of(&taken[1]), "value": PAYLOADS[1]}],
+    });
+    post(&api, "acknowledge", verdicts).await;
+    post(
+        &api,
+        &format!("jobs/{}/cancel", id_of(&taken[2])),
+        json!({}),
+    )
+    .await;
+
+    let dead = ["ai/0:0", KEY, "Dead", PAYLOADS[0], PAYLOADS[2]];
+    let done = [
+        "ai/0:1",
+        "ann",
+        "Done",
+        "[18446744073709551615]",
+        PAYLOADS[1],
+    ];
+    let cancelled = ["ai/0:2", "ann", "Cancelled", "0x ff 00"];
+    let choose = async |state| browser.click(".jobs .segment", Some(state)).await;
+    let url = format!("{}/#/queues/ai", node.url());
+    browser.open(&url).await;
+    shows(
+        &browser,
+        CELLS,
+        &[&cancelled[..], &done[..], &dead[..]].concat(),
+    )
+    .await;
+    choose("Cancelled").await;
+    shows(&browser, CELLS, &cancelled).await;
+    browser.click(".jobs td button", Some("Retry")).await;
+    browser.click("dialog button[type=submit]", None).await;
+    shows(&browser, ".jobs td :focus", &["Retried"]).await;
+    choose("Waiting").await;
+    shows(&browser, CELLS, &["ai/0:3", "ann", "Waiting", "0x ff 00"]).await;
+    browser.type_into("[name=job-key]", KEY).await;
+    browser.click(".jobs button", Some("Filter")).await;
+    shows(
+        &browser,
+        ".jobs > .hint",
+        &["There are no waiting jobs with this key."],
+    )
+    .await;
+    choose("All").await;
+    browser.reopen().await;
+    shows(&browser, CELLS, &dead).await;
+
+    browser.click(".jobs .position", None).await;
+    shows(&browser, ".job-input .value", &[PAYLOADS[0]]).await;
+    shows(&browser, ".stack", &[&stack]).await;
+    let facts = [
+        "Key",
+        "Record",
+        "Submitted",
+        "Started",
+        "Ended",
+        "Ran for",
+        "Attempt",
+    ];
+    shows(&browser, ".job dt", &facts).await;
+    browser.click(".page-head button", Some("Retry")).await;
+    browser.click("dialog button[type=submit]", None).await;
+    shows(&browser, STATE, &["Waiting"]).await;
+    let copy = id_of(&acquire(&api, 2).await[1]);
+    shows(&browser, "h1:focus", &[&copy]).await;
+    shows(&browser, STATE, &["Running"]).await;
+    browser.run("history.back()").await;
+    shows(&browser, ".retried-as", &[&copy]).await;
+    shows(&browser, ".page-head button", &["Copy id"]).await;
+
+    // This read waits until the result is in its topic.
+    assert_eq!(crate::console::records(&node, "ai.results").await.len(), 1);
+    let trim = "/v1/topics/ai.results/partitions/0/records?before=1";
+    api.delete(trim).await.success();
+    browser
+        .open(&format!("{url}/jobs/{}", id_of(&taken[1])))
+        .await;
+    says(&browser, ".job-result .hint", "The result has expired.").await;
     assert_eq!(browser.troubles().await, [""; 0]);
 }
 
@@ -134,6 +230,7 @@ async fn a_user_is_offered_only_what_their_rights_allow() {
     log_in(&browser, "ann", password).await;
     says(&browser, ".jobs > .hint", "Last errors need the read").await;
     shows(&browser, ".jobs button", &[]).await;
+    shows(&browser, ".jobs h2", &["Running and retrying jobs"]).await;
     // Without the right to read the results, the position leads to the record.
     browser.click(".jobs .position", None).await;
     browser.find("h2", Some("Partition 0, offset 0")).await;
@@ -143,8 +240,19 @@ async fn a_user_is_offered_only_what_their_rights_allow() {
     browser.reopen().await;
     browser.click(".jobs .position", None).await;
     shows(&browser, PROGRESS, &["half"]).await;
-    shows(&browser, ".job h2", &["Progress of attempt 1"]).await;
+    shows(&browser, ".job h2", &["Input", "Progress of attempt 1"]).await;
     shows(&browser, ".page-head button", &["Copy id"]).await;
+
+    // A retry also writes to the topic.
+    admin.acl("ann allow alter group ai").await;
+    browser.reopen().await;
+    browser.click(".page-head button", Some("Cancel job")).await;
+    browser.click("dialog button[type=submit]", None).await;
+    shows(&browser, STATE, &["Cancelled"]).await;
+    shows(&browser, ".page-head button", &["Copy id"]).await;
+    admin.acl("ann allow write topic ai").await;
+    browser.reopen().await;
+    shows(&browser, ".page-head button", &["Copy id", "Retry"]).await;
     let mut troubles = browser.troubles().await;
     troubles.retain(|text| !text.contains("status of 401"));
     assert_eq!(troubles, [""; 0]);

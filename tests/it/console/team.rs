@@ -96,7 +96,7 @@ impl Site {
             .post(&format!("/v1/queues/mails/jobs/{job}/progress"), progress)
             .await
             .success();
-        let reject = json!({"reject": [message["token"]]});
+        let reject = json!({"reject": [{"token": message["token"], "reason": "no such mailbox", "stack": "at send (mail.js:7)"}]});
         admin
             .post("/v1/queues/mails/acknowledge", reject)
             .await

@@ -1,0 +1,115 @@
+// A list of jobs as a table.
+
+import { button, h, painted, setText, stateDot, table } from "./dom.js";
+import { count, shortTime } from "./format.js";
+import { parseId } from "./job_api.js";
+import { mayRetry } from "./job_retry.js";
+import { jobHref, keyLink, mayOpenJobs, positionLink } from "./links.js";
+import { binaryKey, decode, preview } from "./record.js";
+import { messageState } from "./trace.js";
+
+/**
+ * @typedef {import("./job_api.js").Job} Job
+ * @typedef {Job & NonNullable<ReturnType<typeof parseId>>} Row
+ */
+
+/** @type {Record<string, { state: string, text: string }>} Where a job's state has another name than a message's. */
+const STATES = { not_reached: { state: "unknown", text: "Waiting" }, in_flight: { state: "ready", text: "Running" } };
+
+/** @type {(job: Job) => { state: string, text: string }} */
+export const jobState = ({ state }) => STATES[state] ?? messageState(state);
+
+/** @type {(job: Job, topic: string) => HTMLElement | undefined} */
+export function jobKey({ key, key_base64: binary }, topic) {
+  if (binary !== undefined) return keyLink(binaryKey(binary), null);
+  return key === undefined ? undefined : keyLink(key, topic);
+}
+
+/**
+ * An input or a result in the form of a record's value.
+ * @param {string} [json]
+ * @param {string} [base64]
+ */
+export function jobValue(json, base64) {
+  if (json === undefined) return base64 === undefined ? undefined : decode(JSON.stringify({ value_base64: base64 }));
+  const isText = json.startsWith('"');
+  return { kind: isText ? "text" : "json", text: isText ? JSON.parse(json) : json, data: null, schemaId: null };
+}
+
+/** A due time differs by a millisecond from one read to the next, so it is shown without them. */
+export const toSeconds = (/** @type {string} */ time) => time.replace(/\.\d+$/, "");
+
+/** @type {(ms?: number) => string} */
+const moment = (ms) => (ms === undefined ? "" : toSeconds(shortTime(ms)));
+
+/** @type {(value: ReturnType<typeof jobValue>) => string} */
+const line = (value) => (value === undefined ? "" : preview(value));
+
+/** @type {(job: Job) => string} */
+function outcomeOf(job) {
+  if (job.state !== "done") return job.last_error ?? "";
+  return job.result_expired ? "The result has expired." : line(jobValue(job.result));
+}
+
+/** @type {(label: string, of: (row: Row) => string) => object} A column of users' text, cut to two lines. */
+const textColumn = (label, of) => ({
+  label,
+  align: "wrap anywhere",
+  paint: painted(() => {
+    const element = h("span", { class: "job-text" });
+    return { element, set: (/** @type {Row} */ row) => setText(element, of(row)) };
+  }),
+});
+
+/** A state, and below it the attempt and the due time. */
+function stateCell() {
+  const [state, detail] = [stateDot(jobState), h("div", { class: "hint" })];
+  /** @param {Row} row */
+  function set(row) {
+    const { attempt = 0, due } = row;
+    state.set(row);
+    setText(detail, [1 < attempt && `attempt ${count(attempt)}`, due !== undefined && `due ${moment(due)}`].filter(Boolean).join(", "));
+  }
+  return { element: h("div", {}, state.element, detail), set };
+}
+
+/** @type {(queue: string, caption: string, columns: object[]) => { element: HTMLElement, update: (jobs: Job[]) => void }} */
+function jobTable(queue, caption, columns) {
+  const list = table(caption, [
+    { label: "Job", align: "main", node: (/** @type {Row} */ row) => positionLink(row, mayOpenJobs(queue, row.topic) ? jobHref(queue, row.id) : undefined) },
+    { label: "Key", node: (/** @type {Row} */ row) => jobKey(row, row.topic) },
+    ...columns,
+  ], (/** @type {Row} */ row) => row.id);
+  return { element: list.element, update: (jobs) => list.update(jobs.map((job) => ({ ...job, ...parseId(job.id) }))) };
+}
+
+/** The table of the list without filters, which has no inputs or results. */
+export const basicTable = (/** @type {string} */ queue) => jobTable(queue, "Running and retrying jobs", [
+  { label: "State", paint: painted(() => stateDot(jobState)) },
+  { label: "Attempt", align: "end", text: (/** @type {Row} */ { attempt = 0 }) => count(attempt) },
+  { label: "Due", text: (/** @type {Row} */ { due }) => moment(due) },
+  textColumn("Last error", outcomeOf),
+]);
+
+/**
+ * The table of a list by state or key.
+ * @param {string} queue
+ * @param {(id: string) => void} retry
+ */
+export function filteredTable(queue, retry) {
+  /** @type {(cell: HTMLElement, row: Row) => void} */
+  function paintAction(cell, row) {
+    const action = row.retried_as === undefined
+      ? mayRetry(queue, row.topic, row) && button("Retry", { "aria-label": `Retry ${row.id}`, onclick: () => retry(row.id) })
+      : h("a", { href: jobHref(queue, row.retried_as), "aria-label": `Retried as ${row.retried_as}` }, "Retried");
+    if (!action) cell.replaceChildren();
+    else if (!action.isEqualNode(cell.firstChild)) cell.replaceChildren(action);
+  }
+  return jobTable(queue, "Jobs, newest first", [
+    { label: "State", align: "wrap", paint: painted(stateCell) },
+    { label: "Submitted", align: "wrap", text: (/** @type {Row} */ row) => moment(row.timestamp) },
+    textColumn("Input", (row) => line(jobValue(row.input, row.input_base64))),
+    textColumn("Result or error", outcomeOf),
+    { label: "Actions", align: "end", paint: paintAction },
+  ]);
+}
