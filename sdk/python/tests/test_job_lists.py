@@ -55,15 +55,15 @@ def test_a_stream_tells_of_a_start_and_a_retry(client, name):
     taken = queue.acquire(wait=30, lock="1h")
     assert next(events) == ("start", 1)
     queue.release(taken, delay="1h")
-    assert next(events) == ("retrying", {"attempt": 1, "due": jobs.get(id).due})
+    assert next(events) == ("retrying", {"attempt": 1, "due": pytest.approx(jobs.get(id).due, abs=1000 * TIMEOUT)})
     jobs.cancel(id)
     assert [(kind, job.state) for kind, job in events] == [("end", "cancelled")]
 
 
 @pytest.mark.parametrize(("states", "expected"), [(False, ["end"]), (True, ["retrying", "resumed", "end"])])
 def test_state_events_come_once_and_only_on_request(states, expected):
-    retrying = "retrying", {"attempt": 1, "due": 5}
-    streams = [[retrying], [retrying, ("resumed", {"attempt": 1}), ("end", {"id": "q:0:0:1", "state": "done"})]]
+    retrying, repeated = (("retrying", {"attempt": 1, "due": due}) for due in (5, 6))
+    streams = [[retrying], [repeated, ("resumed", {"attempt": 1}), ("end", {"id": "q:0:0:1", "state": "done"})]]
 
     def respond(*_):
         return 200, {}, "".join(f"event: {kind}\ndata: {json.dumps(data)}\n\n" for kind, data in streams.pop(0)).encode()

@@ -14,6 +14,8 @@ from ._transport import Transport, log
 
 _HEARTBEAT_INTERVAL = 15
 _RECONNECT_BACKOFF = 0.5
+# A node converts a due time between its clocks for each reader.
+_DUE_TOLERANCE_MS = 1000
 
 
 class JobEvent(NamedTuple):
@@ -36,7 +38,7 @@ class EventReader:
     def __init__(self, transport: Transport, route: str, states: bool) -> None:
         self._transport, self._route, self._states = transport, route, states
         # A node repeats this event after a reconnect.
-        self._last_retrying: object = None
+        self._last_retrying: dict[str, int] | None = None
         self._headers, self._pending = {"accept": "text/event-stream"}, b""
         self._stream: Stream | None = None
         self.ended = False
@@ -69,6 +71,10 @@ class EventReader:
         blocks, _, self._pending = self._pending.rpartition(b"\n\n")
         return [event for block in blocks.split(b"\n\n") if (event := self._parse(block))]
 
+    def _is_repeated(self, retrying: dict[str, int]) -> bool:
+        last = self._last_retrying
+        return last is not None and last["attempt"] == retrying["attempt"] and abs(last["due"] - retrying["due"]) <= _DUE_TOLERANCE_MS
+
     def _parse(self, block: bytes) -> JobEvent | JobStateEvent | None:
         fields = {name: value for name, _, value in (line.partition(b": ") for line in block.split(b"\n"))}
         if b"id" in fields:
@@ -79,7 +85,7 @@ class EventReader:
                 return JobEvent("start", data["attempt"])
             case b"progress":
                 return JobEvent("progress", data)
-            case b"retrying" if self._states and data != self._last_retrying:
+            case b"retrying" if self._states and not self._is_repeated(data):
                 self._last_retrying = dict(data)
                 return JobStateEvent("retrying", data)
             case b"resumed" if self._states:
