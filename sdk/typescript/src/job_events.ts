@@ -19,6 +19,13 @@ export type JobEvent<Result = unknown, Progress = unknown> =
 export type JobStateEvent = { type: "retrying"; attempt: number; due: number } | { type: "resumed"; attempt: number };
 
 const RECONNECT_BACKOFF = 250;
+/** The node computes a due time for each response, so it varies a little. */
+const DUE_TOLERANCE = 1000;
+
+/** A new connection repeats that the job waits for a retry. */
+function isRepeat(last: JobStateEvent | undefined, next: JobStateEvent): boolean {
+  return last?.type === "retrying" && next.type === "retrying" && last.attempt === next.attempt && Math.abs(last.due - next.due) < DUE_TOLERANCE;
+}
 
 export async function* jobEvents<Result, Progress>(
   transport: Transport,
@@ -26,7 +33,7 @@ export async function* jobEvents<Result, Progress>(
   states: boolean,
   signal: AbortSignal | undefined,
 ): AsyncGenerator<JobEvent<Result, Progress> | JobStateEvent, void> {
-  let lastState: string | undefined;
+  let lastState: JobStateEvent | undefined;
   const headers: Record<string, string> = { accept: "text/event-stream" };
   while (!signal?.aborted) {
     try {
@@ -35,11 +42,10 @@ export async function* jobEvents<Result, Progress>(
         if (id) headers["last-event-id"] = id;
         if (type === "start") yield { type, attempt: (parse(data) as { attempt: number }).attempt };
         if (type === "progress") yield { type, value: parse(data) as Progress };
-        // A new connection repeats the present state.
-        if (states && (type === "retrying" || type === "resumed") && lastState !== type + data) {
-          lastState = type + data;
+        if (states && (type === "retrying" || type === "resumed")) {
           const { attempt, due } = parse(data) as { attempt: number; due: number };
-          yield type === "retrying" ? { type, attempt, due } : { type, attempt };
+          const state: JobStateEvent = type === "retrying" ? { type, attempt, due } : { type, attempt };
+          if (!isRepeat(lastState, state)) yield (lastState = state);
         }
         if (type === "end") return yield { type, job: jobInfo(parse(data) as wire.Job) };
       }

@@ -60,7 +60,7 @@ describe("lists, retries and the states of jobs", { concurrency: 4 }, () => {
 
   test("the events of states come only on request, and a reconnect repeats none", async () => {
     for (const [options, expected] of [[undefined, ["end"]], [{ states: true }, ["retrying", "resumed", "retrying", "end"]]]) {
-      const streams = [["retrying"], ["retrying", "resumed", "retrying", "end"]].map((types) => types.map((type) => `event: ${type}\ndata: {"attempt":1}\n\n`).join(""));
+      const streams = [["retrying"], ["retrying", "resumed", "retrying", "end"]].map((types, due) => types.map((type) => `event: ${type}\ndata: {"attempt":1,"due":${due}}\n\n`).join(""));
       const fetch = async () => new Response(streams.shift(), { headers: { "content-type": "text/event-stream" } });
       assert.deepEqual((await collect(new Client(node.url, { fetch }).jobs("q").events("q:0:0:1", options))).map(({ type }) => type), expected);
     }
