@@ -101,6 +101,17 @@ COMPLETING_JOBS = [
 ]
 # A queue is deleted while its workers run.
 DELETING = [("store_results", {}), ("cancel_job", {}), ("delete_beside_worker", {}), ("work", {"protocol": "http", "count": 200})]
+# Jobs fail in each way, and an operator lists and retries them.
+RETRYING_JOBS = [
+    ("retry_job", {"state": "dead", "after": None}),
+    ("exceed_timeout", {}),
+    ("retry_job", {"state": "cancelled", "after": None}),
+    ("list_jobs", {}),
+    ("retry_job", {"state": "dead", "after": "discard"}),
+    ("retry_job", {"state": "dead", "after": "newer record"}),
+    ("list_jobs", {"key": None}),
+    ("retry_job", {}),
+]
 
 
 class Step(NamedTuple):
@@ -154,6 +165,8 @@ def generate(seed: int) -> list[Step]:
     for queue in ("orders", "audit"):
         insert(steps, DELETING, queue, random, LIMITED_GAPS)
     insert(steps, [("write_lines", {})] * 4, None, random)
+    for queue in random.sample(sorted(set(QUEUES)), 2):
+        insert(steps, RETRYING_JOBS, queue, random)
     return steps
 
 

@@ -52,9 +52,14 @@ class Jobs:
         return [it for it in self.reports.values() if (it.is_told or it.outcome is Outcome.COMMITTED) and it.value not in counts]
 
     def check(self, queue: Queue, record: Record, job: Any) -> None:
-        """Compares the job of a record that was never redriven with the model. `job` is None if it was not found."""
         self.followed.add(record)
+        self.compare(queue, record, job)
+
+    def compare(self, queue: Queue, record: Record, job: Any) -> None:
+        """Compares the job of a record that was never redriven with the model. `job` is None if it was not found."""
         message, may_be_gone = (record, record.position), record.removable or record.topic not in queue.topics
+        # No step removes a result.
+        require(not (job and (job.get("retried_as") or job.get("result_expired"))), "a job claims a retry or an expired result", queue.name, record, job)
         if result := queue.results.get(message):
             require(job and (job["state"], job.get("result")) == ("done", result), "an acknowledged result is lost", queue.name, record, result, job)
         elif not job:

@@ -89,6 +89,7 @@ class Letters:
             letter.is_pending = False
             for record in letter.records:
                 record.redriven.setdefault(queue.name, since)
+                record.only_copy = None
 
     def leave_behind(self, queue: Queue) -> None:
         """The queue changes its dead-letter topic, so letters that a redrive passed over stay in the old one. See `Rule.LEFT_BEHIND`."""

@@ -105,6 +105,8 @@ class Log:
         if seen.position and not record.redriven and not record.is_removed:
             record.position, record.timestamp = record.position or seen.position, record.timestamp or seen.timestamp
             require(seen.position == record.position, "a record moved or was stored twice", record, seen)
+        if seen.position and record.position and record.only_copy:
+            require(seen.position in (record.position, record.only_copy), "a retried job was copied twice", record, record.only_copy, seen)
         if seen.position and seen.position == record.position and seen.timestamp != record.timestamp:
             self.changed_timestamps.append((record, record.timestamp, seen.timestamp))
             record.timestamp = seen.timestamp

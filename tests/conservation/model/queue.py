@@ -222,7 +222,9 @@ class Queue(Consumer):
         return now < lease.until - CLOCK_TOLERANCE and not may_be_gone and record not in self.unlimited
 
     def check_due(self, record: Record, asked_at: float, now: float) -> None:
-        require(record.sent_at + record.delay - DELAY_TOLERANCE < now, "a delayed message came early", self.name, record)
+        # The retry of a job that was cancelled during its delay is due at once.
+        delay = 0 if self.name in record.redriven else record.delay
+        require(record.sent_at + delay - DELAY_TOLERANCE < now, "a delayed message came early", self.name, record)
         if self.settings.get("latest_per_key") and record.key:
             require(record.size is not None, "a cancellation was delivered", self.name, record)
         require(not (newer := self.replacements(record, asked_at)), "a replaced or cancelled message was delivered", self.name, record, newer)
@@ -286,3 +288,22 @@ class Queue(Consumer):
         self.cancelled_jobs.add(message)
         for lease in self.leases:
             lease.is_cancelled |= lease.message == message
+
+    def is_last_attempt(self, lease: Lease) -> set[bool]:
+        """It has both answers if that depends on a snooze that may have been free."""
+        return {lease.attempt - it[lease.message] >= self.settings["max_deliveries"] for it in (self.snoozes, self.free_snoozes)}
+
+    def may_be_replaced(self, record: Record) -> bool:
+        log = self.logs[record.topic]
+        return bool(self.settings.get("latest_per_key") or log.compacts) and any(log.newer(record))
+
+    def is_replaced(self, record: Record) -> bool:
+        """Whether a copy of it would certainly overwrite a newer record."""
+        return self.may_be_replaced(record) and any(it.is_committed and not it.removable for it in self.logs[record.topic].newer(record))
+
+    def retry_job(self, record: Record, copy: Position, since: float) -> None:
+        """The queue owes a redriven copy, and the original stays finished."""
+        record.redriven[self.name], record.only_copy = since, copy
+        self.finished.setdefault((record, record.position), since)
+        self.handled.discard(record)
+        self.excused.pop(record, None)

@@ -49,6 +49,8 @@ class Record:
     # When each consumer first redrove it, and whether a copy may have replaced it in a compacted topic.
     redriven: dict[str, float] = field(default_factory=dict)
     may_have_moved: bool = False
+    # Where the retry of its job has put it. There is no other copy until a further letter of it is redriven.
+    only_copy: Position | None = None
     # The stored header that has its id.
     id_header: str = "id"
 
