@@ -1,7 +1,7 @@
 //! The JSON Schema of the file, derived from the OpenAPI document. It decides which fields are read, compared and
 //! exported, so a new setting of the API needs no change here.
 
-use pilgrimage::api::v1::DEFAULT_EVENT_TYPE_FROM;
+use pilgrimage::api::v1::setting_tables::Type;
 use serde_json::{Value, json};
 
 use super::model::{Kind, Settings, items};
@@ -13,11 +13,6 @@ pub(super) const MILLISECONDS: &str = "milliseconds";
 pub(super) const BYTES: &str = "bytes";
 pub(super) const DURATION: &str = "duration";
 pub(super) const DURATION_OR_NEVER: &str = "duration-or-never";
-
-/// The fields whose values no node returns.
-pub(super) const SECRETS: [&str; 5] = ["url", "headers", "password", "secret", "secrets"];
-/// The lists whose order means nothing.
-const SETS: [&str; 4] = ["topics", "roles", "event_types", "urgent"];
 
 #[derive(Clone)]
 pub(super) struct Format(pub(super) Value);
@@ -62,26 +57,20 @@ impl Format {
                 (Some(DURATION | DURATION_OR_NEVER), Some(ms)) => output::millis(ms).into(),
                 (Some(DURATION_OR_NEVER), None) => "never".into(),
                 _ if name == "dead_letter" && description[name].is_null() => "".into(),
-                _ if name == "event_types" && description[name].is_null() => json!([]),
-                _ if name == "event_type_from"
-                    && kind != Kind::Source
-                    && description[name].is_null() =>
-                {
-                    DEFAULT_EVENT_TYPE_FROM.into()
-                }
+                _ if description[name].is_null() => kind.later_default(name).unwrap_or_default(),
                 _ => description[name].clone(),
             };
-            if !SECRETS.contains(&name.as_str()) && (!value.is_null() || is_limit(name)) {
+            if !kind.is_secret(name) && (!value.is_null() || is_limit(name)) {
                 settings.insert(name.clone(), value);
             }
         }
-        sort_sets(&mut settings);
+        sort_sets(kind, &mut settings);
         settings
     }
 }
 
-pub(super) fn sort_sets(settings: &mut Settings) {
-    for name in SETS {
+pub(super) fn sort_sets(kind: Kind, settings: &mut Settings) {
+    for name in kind.names_of(Type::Set) {
         if let Some(Value::Array(items)) = settings.get_mut(name) {
             items.sort_by_key(Value::to_string);
             items.dedup();
@@ -143,33 +132,29 @@ struct Api<'a>(&'a Value);
 impl Api<'_> {
     fn object(&self, kind: Kind) -> Value {
         let named = |name: &str| self.inlined(&self.0[name]);
-        let (mut object, description) = match kind {
-            Kind::Schema => (named("ConfigChange"), ""),
-            Kind::Topic => (named("TopicPatch"), ""),
-            Kind::User => (named("UserPatch"), ""),
+        let mut object = match kind {
+            Kind::Schema => named("ConfigChange"),
+            Kind::Topic => named("TopicPatch"),
+            Kind::User => named("UserPatch"),
             Kind::Acl => return named("AclRule"),
-            Kind::Queue => (named("QueuePatch"), "QueueSettings"),
-            Kind::Subscription => (named("SubscriptionPatch"), "Subscription"),
-            Kind::Schedule => (named("ScheduleSettings"), "Schedule"),
-            Kind::Source => (named("SourceSettings"), "Source"),
+            Kind::Queue => named("QueuePatch"),
+            Kind::Subscription => named("SubscriptionPatch"),
+            Kind::Schedule => named("ScheduleSettings"),
+            Kind::Source => named("SourceSettings"),
         };
         object["description"] = format!("A {kind}. An omitted field keeps its value.").into();
-        let (fields, description) = (&mut object["properties"], &self.0[description]);
+        let fields = &mut object["properties"];
         for (name, schema) in fields.as_object_mut().into_iter().flatten() {
-            // A duration is a number of milliseconds in a description.
-            let described = format!("{name}_ms");
-            if description["properties"].get(&described).is_some() {
-                let is_optional = !items(&description["required"]).contains(&described.into());
-                schema[READ_AS] = match is_optional && kind != Kind::Schedule {
-                    true => DURATION_OR_NEVER.into(),
-                    false => DURATION.into(),
-                };
-            }
-            for (suffix, unit) in [("_ms", MILLISECONDS), ("_bytes", BYTES)] {
-                if name.ends_with(suffix) {
-                    schema[READ_AS] = unit.into();
-                    schema["type"] = json!(["integer", "string"]);
-                }
+            let read_as = match kind.setting(name).map(|it| (it.value_type, it.default)) {
+                Some((Type::Duration, "never")) => DURATION_OR_NEVER,
+                Some((Type::Duration, _)) => DURATION,
+                Some((Type::Millis, _)) => MILLISECONDS,
+                Some((Type::Bytes, _)) => BYTES,
+                _ => continue,
+            };
+            schema[READ_AS] = read_as.into();
+            if matches!(read_as, MILLISECONDS | BYTES) {
+                schema["type"] = json!(["integer", "string"]);
             }
             if is_limit(name) {
                 *schema = or_null(schema.take());

@@ -8,27 +8,16 @@ use crate::input;
 /// The most replicas that `auto_replication` gives a partition.
 const AUTOMATIC_REPLICAS: u64 = 3;
 
-/// The settings that lose nothing, whatever their new value is. Every other one needs an arm in [`verdict`].
-fn harmless(kind: Kind) -> &'static str {
-    match kind {
+/// Whether a field loses nothing, whatever its new value is. Every other one needs an arm in [`verdict`].
+fn is_harmless(kind: Kind, name: &str) -> bool {
+    let without_table = match kind {
         Kind::Schema => "compatibility compatibilityPolicy normalize versions",
-        Kind::Topic => {
-            "compression local_retention_bytes local_retention_ms max_record_bytes schema segment_bytes segment_ms \
-             timestamp_type"
-        }
+        Kind::Topic if name == "schema" => return true,
         Kind::User => "limits password roles",
         Kind::Acl => "effect kafka_operation name operations principal resource",
-        Kind::Queue => {
-            "backoff concurrency fair key_concurrency key_ordered key_rate lock max_backoff max_in_flight rate start \
-             urgent"
-        }
-        Kind::Subscription => {
-            "backoff batch concurrency fair headers key_concurrency key_ordered key_rate max_backoff rate_limit \
-             secret stable_ids start timeout url"
-        }
-        Kind::Schedule => "cron encode every record timezone topic",
-        Kind::Source => "encoding event_type_from header prefix secrets topic verify",
-    }
+        _ => return kind.setting(name).is_some_and(|it| !it.can_lose_data),
+    };
+    without_table.split(' ').any(|it| it == name)
 }
 
 /// What is lost with such an object.
@@ -60,7 +49,7 @@ pub(super) fn verdict(
     settings: &Settings,
     new: &Value,
 ) -> Option<(bool, &'static str)> {
-    if harmless(kind).split(' ').any(|it| it == name) {
+    if is_harmless(kind, name) {
         return Some((false, ""));
     }
     let old = field(settings, name);

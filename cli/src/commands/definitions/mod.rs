@@ -1,6 +1,6 @@
 //! `export`, `diff` and `apply`: a cluster's set-up in files.
 //!
-//! A new setting of the API needs a verdict in `loss`, and its default in `plan::later_settings`. A new kind of object
+//! A new setting needs a row in the API's `setting_tables`, and a verdict in `loss` if it is lossy. A new kind of object
 //! needs a variant in `model::Kind` and `Kind::ALL`, the arms that the compiler then asks for, and a dry run in the node.
 
 mod blanks;

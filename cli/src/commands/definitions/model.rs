@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use pilgrimage::api::v1::setting_tables::{self, Setting, Type};
 use pilgrimage::api::v1::{DryRunResult, ObjectKind};
 use serde::de::DeserializeOwned;
 use serde::{Serialize, Serializer};
@@ -12,6 +13,8 @@ use crate::failure::Failure;
 use crate::output::json::Tree;
 
 const MISTAKES_SHOWN: usize = 20;
+/// `apply` works with nodes of this level, which refuse the settings of higher ones.
+const BASE_LEVEL: u32 = 6;
 
 /// The settings of one object, under the API's names and in one spelling.
 pub(super) type Settings = Map<String, Value>;
@@ -55,6 +58,34 @@ impl Kind {
     /// Whether it runs with the rights of the user who has saved it.
     pub(super) fn has_owner(self) -> bool {
         matches!(self, Self::Subscription | Self::Schedule | Self::Source)
+    }
+
+    pub(super) fn setting(self, name: &str) -> Option<&'static Setting> {
+        let table = setting_tables::of(self.on_the_wire());
+        table.iter().find(|it| it.name == name)
+    }
+
+    /// The names of its settings of one type.
+    pub(super) fn names_of(self, wanted: Type) -> impl Iterator<Item = &'static str> {
+        // Users have no table.
+        let of_user = match (self, wanted) {
+            (Self::User, Type::Secret) => Some("password"),
+            (Self::User, Type::Set) => Some("roles"),
+            _ => None,
+        };
+        let table = setting_tables::of(self.on_the_wire()).iter();
+        let found = table.filter(move |it| it.value_type == wanted);
+        found.map(|it| it.name).chain(of_user)
+    }
+
+    pub(super) fn is_secret(self, name: &str) -> bool {
+        self.names_of(Type::Secret).any(|it| it == name)
+    }
+
+    /// The default of a setting that older nodes neither describe nor accept.
+    pub(super) fn later_default(self, name: &str) -> Option<Value> {
+        let setting = self.setting(name).filter(|it| BASE_LEVEL < it.level);
+        setting?.default_value()
     }
 
     pub(super) fn on_the_wire(self) -> ObjectKind {

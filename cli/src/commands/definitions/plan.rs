@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use pilgrimage::api::v1::DEFAULT_EVENT_TYPE_FROM;
 use pilgrimage::types::{InvalidSettings, TopicConfig, TopicConfigPatch, TopicSettings, limits};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::format::{SECRETS, readable};
+use super::format::readable;
 use super::model::{
     Definitions, Found, Id, Kind, Mistake, Settings, State, Wanted, field, items, json_text, same,
     typed,
@@ -200,27 +199,6 @@ pub(super) fn hidden_values(definitions: &Definitions, state: &State) -> Vec<(Id
     all
 }
 
-/// The settings that older versions refuse, with their defaults. An export states them, but they are sent only if needed.
-fn later_settings(kind: Kind) -> Vec<(&'static str, Value)> {
-    let mut all = vec![
-        ("event_type_from", json!(DEFAULT_EVENT_TYPE_FROM)),
-        ("event_types", json!([])),
-        ("fair", json!(false)),
-        ("key_concurrency", json!(0)),
-        ("key_rate", json!("none")),
-        ("stable_ids", json!(false)),
-    ];
-    // A subscription's `concurrency` is another setting.
-    if kind == Kind::Queue {
-        all.extend([
-            ("concurrency", json!(0)),
-            ("rate", json!("none")),
-            ("urgent", json!([])),
-        ]);
-    }
-    all
-}
-
 /// A field, and what is wrong with it.
 type Refusal = (String, String);
 
@@ -265,13 +243,11 @@ fn step(
         // A schedule is replaced as a whole.
         Kind::Schedule => step.body = merged(old.unwrap_or(&Settings::new()), &wanted.settings),
     }
-    for (name, default) in later_settings(id.0) {
-        let is_unset = old.is_none_or(|it| *field(it, name) == default);
-        // A source's `event_type_from` has no such default.
-        if is_unset && id.0 != Kind::Source && step.body.get(name) == Some(&default) {
-            step.body.remove(name);
-        }
-    }
+    // An export states the settings that older nodes refuse, but they are sent only if needed.
+    step.body.retain(|name, new| {
+        let is_default = id.0.later_default(name).is_some_and(|it| it == *new);
+        !is_default || old.is_some_and(|it| *field(it, name) != *new)
+    });
     for (name, secret) in &wanted.secrets {
         if let Some(value) = step.body.get_mut(name) {
             let secret = secret.clone();
@@ -411,7 +387,7 @@ fn change(kind: Kind, name: &str, settings: Option<&Settings>, new: &Value) -> C
     let (old_text, new_text): (Option<String>, String) = match (name, old) {
         ("tiered", Some(old)) if old == new => (Some("unset".into()), shown(new)),
         ("versions", _) => (None, format!("{} more", shown(new))),
-        _ if SECRETS.contains(&name) => (old.map(|_| "(secret)".into()), shown(&masked(name, new))),
+        _ if kind.is_secret(name) => (old.map(|_| "(secret)".into()), shown(&masked(name, new))),
         _ => (old.map(shown), shown(new)),
     };
     Change {

@@ -2,17 +2,17 @@
 
 use std::path::Path;
 
+use pilgrimage::api::v1::setting_tables::Type;
 use reqwest::Url;
 use serde_json::Value;
 
-use super::format::SECRETS;
 use super::model::{Definitions, Kind, Mistake, Settings, field, items};
 
 /// Reads what the definitions refer to, with paths relative to `dir`. Only a missing schema is a mistake yet.
 pub(super) fn resolve(definitions: &mut Definitions, dir: &Path) -> Vec<Mistake> {
     let mut mistakes = Vec::new();
     for (id, wanted) in definitions {
-        for name in SECRETS {
+        for name in id.0.names_of(Type::Secret) {
             let secret = match (name, wanted.settings.get(name)) {
                 (_, None) => continue,
                 ("headers", Some(given)) => headers(given, dir),
@@ -63,8 +63,9 @@ pub(super) fn masked(name: &str, given: &Value) -> Value {
 /// The paths of all `{file: PATH}`.
 pub(super) fn referenced_files(definitions: &Definitions) -> Vec<&str> {
     let mut given = Vec::<&Value>::new();
-    for settings in definitions.values().map(|it| &it.settings) {
-        given.extend(SECRETS.map(|name| field(settings, name)));
+    for ((kind, _), wanted) in definitions {
+        let (settings, secrets) = (&wanted.settings, kind.names_of(Type::Secret));
+        given.extend(secrets.map(|name| field(settings, name)));
         given.extend(items(field(settings, "secrets")));
         given.extend(
             field(settings, "headers")

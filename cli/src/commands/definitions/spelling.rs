@@ -1,6 +1,7 @@
 //! Spells a file's values as a node stores them, so that equal values compare as equal.
 
 use pilgrimage::api::v1::ScheduleSettings;
+use pilgrimage::api::v1::setting_tables::Type;
 use pilgrimage::broker::{FairnessPatch, QueueControls};
 use serde_json::Value;
 
@@ -32,7 +33,7 @@ pub(super) fn normalize(kind: Kind, settings: &mut Settings) {
             binding["subject"] = stored;
         }
     }
-    for name in ["key_rate", "rate"] {
+    for name in kind.names_of(Type::Rate) {
         let Some(Value::String(rate)) = settings.get_mut(name) else {
             continue;
         };
@@ -45,7 +46,7 @@ pub(super) fn normalize(kind: Kind, settings: &mut Settings) {
     if kind == Kind::Schedule {
         normalize_timing(settings);
     }
-    sort_sets(settings);
+    sort_sets(kind, settings);
 }
 
 fn normalize_timing(settings: &mut Settings) {

@@ -35,6 +35,8 @@ mod records;
 mod schedules;
 mod schemas;
 #[doc(hidden)]
+pub mod setting_tables;
+#[doc(hidden)]
 pub mod size;
 mod sources;
 mod subscriptions;

@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 
 use super::Record;
 use super::records::{Beside, beside_record};
+use super::setting_tables::{QUEUE, check_name};
 use crate::fields::{Fields, macro_rules_derive};
 
 /// Queue settings. An absent field keeps its current or default value. Durations are strings such as
@@ -453,6 +454,9 @@ impl QueueConfigPatch {
 impl<'de> Deserialize<'de> for QueueConfigPatch {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let mut fields = Map::deserialize(from)?;
+        for name in fields.keys() {
+            check_name::<D::Error>(QUEUE, name)?;
+        }
         let mut patch = Self::take_from(&mut fields).map_err(D::Error::custom)?;
         patch.settings = serde_json::from_value(fields.into()).map_err(D::Error::custom)?;
         Ok(patch)

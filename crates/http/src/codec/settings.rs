@@ -1,17 +1,20 @@
 //! Settings of topics, queues, subscriptions, schedules and sources as people write them, and as a `GET` returns them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::FromRequest;
 use axum::http::Request;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
+use super::json_in::not_json;
 use crate::App;
 use crate::error::ApiError;
 use crate::extract::{cut, json_body, parse};
+use pilgrimage_api::v1::setting_tables::{self, Setting, Type};
 use pilgrimage_api::v1::{
     QueueConfigPatch, QueuePatch, ScheduleSettings, SourceSettings, SubscriptionPatch,
 };
@@ -29,12 +32,25 @@ const RECORD_DEPTH: usize = 100;
 pub(crate) trait Patch: DeserializeOwned {
     /// Fields of a description that are not settings. They are ignored.
     const READ_ONLY: &[&str];
+    /// The table of its kind of object, if that has one.
+    const TABLE: &[Setting] = &[];
 
-    /// The canonical form of a field.
-    fn canonical(name: String, value: Value) -> Result<(String, Value), ApiError>;
+    /// The canonical form of a field. By default, it turns a description's `NAME_ms` into the duration `NAME`.
+    fn canonical(name: String, value: Value) -> Result<(String, Value), ApiError> {
+        let mut durations = Self::TABLE
+            .iter()
+            .filter(|it| it.value_type == Type::Duration);
+        let setting = durations.find(|it| name.strip_suffix("_ms") == Some(it.name));
+        Ok(match (setting, value) {
+            (Some(it), Value::Number(millis)) => (it.name.into(), format!("{millis}ms").into()),
+            (Some(it), value) => (it.name.into(), value),
+            (None, value) => (name, value),
+        })
+    }
 }
 
 impl Patch for TopicConfigPatch {
+    const TABLE: &[Setting] = setting_tables::TOPIC;
     const READ_ONLY: &[&str] = &[
         "name",
         "id",
@@ -79,6 +95,7 @@ impl Patch for TopicConfigPatch {
 }
 
 impl Patch for QueuePatch {
+    const TABLE: &[Setting] = setting_tables::QUEUE;
     const READ_ONLY: &[&str] = &[
         "queue",
         "counts",
@@ -89,18 +106,12 @@ impl Patch for QueuePatch {
         "dead_letter_error",
         "exits",
         "oldest_lock_ms",
+        "report",
     ];
-
-    fn canonical(name: String, value: Value) -> Result<(String, Value), ApiError> {
-        Ok(as_duration(
-            name,
-            value,
-            &["lock", "backoff", "max_backoff"],
-        ))
-    }
 }
 
 impl Patch for SubscriptionPatch {
+    const TABLE: &[Setting] = setting_tables::SUBSCRIPTION;
     const READ_ONLY: &[&str] = &[
         "name",
         "secret",
@@ -122,20 +133,10 @@ impl Patch for SubscriptionPatch {
         "last_error",
         "recent_attempts",
     ];
-
-    fn canonical(name: String, value: Value) -> Result<(String, Value), ApiError> {
-        let durations = [
-            "timeout",
-            "backoff",
-            "max_backoff",
-            "give_up_after",
-            "pause_after",
-        ];
-        Ok(as_duration(name, value, &durations))
-    }
 }
 
 impl Patch for SourceSettings {
+    const TABLE: &[Setting] = setting_tables::SOURCE;
     const READ_ONLY: &[&str] = &[
         "name",
         "path",
@@ -166,14 +167,16 @@ impl Patch for SourceSettings {
     }
 }
 
-/// Turns a description's `NAME_ms` into the setting `NAME`, if that is one of `durations`.
-fn as_duration(name: String, value: Value, durations: &[&str]) -> (String, Value) {
-    let setting = name.strip_suffix("_ms").filter(|it| durations.contains(it));
-    match (setting, value) {
-        (Some(setting), Value::Number(millis)) => (setting.into(), format!("{millis}ms").into()),
-        (Some(setting), value) => (setting.into(), value),
-        (None, value) => (name, value),
+/// Parses settings. Serde's refusal of an unknown one would list the fields of `T`, which may be only a part of `table`.
+fn strict<T: DeserializeOwned>(table: &[Setting], body: &[u8]) -> Result<T, ApiError> {
+    let parsed = parse(body);
+    if parsed.is_err() && !table.is_empty() {
+        let given: BTreeMap<String, IgnoredAny> = parse(body).unwrap_or_default();
+        for name in given.keys() {
+            setting_tables::check_name(table, name).map_err(|it| not_json(&it))?;
+        }
     }
+    parsed
 }
 
 /// A body with settings; none if it is empty.
@@ -214,7 +217,7 @@ pub(crate) fn queue_patch(body: &[u8]) -> Result<QueueConfigPatch, ApiError> {
 pub(crate) fn subscription(body: &[u8]) -> Result<(SubscriptionPatch, bool), ApiError> {
     let given = parse_json(body, MAX_DEPTH).unwrap_or_default();
     if given.get("created_at").is_none() {
-        return Ok((parse(body)?, false));
+        return Ok((strict(setting_tables::SUBSCRIPTION, body)?, false));
     }
     if given.get("redacted") == Some(&Value::Bool(true)) {
         return Err(ApiError::invalid(
@@ -251,7 +254,7 @@ pub(crate) fn schedule(body: &[u8]) -> Result<(ScheduleSettings, String), ApiErr
         record: Box<RawValue>,
     }
 
-    let strict_error = match parse::<ScheduleSettings>(body) {
+    let strict_error = match strict::<ScheduleSettings>(setting_tables::SCHEDULE, body) {
         Ok(settings) => {
             let record = serde_json::to_string(&settings.record).unwrap_or_default();
             return Ok((settings, record));
@@ -275,14 +278,13 @@ pub(crate) fn schedule(body: &[u8]) -> Result<(ScheduleSettings, String), ApiErr
     {
         return Err(ApiError::invalid("give every or every_ms, not both"));
     }
-    Ok((
-        parse(Value::Object(fields).to_string().as_bytes())?,
-        record.get().to_owned(),
-    ))
+    let body = Value::Object(fields).to_string();
+    let settings = strict(setting_tables::SCHEDULE, body.as_bytes())?;
+    Ok((settings, record.get().to_owned()))
 }
 
 pub(crate) fn patch<T: Patch>(body: &[u8]) -> Result<T, ApiError> {
-    let strict_error = match parse(body) {
+    let strict_error = match strict(T::TABLE, body) {
         Ok(patch) => return Ok(patch),
         Err(error) => error,
     };
@@ -302,6 +304,6 @@ pub(crate) fn patch<T: Patch>(body: &[u8]) -> Result<T, ApiError> {
     }
     match fields == given {
         true => Err(strict_error),
-        false => parse(Value::Object(fields).to_string().as_bytes()),
+        false => strict(T::TABLE, Value::Object(fields).to_string().as_bytes()),
     }
 }
