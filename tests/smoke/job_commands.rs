@@ -528,6 +528,23 @@ async fn the_exit_code_of_a_job_command_is_the_state_of_its_job() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_description_has_the_report_and_can_be_sent_back() {
+    let (shell, _) = queue("-t ai").await;
+    let shows = |lines: &str| {
+        let text = shell.line("queue describe ai").text().to_owned();
+        assert!(text.contains(lines), "{text}");
+    };
+    shows("\nWorkers       0 busy, 0 idle\nOldest due    none\nHeld by       nothing\n\n");
+    shell.line("queue pause ai").ok();
+    shows("\nHeld by       paused: it is paused\n");
+    shows("\nRemedy        resume it with `pilgrimage queue resume ai`\n");
+    let described = shell.line("queue describe ai -o json").json();
+    assert_eq!(described["report"]["held_by"], "paused");
+    let api = Caller::anonymous(&shell.node);
+    api.put("/v1/queues/ai", described).await.ok();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_limits_of_a_queue_are_set_named_and_cleared() {
     let (shell, _) = queue("-t ai -t ai.now --urgent ai.now --concurrency 1 --rate 6000/m").await;
     let described = || {

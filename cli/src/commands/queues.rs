@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use pilgrimage::api::v1::{
     self, Acknowledged, DeadLetterId, GroupOffset, QueueConfigPatch, QueueDetails, QueueItem,
-    QueueItems, QueuePatch, ReleaseWithReason, Snooze,
+    QueueItems, QueuePatch, QueueReport, ReleaseWithReason, Snooze,
 };
 use pilgrimage::types::{GroupName, TopicName, limits};
 use serde::Serialize;
@@ -26,7 +26,7 @@ pub(crate) struct QueueArgs {
 enum Action {
     /// List the queues.
     List,
-    /// Show a queue's settings and message counts.
+    /// Show a queue's settings, message counts and workers, and what holds it back.
     Describe {
         /// The queue's name.
         queue: GroupName,
@@ -174,6 +174,14 @@ struct Deleted {
     deleted: GroupName,
 }
 
+#[derive(Debug, Serialize)]
+struct Described {
+    #[serde(flatten)]
+    details: QueueDetails,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    report: Option<QueueReport>,
+}
+
 /// Runs `queue`.
 pub(crate) async fn run(args: QueueArgs, target: &Target, output: Output) -> Result<(), Failure> {
     let client = target.client()?;
@@ -188,8 +196,11 @@ pub(crate) async fn run(args: QueueArgs, target: &Target, output: Output) -> Res
             output.many(&queues, || list(&queues))
         }
         Action::Describe { queue } => {
-            let queue = client.queue_details(&queue).await?;
-            output.one(&queue, || describe(&queue))
+            // An older cluster has no report, and neither has a queue with an offline partition.
+            let report = async { Ok(client.queue_report(&queue).await.ok()) };
+            let (details, report) = tokio::try_join!(client.queue_details(&queue), report)?;
+            let queue = Described { details, report };
+            output.one(&queue, || describe(&queue.details, queue.report.as_ref()))
         }
         Action::Set { queue, settings } => {
             let topics = settings
@@ -218,7 +229,7 @@ pub(crate) async fn run(args: QueueArgs, target: &Target, output: Output) -> Res
                 keep_unfinished: settings.keep_unfinished,
             };
             let queue = client.put_queue_config(&queue, &patch).await?;
-            output.one(&queue, || describe(&queue))
+            output.one(&queue, || describe(&queue, None))
         }
         Action::Pause { queue } => {
             let paused = client.pause_queue(&queue).await?;
@@ -380,7 +391,26 @@ fn queue_limits(of: &QueueDetails) -> Vec<(&'static str, String)> {
     all.into_iter().flatten().collect()
 }
 
-fn describe(details: &QueueDetails) -> String {
+/// No name may be longer than "Dead letters", which sets the column that scripts read.
+fn report_fields(report: &QueueReport) -> Vec<(&'static str, String)> {
+    let (busy, idle) = (report.busy_workers, report.idle_workers);
+    let oldest = match (report.due, report.oldest_due_ms) {
+        (0, _) => "none".into(),
+        (_, Some(ms)) => output::span(ms),
+        (_, None) => "unknown".into(),
+    };
+    let cause = report.held_by.zip(report.detail.as_ref());
+    let cause = cause.map(|(cause, detail)| format!("{}: {detail}", cause.as_str()));
+    let mut fields = vec![
+        ("Workers", format!("{busy} busy, {idle} idle")),
+        ("Oldest due", oldest),
+        ("Held by", cause.unwrap_or_else(|| "nothing".into())),
+    ];
+    fields.extend(report.hint.clone().map(|hint| ("Remedy", hint)));
+    fields
+}
+
+fn describe(details: &QueueDetails, report: Option<&QueueReport>) -> String {
     let queue = &details.queue;
     if let Some(warning) = &details.warning {
         output::warn(warning);
@@ -472,6 +502,7 @@ fn describe(details: &QueueDetails) -> String {
     ];
     let rare = rare.into_iter().filter(|(_, count)| *count != 0);
     fields.extend(rare.map(|(name, count)| (name, count.to_string())));
+    fields.extend(report.into_iter().flat_map(report_fields));
     let head = output::fields(&fields);
     let rows = queue.partitions.iter().map(|at| {
         vec![

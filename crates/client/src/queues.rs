@@ -8,8 +8,8 @@ use serde::de::DeserializeOwned;
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
     AcknowledgeRequest, Acknowledged, AcquireRequest, Acquired, DeadLetters, Queue,
-    QueueConfigPatch, QueueDetails, QueueItems, QueueList, QueuePatch, RedriveRequest, Redriven,
-    ReleaseWithReason, ResetRequest, ResetResult,
+    QueueConfigPatch, QueueDetails, QueueItems, QueueList, QueuePatch, QueueReport, RedriveRequest,
+    Redriven, ReleaseWithReason, ResetRequest, ResetResult,
 };
 use pilgrimage_core::types::GroupName;
 
@@ -105,6 +105,16 @@ impl Client {
     /// See [`ClientError`].
     pub async fn queue_details(&self, queue: &GroupName) -> Result<QueueDetails, ClientError> {
         self.request(Method::GET, &path(queue, "")).json().await
+    }
+
+    /// What holds a queue back, its workers, and the age of its oldest due message.
+    ///
+    /// # Errors
+    /// `group_not_found`; 404 from version 0.7.0 or earlier; `conflict` below cluster level 9; any [`ClientError`].
+    /// It fails while a partition's leader does not respond, and does not wait for a retry.
+    pub async fn queue_report(&self, queue: &GroupName) -> Result<QueueReport, ClientError> {
+        let call = self.request(Method::GET, &path(queue, "/report"));
+        call.once().json().await
     }
 
     /// Makes a queue look empty until it is resumed. Writes and acknowledgements continue.
