@@ -300,6 +300,18 @@ export async function queue(name, signal) {
   return (await json("GET", queuePath(name), { signal })).body;
 }
 
+/** @typedef {{ held_by?: string, detail?: string, hint?: string, due: number, oldest_due_ms?: number, busy_workers: number, idle_workers: number }} QueueReport */
+
+/**
+ * What holds a queue back, and its workers. There may be no report below cluster level 9, or while a partition is offline.
+ * @param {string} name
+ * @param {AbortSignal} signal
+ * @returns {Promise<QueueReport | undefined>}
+ */
+export function queueReport(name, signal) {
+  return json("GET", `${queuePath(name)}/report`, { signal }).then(({ body }) => body, (error) => (signal.aborted ? Promise.reject(error) : undefined));
+}
+
 /** Makes a queue, or changes settings of one that is there; `created` says which. */
 export async function putQueue(name, settings) {
   const { status } = await json("PUT", queuePath(name), { body: JSON.stringify(settings) });

@@ -4,7 +4,7 @@ import { json } from "./api.js";
 import { span } from "./format.js";
 
 /**
- * @typedef {{ state: string, duration_ms: number, detail: string, hint: string, partition?: string, endpoint?: boolean }} Problem
+ * @typedef {{ state: string, duration_ms: number, detail: string, hint: string, partition?: string, endpoint?: boolean, held_by?: string }} Problem
  * @typedef {{ kind: string, name: string, state: string, duration_ms: number, problems: Problem[] }} Health
  * @typedef {{ state: string, text: string }} Status A colour and its label.
  * @typedef {{ severity: string, text: string, hint?: string, state?: string, partition?: string, kind?: string, consumer_kind?: string, consumer?: string }} Finding

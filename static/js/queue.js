@@ -26,10 +26,25 @@ const EXITS = {
   skipped: "Compacted or skipped", expired: "Expired", purged: "Passed over by a reset", detached: "Removed with their topic",
 };
 
+/** @typedef {(report?: api.QueueReport) => [value: string, note: string]} ReportTile */
+
+/** @type {ReportTile} */
+function workersOf(report) {
+  if (report === undefined) return ["–", "unknown"];
+  const { busy_workers: busy, idle_workers: idle } = report;
+  return [amount(busy + idle), `${count(busy)} busy, ${count(idle)} idle`];
+}
+
+/** @type {ReportTile} */
+function oldestDueOf(report) {
+  if (report?.oldest_due_ms === undefined) return ["–", "unknown"];
+  return report.due === 0 ? ["–", "nothing is due"] : [span(report.oldest_due_ms), `${plural(report.due, "message")} due`];
+}
+
 /** Fills the page of the queue `name`. */
 export function queue(root, signal, name) {
-  const health = findingsList({ well: "Healthy: the queue has no problems." });
-  const tiles = Object.fromEntries(["Ready", "In flight", "Delayed", "Dead letters"].map((label) => [label, tile(label)]));
+  const findings = findingsList({ well: "Healthy: the queue has no problems." });
+  const tiles = Object.fromEntries(["Ready", "In flight", "Delayed", "Dead letters", "Workers", "Oldest due"].map((label) => [label, tile(label)]));
   const messages = chart({
     ...HOUR, title: "Messages", format: amount, floor: 10,
     series: [{ name: "Ready", of: (s) => s.ready }, { name: "In flight", of: (s) => s.in_flight }, { name: "Delayed", of: (s) => s.delayed }],
@@ -77,7 +92,7 @@ export function queue(root, signal, name) {
   const exitsPart = h("section", { class: "card section" }, h("div", { class: "card-head" }, h("h2", {}, "Left without being accepted")), exits);
   const body = h("div", {},
     outcome,
-    health.element,
+    findings.element,
     h("dl", { class: "tiles" }, Object.values(tiles).map((one) => one.element)),
     h("div", { class: "grid-2 top-aligned" }, messages.element, reasons.element),
     jobs.element,
@@ -102,7 +117,7 @@ export function queue(root, signal, name) {
   }
 
   let settled = null;
-  function paint(report) {
+  function paint(health, report) {
     const { queue: now, box } = found;
     const mayOnTopics = (operation) => now.topics.every((topic) => may(operation, "topic", topic));
     const mayRedrive = mayAlter && mayOnTopics("write");
@@ -111,12 +126,14 @@ export function queue(root, signal, name) {
     const isPaused = now.paused ?? false;
     pause.hidden = setOffsets.hidden || isPaused;
     resume.hidden = setOffsets.hidden || !isPaused;
-    health.update(queueFindings(found, report).map(({ letters: dead, ...told }) => (dead && mayRedrive ? { ...told, link: ["Redrive", redrive] } : told)));
+    findings.update(queueFindings(found, health, report).map(({ letters: dead, ...told }) => (dead && mayRedrive ? { ...told, link: ["Redrive", redrive] } : told)));
     tiles.Ready.set(amount(now.counts.ready), "waiting for delivery");
     const locks = now.oldest_lock_ms === undefined ? "not yet acknowledged" : `oldest lock: ${span(now.oldest_lock_ms)}`;
     tiles["In flight"].set(amount(now.counts.in_flight), now.dying ? `${count(now.dying)} being dead-lettered` : locks);
     tiles.Delayed.set(amount(now.counts.delayed), "due later");
     tiles["Dead letters"].set(waitingIn(box), box.denied ? "you may not read them" : now.counts.dead === 0 ? "none so far" : `${count(now.counts.dead)} in total`);
+    tiles.Workers.set(...workersOf(report));
+    tiles["Oldest due"].set(...oldestDueOf(report));
     setText(lettersHead, `Dead letters (${waitingIn(box)})`);
     lettersPart.hidden = box.letters.length === 0;
     sendBack.hidden = box.waiting.length === 0 || !mayRedrive;
@@ -153,9 +170,10 @@ export function queue(root, signal, name) {
       may("delete", "group", name) && button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this queue", onclick: remove }),
     ],
     body,
-    async load(report) {
-      found = await look(signal);
-      paint(report);
+    async load(health) {
+      const [described, report] = await Promise.all([look(signal), api.queueReport(name, signal)]);
+      found = described;
+      paint(health, report);
       return found;
     },
   });

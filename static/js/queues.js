@@ -7,7 +7,6 @@ import { directory } from "./directory.js";
 import { button, command, field, h, notice, toast } from "./dom.js";
 import { FAIRNESS_FIELDS, QUEUE_LIMIT_FIELDS, fairnessFacts, queueLimitFacts } from "./fairness.js";
 import { count, exactSpan, parseSpan, plural } from "./format.js";
-import { placeOf } from "./groups.js";
 import { healthFindings } from "./health.js";
 import { letterBox, reasonsOf, sampleOf, waitingCount, waitingIn } from "./letters.js";
 import { curl, mayAny } from "./session.js";
@@ -25,8 +24,8 @@ export function follow(name) {
   };
 }
 
-/** The node's findings about a queue, with what its description and its dead letters add. */
-export function queueFindings({ queue, box }, health) {
+/** The node's findings about a queue, with what its report, its description and its dead letters add. */
+export function queueFindings({ queue, box }, health, report) {
   const found = healthFindings(health).map((one) => {
     if (one.state !== "dead_letters") return one;
     if (box.denied) return { ...one, hint: `reading them and their reasons needs the read permission on topic ${queue.dead_letter}` };
@@ -34,13 +33,10 @@ export function queueFindings({ queue, box }, health) {
   });
   if (queue.warning) found.push({ severity: "warning", text: queue.warning });
   if (queue.dead_letter_error) found.push({ severity: "warning", text: `${plural(queue.dying, "dead letter")} cannot be copied: ${queue.dead_letter_error}` });
-  const full = queue.partitions.find((at) => queue.max_in_flight <= at.in_flight);
-  if (full) {
-    found.push({
-      severity: "notice",
-      text: `consumers have ${plural(full.in_flight, "message")} of ${placeOf(full)} in flight, which is the queue's limit`,
-      hint: "delivery resumes when messages are acknowledged or their locks expire",
-    });
+  // Health names a cause only once it has become a problem.
+  const cause = report?.held_by;
+  if (cause && !health?.problems.some((one) => (one.held_by ?? one.state) === cause)) {
+    found.push({ severity: "notice", text: `the queue is held back, because ${report.detail}`, hint: report.hint });
   }
   return found;
 }

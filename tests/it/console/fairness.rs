@@ -30,6 +30,11 @@ async fn a_queue_is_limited_and_paused_and_shows_why_a_key_waits() {
     let acquire = json!({"max": 3, "wait": "30s", "lock": "10m"});
     api.post("/v1/queues/jobs/acquire", acquire).await.success();
 
+    says(&browser, ".tile-note", "1 busy, ").await;
+    says(&browser, ".tile-note", "2 messages due").await;
+    let remedy = "pilgrimage queue set jobs --key-concurrency";
+    says(&browser, ".finding-hint code", remedy).await;
+
     for (button, reason) in [("Pause", "The pause"), ("Resume", "Concurrency per key")] {
         browser.click("main button", Some(button)).await;
         shows(&browser, ".waiting-keys td", &[key, "2", "1", reason]).await;
