@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Admin;
 use pilgrimage_api::v1::ConsumerHealthList;
-use pilgrimage_core::health::{ConsumerHealth, ConsumerKind, ConsumerWaits, Monitor};
+use pilgrimage_core::health::{ConsumerHealth, ConsumerKind, ConsumerWaits, Monitor, QueueMetrics};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Capability, GroupName};
@@ -83,6 +83,12 @@ impl Admin {
     pub fn consumer_waits_here(&self) -> Vec<ConsumerWaits> {
         let now = self.node.clock().uptime().as_millis() as u64;
         self.sampler.monitor.load().waits(now).collect()
+    }
+
+    /// The reports and counters of those queues.
+    pub fn queue_metrics_here(&self) -> Vec<(GroupName, QueueMetrics)> {
+        let now = self.node.clock().uptime().as_millis() as u64;
+        self.sampler.monitor.load().queues(now).collect()
     }
 
     pub(crate) fn serve_health(&self, request: &ReadHealth) -> Vec<ConsumerHealth> {

@@ -10,7 +10,7 @@ use utoipa::openapi::security::{
 
 use super::admin::{
     autoscaler, backup, cluster, compaction, consumer_health, encryption, lag, legacy, level,
-    memory, node, object_storage, overview, time, topic_schemas, topics,
+    memory, metrics, node, object_storage, overview, time, topic_schemas, topics,
 };
 use super::auth::credentials::COOKIE;
 use super::auth::{accounts, session, tokens};
@@ -132,6 +132,7 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
         .on(on(Create, On::Group), routes!(queues::put_queue))
         .on_list(on(Describe, On::Group), routes!(queues::get_queue))
         .on(on(Describe, On::Group), routes!(lag::get_backlog))
+        .on(on(Describe, On::Group), routes!(lag::get_queue_report))
         .on(
             on(Describe, On::Group),
             routes!(overview::get_queue_history),
@@ -308,7 +309,7 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
             routes!(autoscaler::put_topic_autoscaling),
         )
         .on(on(Describe, On::Node), routes!(node::get_node))
-        .on(on(Describe, On::Any), routes!(node::metrics))
+        .on(on(Describe, On::Any), routes!(metrics::metrics))
         .on(on(Read, On::Public), routes!(node::healthz))
         .on(on(Read, On::Public), routes!(node::readyz))
         .on_list(on(Read, On::Public), routes!(node::openapi_document))

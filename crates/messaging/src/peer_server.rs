@@ -13,6 +13,7 @@ use crate::dead_letters::{chosen, handled, letter_queue};
 use crate::groups::requests::{Commit, DescribeGroup, Forget, Leave, PollGroup, Reset};
 use crate::objects::{Growth, Reserve};
 use crate::queues::backlog::{CountScheduled, DescribeRetained};
+use crate::queues::oldest_due::FindOldestDue;
 use crate::read::keys::FindKey;
 use crate::read::keys::all::FindRecords;
 use crate::read::keys::fetch::FetchKey;
@@ -123,6 +124,7 @@ pub async fn serve(messaging: &Messaging, path: &str, bytes: Bytes) -> Served {
         FindTexts::PATH => plain(bytes, |ask| reader.serve_find_texts(ask)).await,
         FindHidden::PATH => on(bytes, |ask, keys| reader.serve_find_hidden(ask, keys)).await,
         Bounds::PATH => plain(bytes, |ask| reader.serve_bounds(ask)).await,
+        FindOldestDue::PATH => plain(bytes, |ask| queues.serve_oldest_due(ask)).await,
         CountScheduled::PATH => {
             plain(bytes, |ask| queues.backlogs.serve_count_scheduled(ask)).await
         }
@@ -247,6 +249,7 @@ carried!(
     crate::jobs::requests::SetTimeouts,
     crate::dead_letters::retry::NoteRetries,
     queues::job_terms::TakeJobs,
+    queues::report::ReadDemand,
     consumers::messages::Cancel,
     consumers::messages::FindDelayed,
     consumers::trace::FindProgress,

@@ -193,6 +193,9 @@ impl Subscriptions {
         let of = status.definition;
         let partitions = status.queue.as_ref().map_or(&[][..], |it| &it.partitions);
         let settings = status.queue.is_some().then(|| of.queue_settings());
+        if of.paused.is_some() {
+            self.queues.check_full(&of.queue).await;
+        }
         let mut sample = self
             .consumers
             .sample_queue(&of.queue, partitions, settings)

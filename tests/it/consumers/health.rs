@@ -233,7 +233,7 @@ async fn a_long_job_that_holds_its_lock_is_healthy_and_shows_its_age() {
         let taken = admin.post(&format!("{path}/acquire"), acquire).await;
         tokens.extend(taken.each("messages", "token"));
     }
-    wait_for_health(admin, &["queue long healthy", "queue lost stuck"]).await;
+    wait_for_health(admin, &["queue long healthy", "queue lost no_consumers"]).await;
     let renew = json!({"renew": [{"token": tokens[0], "lock": "10m"}]});
     admin
         .post("/v1/queues/long/acknowledge", renew)

@@ -54,7 +54,10 @@ async fn backlog_counts_ready_and_in_flight_messages_but_not_delayed_ones() {
     let shell = Shell::start(&[]).await;
     let backlog = async |expected: u64| {
         let found = get(&shell.node, "/v1/queues/jobs/backlog").await;
-        assert_eq!(found, (200, json!({"backlog": expected})));
+        assert_eq!(
+            found,
+            (200, json!({"backlog": expected, "runnable": expected}))
+        );
     };
     backlog(0).await;
 

@@ -20,4 +20,8 @@ pub struct GroupLag {
 pub struct QueueBacklog {
     /// Messages that are ready or in flight. Delayed messages count once they are due.
     pub backlog: u64,
+    /// Those in flight, and those that workers could take now despite a pause, limits and backoffs. It may be absent below
+    /// cluster level 9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runnable: Option<u64>,
 }

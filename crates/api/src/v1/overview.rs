@@ -4,7 +4,9 @@ use crate::fields::{Fields, macro_rules_derive};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-pub use pilgrimage_core::health::{ConsumerHealth, ConsumerKind, ConsumerProblem, HealthState};
+pub use pilgrimage_core::health::{
+    ConsumerHealth, ConsumerKind, ConsumerProblem, HealthState, Holdup, QueueReport,
+};
 
 /// The health of groups, queues, subscriptions and schedules.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

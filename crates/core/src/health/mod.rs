@@ -1,11 +1,16 @@
 //! The health of groups, queues, subscriptions and schedules, derived from successive samples. Pure.
 
+mod growth;
 mod monitor;
+mod queue;
+mod queue_report;
 mod report;
 #[cfg(test)]
 mod tests;
 mod withheld;
 
 pub use monitor::{ConsumerWaits, Lane, Monitor, Sample};
+pub use queue::{Durations, QueueMetrics, QueueTotals};
+pub use queue_report::{Demand, Holdup, QueueReport};
 pub use report::{ConsumerHealth, ConsumerKind, ConsumerProblem, HealthState};
 pub use withheld::Withheld;

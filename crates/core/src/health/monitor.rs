@@ -1,10 +1,14 @@
 //! Compares each sample with the earlier ones. Times are milliseconds on a monotonic clock.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use super::growth::Growth;
 use super::report::RETENTION_WARNING_MS;
 use super::withheld::Waits;
-use super::{ConsumerHealth, ConsumerKind, ConsumerProblem, HealthState, Withheld};
+use super::{
+    ConsumerHealth, ConsumerKind, ConsumerProblem, HealthState, QueueMetrics, QueueReport, Withheld,
+};
 use crate::types::{GroupName, Offset, Partition, TopicId, TopicPartition};
 
 /// How long records may wait without progress, beyond the consumer's usual pause.
@@ -15,7 +19,7 @@ const USUAL_PAUSE_MAX_MS: u64 = 90_000;
 const MEMORY_MS: u64 = 3_600_000;
 /// The window over which arrivals are compared with progress.
 const TREND_MS: u64 = 60_000;
-/// A smaller backlog has no trend.
+/// A smaller backlog has no trend. For a queue, its [`Growth`] decides then.
 const TREND_BACKLOG_MIN: u64 = 100;
 /// Older samples say nothing about the present.
 const SAMPLE_AGE_MAX_MS: u64 = 60_000;
@@ -64,6 +68,8 @@ pub struct Sample {
     pub has_unknown_topics: bool,
     /// Whether its whole backlog waits for the limits of its keys. That is no stall, but it can still fall behind.
     pub is_limited: bool,
+    /// A queue's report and counters.
+    pub queue: Option<Arc<QueueMetrics>>,
     /// The states that need no history, such as paused.
     pub states: Vec<HealthState>,
 }
@@ -109,6 +115,8 @@ struct History {
     loss: (u64, u64),
     window_start: Option<Totals>,
     is_falling_behind: bool,
+    growth: Growth,
+    queue: Option<Arc<QueueMetrics>>,
     kept_for_ms: Option<u64>,
     /// For each lane without a commit, the end of its log at its first sample.
     first_ends: BTreeMap<Option<TopicPartition>, u64>,
@@ -124,6 +132,10 @@ struct History {
 }
 
 impl History {
+    fn queue_report(&self) -> Option<&QueueReport> {
+        self.queue.as_ref()?.report.as_ref()
+    }
+
     fn observe(&mut self, mut sample: Sample, now: u64) {
         let ignored = self.ignore_history(&mut sample.lanes);
         let is_partial = sample.states.contains(&HealthState::Unknown);
@@ -167,6 +179,10 @@ impl History {
                 },
             );
         }
+        self.queue = sample.queue.take();
+        let oldest_due_ms = self.queue_report().and_then(|it| it.oldest_due_ms);
+        let is_growing = oldest_due_ms
+            .is_some_and(|ms| self.growth.observe(backlog, if is_halted { 0 } else { ms }));
         let counted = [
             (HealthState::DeadLetters, sample.dead_letters, true),
             (
@@ -177,7 +193,7 @@ impl History {
             (
                 HealthState::FallingBehind,
                 backlog,
-                self.is_falling_behind && self.conditions.is_empty(),
+                (self.is_falling_behind || is_growing) && self.conditions.is_empty(),
             ),
         ];
         let counted = counted
@@ -334,6 +350,8 @@ impl History {
             .collect();
         if let Some(&since) = self.retried.values().min()
             && since + processing_ms + STALL_MS <= now
+            // A message that no worker tries is not failing.
+            && !self.conditions.contains_key(&HealthState::NoConsumers)
         {
             self.conditions
                 .entry(HealthState::Stuck)
@@ -403,6 +421,17 @@ impl Monitor {
         })
     }
 
+    /// The metrics of each queue, unless the last sample is too old to tell.
+    pub fn queues(&self, now: u64) -> impl Iterator<Item = (GroupName, QueueMetrics)> {
+        let fresh = self
+            .all
+            .iter()
+            .filter(move |_| now <= self.sampled_at + SAMPLE_AGE_MAX_MS);
+        fresh.filter_map(|((_, name), history)| {
+            Some((name.clone(), history.queue.as_deref()?.clone()))
+        })
+    }
+
     /// The health of each, by kind and name.
     pub fn report(&self, now: u64) -> impl Iterator<Item = ConsumerHealth> {
         let stale_at = self.sampled_at + SAMPLE_AGE_MAX_MS;
@@ -426,7 +455,9 @@ impl Monitor {
                         problem.without_topics(name.as_str())
                     }
                     (HealthState::Failing, Some(warning)) => problem.with_warning(warning),
-                    _ => problem.kept_for(history.kept_for_ms),
+                    _ => problem
+                        .explained_by(history.queue_report())
+                        .kept_for(history.kept_for_ms),
                 }
             });
             let (state, since) = match (history.conditions.first_key_value(), history.healthy_since)

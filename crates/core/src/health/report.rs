@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::{Holdup, QueueReport};
+
 const HOUR_MS: u64 = 3_600_000;
 /// How long before retention stops sparing unfinished records that becomes a warning. It outlasts a weekend.
 pub(super) const RETENTION_WARNING_MS: u64 = 72 * HOUR_MS;
@@ -122,9 +124,38 @@ pub struct ConsumerProblem {
     /// Whether the cause is a subscription's endpoint, and not the cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub endpoint: bool,
+    /// What holds a queue back, if that is the cause.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub held_by: Option<Holdup>,
 }
 
 impl ConsumerProblem {
+    /// Takes the cause and the remedy from a queue's report, if that explains this problem.
+    pub(super) fn explained_by(mut self, report: Option<&QueueReport>) -> Self {
+        let Some(QueueReport {
+            held_by: Some(cause),
+            detail: Some(detail),
+            hint: Some(hint),
+            ..
+        }) = report
+        else {
+            return self;
+        };
+        match (self.state, cause) {
+            (HealthState::FallingBehind, _)
+            | (HealthState::Stuck, Holdup::KeyOrder | Holdup::Full) => {
+                self.detail = format!("{}, because {detail}", self.detail)
+            }
+            (HealthState::Paused, Holdup::Paused)
+            | (HealthState::Full, Holdup::Full)
+            | (HealthState::NoConsumers, Holdup::NoWorker) => {}
+            _ => return self,
+        }
+        (self.held_by, self.hint) = (Some(*cause), hint.clone());
+        self
+    }
+
     /// Whether retention may delete unfinished records within three days.
     pub fn risks_records(&self) -> bool {
         self.kept_for_ms
@@ -189,6 +220,9 @@ impl ConsumerProblem {
             None => format!("{count} record{plural}"),
         };
         let describe = format!("to see why: pilgrimage {noun} describe {name}");
+        let errors = format!(
+            "its messages are not acknowledged, or cannot be read; `pilgrimage job list {name}` shows their errors, and otherwise the node's log does"
+        );
         let (what, hint): (String, &str) = match (state, kind) {
             (HealthState::Failing, Schedule) => ("cannot write".into(), &describe),
             (HealthState::Failing, ConsumerKind::Source) => {
@@ -207,9 +241,7 @@ impl ConsumerProblem {
                         "its consumer commits nothing; a record that it cannot process blocks the partition"
                     }
                     Subscription => &describe,
-                    _ => {
-                        "its messages are not acknowledged, or cannot be read; check the consumers and the node's log"
-                    }
+                    _ => &errors,
                 },
             ),
             (HealthState::DeadLetters, _) => (
@@ -230,7 +262,7 @@ impl ConsumerProblem {
                 match kind {
                     Group => "add members, up to one per partition",
                     Subscription => "raise its concurrency, batch or rate_limit",
-                    _ => "add consumers",
+                    _ => &describe,
                 },
             ),
             (HealthState::NoConsumers, _) => (
@@ -261,6 +293,7 @@ impl ConsumerProblem {
             partition,
             kept_for_ms: None,
             endpoint: false,
+            held_by: None,
         }
     }
 }

@@ -188,3 +188,70 @@ fn an_open_transaction_blocks_soon_if_others_wait_and_late_if_it_is_alone() {
     assert_eq!(history(false, |_| 0), [(0, Healthy, 0), (900, Stuck, 900)]);
     assert_eq!(history(false, |at| at / 60), [(0, Healthy, 0)]);
 }
+
+/// A queue whose one worker is busy with slow jobs.
+fn slow_queue(finished: u64, due: u64, oldest_due_ms: u64, limit: Option<Holdup>) -> Sample {
+    let demand = Demand {
+        due,
+        busy: 1,
+        has_worker: true,
+        limit,
+        ..Demand::default()
+    };
+    let metrics = QueueMetrics {
+        report: Some(demand.report("q", Some(oldest_due_ms))),
+        pending_dead_letters: None,
+        totals: QueueTotals::default(),
+    };
+    Sample {
+        processing_ms: 600_000,
+        queue: Some(metrics.into()),
+        ..working(finished, due + 1)
+    }
+}
+
+#[test]
+fn a_few_slow_jobs_fall_behind_while_they_pile_up_and_wait_long() {
+    let states = |due: fn(u64) -> u64, wait_ms: fn(u64) -> u64| {
+        changes(3_000, |at| {
+            slow_queue(at.div_ceil(100), due(at), wait_ms(at), None)
+        })[2..]
+            .to_vec()
+    };
+    assert_eq!(
+        states(|at| 1 + at.min(3_000 - at) / 100, |at| at * 500),
+        [(300, FallingBehind, 0), (1_710, Healthy, 0)]
+    );
+    assert_eq!(states(|at| 40 - at / 100, |at| at * 1_000), []);
+    assert_eq!(states(|at| 1 + at / 100 % 3, |_| 200_000), []);
+    assert_eq!(states(|at| 1 + at / 100, |_| 50_000), []);
+}
+
+#[test]
+fn only_a_queue_below_its_limits_is_told_to_add_consumers() {
+    for (limit, cause, advice) in [
+        (None, Holdup::TooFewWorkers, "add consumers"),
+        (
+            Some(Holdup::KeyRate),
+            Holdup::KeyRate,
+            "raise it with `pilgrimage queue set q --key-rate`",
+        ),
+    ] {
+        let monitor = [1, 10].into_iter().fold(Monitor::default(), |monitor, n| {
+            monitor.observe(
+                vec![(
+                    ConsumerKind::Queue,
+                    "q".parse().unwrap(),
+                    slow_queue(n, n, 60_000, limit),
+                )],
+                n * 1_000,
+            )
+        });
+        let problem = monitor.report(10_000).next().unwrap().problems.remove(0);
+        assert_eq!(
+            (problem.state, problem.held_by),
+            (FallingBehind, Some(cause))
+        );
+        assert!(problem.hint.starts_with(advice), "{problem:?}");
+    }
+}

@@ -54,6 +54,7 @@ pub use jobs::{
 pub use keys::salt::key_hint;
 pub use parked::{Claim, KeyHistory, ParkingBudget};
 pub use reports::counts::{Counts, Standing};
+pub use reports::demand::DueMessages;
 pub use reports::forecast::Forecast;
 pub use reports::status::Status;
 pub use settings::Settings;

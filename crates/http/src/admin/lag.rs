@@ -1,4 +1,4 @@
-//! A group's lag and a queue's backlog as one number each, for autoscalers of consumers.
+//! A group's lag and a queue's backlog as one number each, for autoscalers of consumers, and a queue's report.
 //!
 //! Consumers that are scaled to zero cannot create their group, so an unknown name is no error. A partition
 //! whose leader does not respond is one: too low a number would stop consumers that have work.
@@ -13,8 +13,10 @@ use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::error::ApiError;
 use crate::extract::{Group, Params};
-use pilgrimage_api::v1::{GroupLag, GroupLagFields, Problem, QueueBacklog, QueueBacklogFields};
-use pilgrimage_broker::{Features, GroupError, PartitionOffset, TopicError};
+use pilgrimage_api::v1::{
+    GroupLag, GroupLagFields, Problem, QueueBacklog, QueueBacklogFields, QueueReport,
+};
+use pilgrimage_broker::{Features, GroupError, PartitionOffset, QueuePartition, TopicError};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{Code, GroupName, TopicName};
 
@@ -97,7 +99,7 @@ async fn lag(
 
 /// The backlog of a queue as one number, for KEDA's `metrics-api` trigger.
 ///
-/// A queue that does not exist has a backlog of 0.
+/// Scale by `runnable`, which leaves out what no worker could take. A queue that does not exist has a backlog of 0.
 #[utoipa::path(get, path = "/v1/queues/{group}/backlog", tag = "Queues",
     params(("group" = String, Path, description = "Name of the queue")),
     responses(
@@ -109,15 +111,50 @@ pub(crate) async fn get_backlog(
     app: AdmittedApp,
     Group(queue): Group,
 ) -> Result<Json<QueueBacklog>, ApiError> {
-    let described = if_found(app.queues.describe_queue(&queue).await)?;
-    let mut backlog = 0;
-    for at in described.iter().flat_map(|queue| &queue.partitions) {
-        if at.end.is_none() {
-            return Err(unreachable_leader(&at.topic));
+    let (mut backlog, mut runnable) = (0, Some(0));
+    if let Some(partitions) = if_found(partitions_of(&app, &queue).await)? {
+        require_leaders(&partitions)?;
+        for at in &partitions {
+            backlog += at.unseen() + at.standing.counts.waiting + at.standing.counts.in_flight;
         }
-        backlog += at.unseen() + at.standing.counts.waiting + at.standing.counts.in_flight;
+        runnable = None;
+        if app.queues.knows_demand(&queue) {
+            let due = if_found(app.queues.demand(&queue, &partitions).await)?;
+            runnable = Some(due.map_or(0, |(due, _)| due.demand.runnable().min(backlog)));
+        }
     }
-    Ok(Json(QueueBacklog::from(QueueBacklogFields { backlog })))
+    Ok(Json(QueueBacklogFields { backlog, runnable }.into()))
+}
+
+/// Says what holds a queue back, how many workers it has, and how long its oldest message has been due.
+#[utoipa::path(get, path = "/v1/queues/{group}/report", tag = "Queues",
+    params(("group" = String, Path, description = "Name of the queue")),
+    responses(
+        (status = 200, body = QueueReport),
+        (status = 409, description = "The name is that of a consumer group, or the cluster level is below 9", body = Problem, content_type = "application/problem+json"),
+        (status = 503, description = "A partition's leader does not respond", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn get_queue_report(
+    app: AdmittedApp,
+    Group(queue): Group,
+) -> Result<Json<QueueReport>, ApiError> {
+    let partitions = partitions_of(&app, &queue).await?;
+    require_leaders(&partitions)?;
+    let (due, _) = app.queues.demand(&queue, &partitions).await?;
+    Ok(Json(app.queues.report(&queue, &due).await))
+}
+
+async fn partitions_of(
+    app: &AdmittedApp,
+    queue: &GroupName,
+) -> Result<Vec<QueuePartition>, GroupError> {
+    app.queues.learn_keys(queue).await;
+    Ok(app.queues.describe_queue(queue).await?.partitions)
+}
+
+fn require_leaders(partitions: &[QueuePartition]) -> Result<(), ApiError> {
+    let offline = partitions.iter().find(|at| at.end.is_none());
+    offline.map_or(Ok(()), |at| Err(unreachable_leader(&at.topic)))
 }
 
 fn if_found<T>(described: Result<T, GroupError>) -> Result<Option<T>, GroupError> {

@@ -7,7 +7,7 @@ use super::Consumers;
 use crate::GroupError;
 use crate::coordinators::coordinator_request;
 use crate::queues::{QueuePartition, find};
-use pilgrimage_core::health::{HealthState, Lane, Sample};
+use pilgrimage_core::health::{HealthState, Holdup, Lane, QueueMetrics, Sample};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName};
 use pilgrimage_engine::queue::{Counts, Settings};
@@ -55,7 +55,7 @@ coordinator_request!(
     }
 );
 
-/// Returns whether a consumer has asked for messages lately. From cluster level 6.
+/// Returns whether a consumer has asked for messages lately. Only versions up to 0.7.0 send it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct IsPolled(GroupName);
 
@@ -126,12 +126,10 @@ impl Consumers {
         // Retention also advances `done`, but is no progress.
         lane.finished = (lane.finished + counts.finished_ahead).saturating_sub(counts.expired);
         lane.backlog += counts.in_flight + counts.waiting;
-        lane.has_consumer = counts.in_flight + counts.waiting != 0;
 
         (sample.lost, sample.dead_letters) = (counts.expired, counts.dying);
-        sample
-            .states
-            .extend(self.queues.full.warning(queue).map(|_| HealthState::Full));
+        let (mut is_full, mut metrics) = (self.queues.full.warning(queue).is_some(), None);
+        let is_partial = partitions.iter().any(|at| at.end.is_none());
         let counted = async {
             if self.queues.message_reader.has_scans()
                 && counts.in_flight + counts.waiting + counts.delayed != 0
@@ -142,22 +140,29 @@ impl Consumers {
                     .await?;
                 (sample.retried, lane.backlog) = (retried, lane.backlog.saturating_sub(blocked));
             }
-            // A subscription's pause is in its definition.
-            if queue.subscription().is_none() || counts.waiting != 0 {
-                let state = self.queues.message_reader.state(queue).await?;
-                sample
-                    .states
-                    .extend(state.is_paused.then_some(HealthState::Paused));
-                if !state.fairness.is_off() && counts.in_flight == 0 && counts.waiting != 0 {
-                    sample.is_limited = state.is_limited;
-                    // A fair queue reads ahead, so its waiting messages do not show that it has a consumer.
-                    let request = IsPolled(queue.clone());
-                    lane.has_consumer = self.coordinators.request(queue, request).await?;
-                }
-            }
-            // A subscription also renews the locks of records that it cannot send.
+            let is_waiting = counts.in_flight == 0 && counts.waiting != 0;
             if queue.subscription().is_none() {
+                let (due, totals) = self.queues.demand(queue, partitions).await?;
+                let report = self.queues.report(queue, &due).await;
+                match report.held_by {
+                    Some(Holdup::Paused) => sample.states.push(HealthState::Paused),
+                    Some(Holdup::Full) => is_full = true,
+                    Some(Holdup::Rate | Holdup::KeyRate | Holdup::KeySnooze) => {
+                        sample.is_limited = is_waiting
+                    }
+                    _ => {}
+                }
+                lane.has_consumer = due.demand.has_worker;
+                let report = Some(report).filter(|_| !is_partial);
+                metrics = Some(QueueMetrics {
+                    report,
+                    pending_dead_letters: None,
+                    totals,
+                });
+                // Not for a subscription, which also renews the locks of records that it cannot send.
                 sample.oldest_lock_ms = self.oldest_lock(queue, partitions).await?;
+            } else if is_waiting {
+                sample.is_limited = self.queues.message_reader.state(queue).await?.is_limited;
             }
             sample.kept_for_ms = self.kept_for(queue, partitions).await?;
             let settings = match settings {
@@ -165,18 +170,13 @@ impl Consumers {
                 None => self.queues.queue_settings(queue).await?,
             };
             // A consumer that polls and gets none of the backlog is stuck, and has no message to take its time with.
-            let may_starve =
-                !lane.has_consumer && lane.backlog != 0 && queue.subscription().is_none();
-            let is_starved = may_starve
-                && self.node.allows(Capability::PolledQueues)
-                && self
-                    .coordinators
-                    .request(queue, IsPolled(queue.clone()))
-                    .await?;
-            match is_starved {
-                true => lane.has_consumer = true,
-                false => sample.processing_ms = settings.lock_ms.into(),
-            }
+            let is_starved =
+                lane.has_consumer && lane.backlog != 0 && counts.in_flight + counts.waiting == 0;
+            sample.processing_ms = if is_starved {
+                0
+            } else {
+                settings.lock_ms.into()
+            };
             match &settings.dead_letter {
                 Some(topic) => {
                     sample.dead_letters += self
@@ -186,11 +186,16 @@ impl Consumers {
                 }
                 None => sample.lost += counts.dead,
             }
+            if let Some(metrics) = &mut metrics {
+                metrics.pending_dead_letters = Some(sample.dead_letters);
+            }
             Ok::<_, GroupError>(())
         };
-        if counted.await.is_err() || partitions.iter().any(|at| at.end.is_none()) {
+        if counted.await.is_err() || is_partial {
             sample.states.push(HealthState::Unknown);
         }
+        sample.states.extend(is_full.then_some(HealthState::Full));
+        sample.queue = metrics.map(Into::into);
         sample.lanes.push(lane);
         sample
     }

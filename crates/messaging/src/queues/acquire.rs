@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::combining::Start;
 use super::exchange::Acknowledgements;
 use super::log_ends::LogEnds;
-use super::waiters::{POLL_INTERVAL, Waiters};
+use super::waiters::{Line, POLL_INTERVAL, Waiters};
 use super::{IfEmpty, JobTerms, Queues, Reserve, Take};
 use crate::budget::Share;
 use crate::coordinators::Coordinators;
@@ -19,7 +19,9 @@ use crate::read::{Reader, RecordCursor, report_corrupt};
 use crate::{FetchError, From, GroupError};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
+use pilgrimage_core::types::{
+    Capability, GroupName, NodeId, Offset, Partition, TopicId, TopicName,
+};
 use pilgrimage_engine::queue::{Settings, Token};
 use pilgrimage_node::node::Node;
 
@@ -106,6 +108,13 @@ impl Deliveries {
             queues: queues.clone(),
             waiters: Waiters::new(node, coordinators),
         })
+    }
+
+    /// What a reservation tells the coordinator of the workers that wait here.
+    pub(super) fn idle_workers(&self, line: &Line) -> Option<(NodeId, usize)> {
+        self.node
+            .allows(Capability::QueueReports)
+            .then(|| (self.node.id(), line.wanted()))
     }
 
     /// The record at this position, unless it is gone or cannot be read yet.
@@ -207,6 +216,7 @@ impl Deliveries {
                 ends: ends.as_ref().map_or_else(Vec::new, |it| it.offsets.clone()),
                 runs: receiver != Receiver::Consumer,
                 uncounted: receiver == Receiver::MoveTask,
+                idle: self.idle_workers(&line),
                 if_empty: Some(match ends {
                     None => IfEmpty::Retries,
                     Some(_) if is_last => IfEmpty::Returns,
@@ -260,6 +270,7 @@ impl Deliveries {
                 continue;
             };
             drop(first_round.take());
+            let _idle = line.sleep(acquire.max);
             let mut nap = nothing
                 .due_in_ms
                 .map_or(POLL_INTERVAL, Duration::from_millis);

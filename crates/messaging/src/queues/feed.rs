@@ -94,6 +94,7 @@ impl Feed {
                 max,
                 ends: std::mem::take(&mut ends),
                 runs: false,
+                idle: None,
                 uncounted: false,
                 if_empty: None,
             };

@@ -54,14 +54,18 @@ impl FullQueues {
 
     pub(super) fn note(&self, queue: &GroupName, nothing: &Nothing) {
         tuning::report(RarePath::FullQueue, || nothing.is_full);
+        self.set(queue, nothing.is_full, nothing.is_fair);
+    }
+
+    pub(super) fn set(&self, queue: &GroupName, is_full: bool, is_fair: bool) {
         let report = Report {
             at: Instant::now(),
-            is_fair: nothing.is_fair,
+            is_fair,
         };
-        if !nothing.is_full {
+        if !is_full {
             self.forget(queue);
         } else if self.full().insert(queue.clone(), report).is_none() {
-            tracing::warn!("{}", warning(queue, nothing.is_fair));
+            tracing::warn!("{}", warning(queue, is_fair));
         }
     }
 

@@ -73,6 +73,17 @@ coordinator_request!(ReadState, "/queue/state", State, |asked, context| {
 });
 
 impl Queues {
+    /// Finds out whether a queue is full, for one that is paused and thus has no consumer that would.
+    #[boxed]
+    pub async fn check_full(&self, queue: &GroupName) {
+        if self.message_reader.has_scans()
+            && let Ok(state) = self.message_reader.state(queue).await
+        {
+            self.full
+                .set(queue, state.is_full, !state.fairness.is_off());
+        }
+    }
+
     /// Whether the queue has `latest_per_key`, and a warning if it is full.
     #[boxed]
     pub async fn queue_details(

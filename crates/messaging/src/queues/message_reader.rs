@@ -12,7 +12,7 @@ use super::job_terms::{JobTerms, TakeJobs};
 use super::read_cache::ReadCache;
 use super::read_failures::ReadFailures;
 use super::reminder_topics::ReminderTopics;
-use super::{Message, Take, UnreadableDelays};
+use super::{Message, Take, UnreadableDelays, WaitTimes};
 use crate::GroupError;
 use crate::budget::{READ_COPIES, Share};
 use crate::coordinators::Coordinators;
@@ -38,6 +38,8 @@ pub struct MessageReader {
     pub(super) failures: ReadFailures,
     /// For health.
     pub unreadable_delays: UnreadableDelays,
+    /// For metrics.
+    pub wait_times: WaitTimes,
 }
 
 impl MessageReader {
@@ -126,7 +128,11 @@ impl MessageReader {
                 lock: Duration::from_millis(lease.until),
             })
         });
-        Ok((messages.collect(), share))
+        let messages = Vec::from_iter(messages);
+        if !messages.is_empty() && queue.subscription().is_none() {
+            self.wait_times.observe(queue, &messages, self.node.now());
+        }
+        Ok((messages, share))
     }
 
     /// The most that so many messages are likely to take under a memory limit.

@@ -27,17 +27,20 @@ mod look;
 pub(super) mod message_error;
 mod message_reader;
 mod moved_keys;
+pub(super) mod oldest_due;
 pub(super) mod read_cache;
 mod read_failures;
 pub(super) mod read_settings;
 pub mod record_cursor;
 mod reminder_topics;
 pub(super) mod replay;
+pub(super) mod report;
 pub(super) mod results;
 pub(super) mod retention_floor;
 pub mod routing;
 mod sqs_expiry;
 mod unreadable_delays;
+mod wait_times;
 mod waiters;
 
 pub use acquire::{Acquire, Deliveries, Message, Receiver, overdue_after};
@@ -51,6 +54,7 @@ pub use message_reader::MessageReader;
 pub(crate) use message_reader::TAKE_BYTES;
 pub use reminder_topics::ReminderTopics;
 pub use unreadable_delays::UnreadableDelays;
+pub use wait_times::WaitTimes;
 
 use std::sync::Arc;
 
@@ -68,7 +72,7 @@ use crate::topics::Topics;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning::{self, RarePath};
 use pilgrimage_core::types::{
-    Capability, GroupName, InvalidSettings, Offset, Partition, TopicId, TopicName,
+    Capability, GroupName, InvalidSettings, NodeId, Offset, Partition, TopicId, TopicName,
 };
 use pilgrimage_engine::queue::{
     Action, Change, Found, KeyHistory, Lease, LockLost, Parking, Position, Queue, ReadKind,
@@ -142,6 +146,9 @@ pub(super) struct Reserve {
     /// With it, a reservation does not wait for a commit. Older versions ignore it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) if_empty: Option<IfEmpty>,
+    /// A worker's node, and for how many messages the other acquires there are waiting. From cluster level 9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) idle: Option<(NodeId, usize)>,
 }
 
 /// What an acquire does if it gets no reservation.
@@ -235,6 +242,10 @@ impl Reserve {
             is_fair: !queue.fairness().is_off(),
             due_in_ms: queue.due_in(now, wall),
         });
+        if let Some((node, others)) = self.idle {
+            let is_idle = reserved.is_err() && self.if_empty != Some(IfEmpty::Retries);
+            queue.note_idle_workers(node, others + if is_idle { self.max } else { 0 }, now);
+        }
         if let (Err(nothing), Some(IfEmpty::Waits)) = (&mut reserved, self.if_empty) {
             let forecast = queue.forecast(now, wall);
             nothing.due_in_ms = Some(forecast.until - now);
@@ -495,6 +506,7 @@ impl Queues {
                 cache: ReadCache::default(),
                 failures: ReadFailures::default(),
                 unreadable_delays: UnreadableDelays::default(),
+                wait_times: WaitTimes::default(),
             },
             reminder_topics,
             full: FullQueues::default(),

@@ -1,6 +1,7 @@
 //! Lines up the consumers that wait for messages on this node, and passes the coordinators' wake-ups on to them.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -30,6 +31,28 @@ pub(super) struct Line {
     /// The ends that were read last.
     pub(super) ends: ArcSwapOption<LogEnds>,
     pub(super) rounds: Rounds,
+    /// The messages that its sleeping acquires ask for.
+    wanted: AtomicUsize,
+}
+
+/// Counts an acquire as idle until it is dropped.
+pub(super) struct Sleeper<'a>(&'a Line, usize);
+
+impl Line {
+    pub(super) fn sleep(&self, messages: usize) -> Sleeper<'_> {
+        self.wanted.fetch_add(messages, Ordering::Relaxed);
+        Sleeper(self, messages)
+    }
+
+    pub(super) fn wanted(&self) -> usize {
+        self.wanted.load(Ordering::Relaxed)
+    }
+}
+
+impl Drop for Sleeper<'_> {
+    fn drop(&mut self) {
+        self.0.wanted.fetch_sub(self.1, Ordering::Relaxed);
+    }
 }
 
 #[derive(Default)]
@@ -70,6 +93,7 @@ impl Waiters {
             woken: watch::Sender::new(()),
             ends: ArcSwapOption::empty(),
             rounds: Rounds::new(),
+            wanted: AtomicUsize::new(0),
         });
         table.lines.insert(queue.clone(), Arc::downgrade(&line));
         line

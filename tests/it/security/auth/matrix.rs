@@ -109,6 +109,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
 
     ("GET /v1/queues/{group}", &["describe group"], OK),
     ("GET /v1/queues/{group}/backlog", &["describe group"], OK),
+    ("GET /v1/queues/{group}/report", &["describe group"], OK),
     ("GET /v1/queues/{group}/history", &["describe group"], OK),
     ("PUT /v1/queues/{group}", &["create group", "read topic"], OK),
     ("DELETE /v1/queues/{group}", &["delete group"], 404),

@@ -60,6 +60,11 @@ impl KeyRate {
     /// A key may get this much of its rate at once.
     pub const BURST: Duration = Duration::from_millis(100);
 
+    /// The deliveries of one second, and at least one.
+    pub(crate) fn per_second(self) -> u64 {
+        (u64::from(self.deliveries.get()) * 1_000).div_ceil(self.period_ms.max(1).into())
+    }
+
     /// The time between two deliveries.
     pub fn interval(self) -> Duration {
         let period_ns = u64::from(self.period_ms) * 1_000_000;

@@ -53,6 +53,7 @@ impl PartitionEditor<'_> {
         self.share
             .interrupted
             .extend(open.map(|(offset, _)| *offset));
+        self.agenda.totals.cancelled += offsets.end - offsets.start;
         self.share.cancelled.offsets.insert(offsets);
     }
 

@@ -320,10 +320,24 @@ impl Index {
 
     /// The messages from `start` on whose time has come, blocked or not.
     pub(crate) fn past_due(&self, start: u64, wall: Timestamp) -> impl Iterator<Item = Waiting> {
+        self.past_due_or_blocked(start, wall)
+            .map(|(message, _)| message)
+    }
+
+    /// The same, each with whether it is blocked.
+    pub(crate) fn past_due_or_blocked(
+        &self,
+        start: u64,
+        wall: Timestamp,
+    ) -> impl Iterator<Item = (Waiting, bool)> {
         let blocks = self.blocks.range(start / BLOCK..);
         let blocks = blocks.filter(move |(_, block)| block.earliest <= wall || block.held != 0);
-        let all =
-            blocks.flat_map(|(number, block)| block.entries.iter().map(|it| it.unpack(*number)));
-        all.filter(move |it| start <= it.offset && it.due <= wall)
+        let all = blocks.flat_map(|(number, block)| {
+            block
+                .entries
+                .iter()
+                .map(|it| (it.unpack(*number), it.has(Hold::Blocked)))
+        });
+        all.filter(move |(it, _)| start <= it.offset && it.due <= wall)
     }
 }

@@ -44,7 +44,7 @@ impl Queue {
             .filter_map(|slot| Some((slot, self.share(slot)?)))
         {
             let entries = share.open.iter().chain(share.states.entries());
-            for (offset, entry) in entries.filter(|(_, it)| RETRIED <= it.attempt) {
+            for (offset, entry) in entries.filter(|(_, it)| RETRIED <= it.counted()) {
                 most.insert((Reverse(entry.attempt), slot.message(*offset)));
                 if LISTED < most.len() {
                     most.pop_last();

@@ -1,5 +1,7 @@
 //! Whether a queue has a consumer, and how long retention spares the messages of one that has none (PROTOCOL Q7).
 
+use pilgrimage_core::types::NodeId;
+
 use crate::queue::reports::counts::FORGOTTEN_MS;
 use crate::queue::{Moment, Queue};
 
@@ -13,7 +15,23 @@ impl Queue {
         now < self.agenda.wanted + POLLED_MS
     }
 
-    /// Restarts that time. A subscription whose endpoint is unreachable only renews a lock, and acquires nothing.
+    /// Takes in for how many messages the acquires on a node are waiting.
+    pub fn note_idle_workers(&mut self, node: NodeId, messages: usize, now: u64) {
+        let (now, idle) = (Moment(now), &mut self.agenda.idle_workers);
+        idle.retain(|(other, _, at)| *other != node && now < *at + POLLED_MS);
+        idle.extend((messages != 0).then_some((node, messages, now)));
+    }
+
+    pub(super) fn idle_workers(&self, now: Moment) -> u64 {
+        let recent = self
+            .agenda
+            .idle_workers
+            .iter()
+            .filter(|(.., at)| now < *at + POLLED_MS);
+        recent.map(|(_, messages, _)| *messages as u64).sum()
+    }
+
+    /// Restarts the time for which it counts as polled. A subscription whose endpoint is unreachable only renews a lock, and acquires nothing.
     pub fn note_consumer(&mut self, now: u64) {
         let now = Moment(now);
         self.agenda.wanted = now;

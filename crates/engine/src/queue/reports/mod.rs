@@ -2,6 +2,7 @@
 
 pub(super) mod counts;
 pub(super) mod deliveries;
+pub(super) mod demand;
 pub(super) mod forecast;
 pub(super) mod health;
 pub(super) mod idle;

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use pilgrimage_core::types::{Capability, Offset, Timestamp};
+use pilgrimage_core::health::QueueTotals;
+use pilgrimage_core::types::{Capability, NodeId, Offset, Timestamp};
 
 use crate::queue::fair::{ReadAhead, Turns};
 use crate::queue::jobs::LastErrors;
@@ -95,6 +96,10 @@ pub(crate) struct Agenda {
     pub(crate) doubts_at: Option<Moment>,
     /// When somebody last wanted messages.
     pub(crate) wanted: Moment,
+    /// For how many messages the acquires on each node were waiting, and when.
+    pub(crate) idle_workers: Vec<(NodeId, usize, Moment)>,
+    /// What has happened under this coordinator.
+    pub(crate) totals: QueueTotals,
     /// The exits that are not stored yet. A replay cannot tell them from acceptances.
     pub(crate) exits: Exits,
     /// Until when messages do not die of an expired lock.
@@ -211,6 +216,17 @@ impl Agenda {
         self.claim
             .as_ref()
             .map_or(self.limit(), |it| it.budget.threshold)
+    }
+
+    /// Counts the time of a delivery that its worker ends now. That of one from before a failover is unknown.
+    pub(crate) fn count_run(&mut self, entry: &Entry) {
+        if let Some(since) = entry
+            .stage
+            .leased_since()
+            .filter(|it| Some(*it) != self.resumed_at)
+        {
+            self.totals.running.observe(self.now.since(since));
+        }
     }
 
     /// Between a snapshot and the end of the fold nobody counts.

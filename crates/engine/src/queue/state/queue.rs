@@ -666,6 +666,8 @@ impl Queue {
             checkpoint: self.agenda.checkpoint,
             resumed_at: self.agenda.resumed_at,
             wanted: self.agenda.wanted,
+            idle_workers: std::mem::take(&mut self.agenda.idle_workers),
+            totals: self.agenda.totals,
             exits: self.agenda.exits,
             now: self.agenda.now,
             wall: self.agenda.wall,

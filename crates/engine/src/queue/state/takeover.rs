@@ -42,6 +42,7 @@ impl Queue {
         self.agenda.wanted = now;
         self.agenda.resumed_at = Some(now);
         self.agenda.exits = Exits::default();
+        self.agenda.totals = Default::default();
         let due = now + DECIDED_MS;
         self.agenda.undecided = self.prepared.keys().map(|id| (*id, due)).collect();
         for share in self.topics.values_mut().flat_map(|topic| &mut topic.shares) {

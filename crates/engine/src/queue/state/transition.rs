@@ -24,7 +24,10 @@ impl PartitionEditor<'_> {
         // Whatever happens to a message that is parked with its state happens to the tracked message.
         let restored = self.restore(offsets.clone());
         match *step {
-            Step::Cancelled => self.share.cancelled.offsets.insert(offsets),
+            Step::Cancelled => {
+                self.agenda.totals.cancelled += offsets.end - offsets.start;
+                self.share.cancelled.offsets.insert(offsets);
+            }
             Step::Interrupted => self.interrupt(offsets),
             Step::Accepted => {
                 if self.latest_per_key {
@@ -95,14 +98,12 @@ impl PartitionEditor<'_> {
     }
 
     fn lease(&mut self, offset: u64, lock_ms: u32, now: Moment) {
-        if let Some(lapse) = self
-            .share
-            .open
-            .get(&offset)
-            .and_then(|it| it.stage.lapse(now))
-        {
-            self.agenda
-                .note_error(self.slot.message(offset), lapse.error());
+        if let Some(earlier) = self.share.open.get(&offset).filter(|it| 0 < it.attempt) {
+            self.agenda.totals.retries += 1;
+            if let Some(lapse) = earlier.stage.lapse(now) {
+                self.agenda
+                    .note_error(self.slot.message(offset), lapse.error());
+            }
         }
         self.share.history.times.remove(&offset);
         self.put(offset, None, |entry| {
@@ -127,6 +128,7 @@ impl PartitionEditor<'_> {
             } else {
                 // A copy that takes over its original's pause also gets the turn back that the original has passed on.
                 let entry = self.share.open.get(&offset);
+                entry.into_iter().for_each(|it| self.agenda.count_run(it));
                 if let (Some(copy), Step::Paused(..)) = (entry.filter(|it| !it.was_leased()), step)
                 {
                     self.agenda.take_key_back(copy.key, self.slot);
@@ -153,13 +155,20 @@ impl PartitionEditor<'_> {
             self.end(offset, outcome);
             count += 1;
         }
+        match outcome {
+            Outcome::Accepted => self.agenda.totals.done += count,
+            Outcome::Expired => self.agenda.totals.expired += count,
+            _ => {}
+        }
         count
     }
 
     fn die(&mut self, offset: u64, cause: &Cause) {
-        let Some(Entry { attempt, .. }) = self.remove(offset) else {
+        let Some(entry @ Entry { attempt, .. }) = self.remove(offset) else {
             return;
         };
+        self.agenda.totals.dead += 1;
+        self.agenda.count_run(&entry);
         match cause {
             Cause::Rejected(reason) => self.agenda.note_error(self.slot.message(offset), reason),
             // The last failure had no reason, and an earlier one's would pass for it.
@@ -196,6 +205,9 @@ impl PartitionEditor<'_> {
         // Who never had it has nothing to ask.
         if let Some(entry) = entry.filter(|entry| 0 < entry.attempt) {
             self.share.remember(offset, outcome, entry.attempt);
+            if outcome == Outcome::Accepted {
+                self.agenda.count_run(&entry);
+            }
         }
     }
 

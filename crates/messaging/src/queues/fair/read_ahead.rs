@@ -34,6 +34,7 @@ impl MessageReader {
                 max: 0,
                 ends: std::mem::take(&mut ends),
                 runs: false,
+                idle: None,
                 // Unlike a receive, a report must not end the messages that have outlived their last lock.
                 uncounted: true,
                 if_empty: None,

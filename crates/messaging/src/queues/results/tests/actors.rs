@@ -203,6 +203,7 @@ impl Worker {
             max: 1 + it.rng.below(3),
             ends: vec![(*topic, Partition(0), it.end_of(queue))],
             runs: false,
+            idle: None,
             uncounted: false,
             if_empty: Some(it.rng.pick(&[IfEmpty::Waits, IfEmpty::Returns])),
         });

@@ -1,0 +1,25 @@
+//! Tells whether a queue falls behind by how long its messages wait, however few and slow they are.
+
+/// How long the oldest message must have been due.
+const LONG_WAIT_MS: u64 = 60_000;
+/// A backlog varies by this much although its workers keep up.
+const JITTER: u64 = 2;
+
+/// The least backlog since the queue last gained ground, and the greatest since then.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Growth(Option<(u64, u64)>);
+
+impl Growth {
+    /// Returns whether messages wait long, and their backlog has grown and is not shrinking.
+    pub(super) fn observe(&mut self, backlog: u64, oldest_due_ms: u64) -> bool {
+        let exceeds = |larger: u64, smaller: u64| smaller + JITTER.max(smaller / 10) < larger;
+        let (least, peak) = match self.0 {
+            Some((least, peak)) if !exceeds(peak, backlog) => {
+                (least.min(backlog), peak.max(backlog))
+            }
+            _ => (backlog, backlog),
+        };
+        self.0 = (oldest_due_ms != 0).then_some((least, peak));
+        LONG_WAIT_MS <= oldest_due_ms && exceeds(peak, least)
+    }
+}

@@ -1,0 +1,55 @@
+//! Measures how long messages wait for their first delivery. The node that serves an acquire does that, because only it
+//! has the records.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::Message;
+use pilgrimage_core::health::Durations;
+use pilgrimage_core::record::due;
+use pilgrimage_core::types::{GroupName, Timestamp};
+
+/// When there are more, the half that has been unused for the longest is dropped.
+const MAX_QUEUES: usize = 2_000;
+
+/// The waits of each queue, and when it last had one.
+#[derive(Default)]
+pub struct WaitTimes(Mutex<BTreeMap<GroupName, (Durations, Timestamp)>>);
+
+impl WaitTimes {
+    fn queues(&self) -> MutexGuard<'_, BTreeMap<GroupName, (Durations, Timestamp)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn observe(&self, queue: GroupName, messages: &[Message], now: Timestamp) {
+        let mut queues = self.queues();
+        let (waits, used_at) = queues.entry(queue).or_default();
+        *used_at = now;
+        for stored in messages
+            .iter()
+            .filter(|it| it.attempt == 1)
+            .map(|it| &it.record)
+        {
+            let delays = stored
+                .record
+                .headers
+                .iter()
+                .filter_map(|(name, value)| due(name, value, stored.timestamp));
+            let since = delays.fold(stored.timestamp, Timestamp::max);
+            waits.observe(now.0.saturating_sub(since.0).try_into().unwrap_or(0));
+        }
+        if MAX_QUEUES < queues.len() {
+            let mut times = Vec::from_iter(queues.values().map(|it| it.1));
+            let median = *times.select_nth_unstable(MAX_QUEUES / 2).1;
+            queues.retain(|_, it| median < it.1);
+        }
+    }
+
+    /// Those of the queues that this node has served.
+    pub fn all(&self) -> Vec<(GroupName, Durations)> {
+        self.queues()
+            .iter()
+            .map(|(name, it)| (name.clone(), it.0))
+            .collect()
+    }
+}

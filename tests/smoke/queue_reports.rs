@@ -1,0 +1,121 @@
+//! What holds a queue back, its workers, and the work that they could take.
+
+use serde_json::{Value, json};
+
+use crate::support::api::Api;
+use crate::support::jobs::{ACKNOWLEDGE, ACQUIRE, QUEUE, running};
+use crate::support::{Node, eventually, require};
+
+/// Waits until a queue's cause, due messages, busy and idle workers and runnable messages are these.
+async fn reports(api: &Api, queue: &str, expected: Value) -> Value {
+    eventually(&format!("{queue}: {expected}"), async || {
+        let report = api.get(&format!("{queue}/report")).await;
+        let shown =
+            ["held_by", "due", "busy_workers", "idle_workers", "runnable"].map(|it| &report[it]);
+        require(json!(shown) == expected, &report).map(|()| report)
+    })
+    .await
+}
+
+/// The same while a worker asks for two more messages.
+async fn reports_beside_a_worker(api: &Api, queue: &str, expected: Value) {
+    let work = async {
+        loop {
+            api.post(
+                &format!("{queue}/acquire"),
+                json!({"max": 2, "wait": "50s", "lock": "1h"}),
+            )
+            .await;
+        }
+    };
+    tokio::select! {
+        () = work => {}
+        _ = reports(api, queue, expected) => {}
+    }
+}
+
+#[tokio::test]
+async fn each_limit_is_named_and_leaves_only_what_it_allows_runnable() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    api.caller.create("t", json!({"partitions": 1})).await;
+    let records = (0..20).map(|it| json!({"key": format!("{}", it % 2), "value": it}));
+    api.post("/v1/topics/t/records", records.collect()).await;
+    for (setting, value, expected) in [
+        ("concurrency", json!(3), json!(["concurrency", 17, 3, 2, 3])),
+        ("rate", json!("1/h"), json!(["rate", 19, 1, 2, 2])),
+        (
+            "key_concurrency",
+            json!(2),
+            json!(["key_concurrency", 16, 4, 2, 4]),
+        ),
+        ("key_rate", json!("1/h"), json!(["key_rate", 18, 2, 2, 3])),
+        (
+            "key_ordered",
+            json!(true),
+            json!(["key_order", 18, 2, 2, 2]),
+        ),
+        (
+            "max_in_flight",
+            json!(5),
+            json!(["max_in_flight", 15, 5, 2, 5]),
+        ),
+        ("fair", json!(true), json!([null, 0, 20, 2, 20])),
+    ] {
+        let queue = format!("/v1/queues/{setting}");
+        api.put(&queue, json!({"topics": ["t"], setting: value}))
+            .await;
+        reports_beside_a_worker(&api, &queue, expected).await;
+    }
+    // No worker has read its keys.
+    api.put(QUEUE, json!({"topics": ["t"], "key_concurrency": 3}))
+        .await;
+    api.shows(
+        &format!("{QUEUE}/backlog"),
+        "",
+        json!({"backlog": 20, "runnable": 6}),
+    )
+    .await;
+    api.post(&format!("{QUEUE}/pause"), json!({})).await;
+    reports(&api, QUEUE, json!(["paused", 20, 0, 0, 0])).await;
+}
+
+#[tokio::test]
+async fn only_due_messages_have_an_age_and_call_for_workers() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    api.put(QUEUE, json!({"backoff": "1h", "max_backoff": "1h"}))
+        .await;
+    let jobs = running(&api, 2).await;
+    api.post(ACKNOWLEDGE, json!({"release": [jobs[0]["token"]]}))
+        .await;
+    let write = async |record: Value| api.post("/v1/topics/ai/records", json!([record])).await;
+    write(json!({"value": 1, "headers": {"deliver-after": "1h"}})).await;
+    assert_eq!(
+        reports(&api, QUEUE, json!([null, 0, 1, 0, 1])).await["oldest_due_ms"],
+        0
+    );
+
+    // It has waited since its append, and not since the time that its producer gave it.
+    write(json!({"value": 2, "timestamp": jobs[0]["timestamp"].as_u64().unwrap() - 1_800_000}))
+        .await;
+    eventually("an age of some seconds", async || {
+        let report = reports(&api, QUEUE, json!(["too_few_workers", 1, 1, 0, 2])).await;
+        require(
+            report["oldest_due_ms"]
+                .as_u64()
+                .is_some_and(|it| (5_000..600_000).contains(&it)),
+            &report,
+        )
+    })
+    .await;
+    api.post(
+        ACKNOWLEDGE,
+        json!({"renew": [{"token": jobs[1]["token"], "lock": "1ms"}]}),
+    )
+    .await;
+    reports(&api, QUEUE, json!(["no_worker", 1, 0, 0, 1])).await;
+    api.post(ACQUIRE, json!({"wait": "50s", "lock": "1h"}))
+        .await;
+    reports(&api, QUEUE, json!([null, 0, 1, 0, 1])).await;
+}
