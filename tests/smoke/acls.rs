@@ -187,7 +187,7 @@ async fn lists_and_metrics_show_only_what_the_caller_may_describe() {
     for caller in [&ada, &viewer] {
         let metrics = metrics_with(caller, r#"{group="b-shown-group",topic="b-shown"}"#).await;
         assert!(metrics.contains(r#"{topic="d-shown"}"#), "{metrics}");
-        assert!(metrics.contains(r#"{queue="d-shown-queue""#), "{metrics}");
+        let metrics = metrics + &metrics_with(caller, r#"{queue="d-shown-queue",outcome"#).await;
         assert!(
             !metrics.contains("hidden") && !metrics.contains("\"__"),
             "{metrics}"

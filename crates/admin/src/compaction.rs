@@ -229,17 +229,6 @@ impl Compaction {
         led.map(|handle| (handle.name().partition, handle.reader().compaction_stats()))
             .collect()
     }
-
-    /// The statistics of this node's replicas, by compacted topic.
-    pub fn local_compaction_stats(&self) -> Vec<(TopicName, CompactionStats)> {
-        let topics = self.node.topics();
-        let compacted = topics.values().filter(|topic| topic.cleanup.compacts());
-        let totals = compacted.filter_map(|topic| {
-            let each = topic.hosted().map(|it| it.reader().compaction_stats());
-            Some((topic.entry.name.clone(), each.reduce(add)?))
-        });
-        totals.collect()
-    }
 }
 
 /// The sums of two partitions, with the later of their runs.

@@ -24,6 +24,7 @@ mod report;
 mod restore;
 mod status;
 mod time;
+mod topic_counts;
 
 pub use compaction::Compaction;
 pub use encryption::EncryptionKeys;
@@ -39,6 +40,7 @@ pub use recover::Recovered;
 pub use report::{MetadataReport, NodeReport, PartitionProgress};
 pub use status::Status;
 pub use time::Timekeeping;
+pub use topic_counts::{ReplicaCounts, TopicCounts};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -133,18 +133,6 @@ impl Admin {
         }
     }
 
-    /// The bytes and the records ever committed of this node's replicas, by topic.
-    pub fn local_topic_sizes(&self) -> Vec<(TopicName, u64, u64)> {
-        let topics = self.node.topics();
-        let sizes = topics.entries().filter_map(|(name, topic)| {
-            let logs = topic.hosted().map(|replica| replica.reader());
-            let sizes = logs.map(|log| (log.stats().bytes, log.high_watermark().0));
-            let (bytes, records) = sizes.reduce(|sum, log| (sum.0 + log.0, sum.1 + log.1))?;
-            Some((name.clone(), bytes, records))
-        });
-        sizes.collect()
-    }
-
     /// The id of a topic, from this node's metadata.
     pub fn topic_id(&self, name: &TopicName) -> Option<TopicId> {
         Some(self.node.view().topic(name)?.id)

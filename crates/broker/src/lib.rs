@@ -24,8 +24,8 @@ pub use pilgrimage_admin::{
     AnnounceError, Asked, ClusterError, ClusterStatus, Copying, Finding, HeldPartition,
     KafkaAddress, KafkaBrokers, KafkaCluster, Load, MetadataReport, NodeDescription, NodeReport,
     ObjectStorage, ObjectStoreStatus, PartitionCounts, PartitionProgress, PartitionStorage,
-    Process, Quorum, Recovered, ReplicaMove, Severity, ShownUsers, Status, Timekeeping,
-    TopicStorage, autoscaler, restore_backup,
+    Process, Quorum, Recovered, ReplicaCounts, ReplicaMove, Severity, ShownUsers, Status,
+    Timekeeping, TopicCounts, TopicStorage, autoscaler, restore_backup,
 };
 pub use pilgrimage_core::auth::{AuthError, OidcOptions};
 pub use pilgrimage_core::record::{DELIVER_AFTER, DELIVER_AT};

@@ -120,10 +120,22 @@ impl Broker {
 
         metrics::counter!(telemetry::BROKER_STARTS).increment(1);
         // There from the beginning: what grows from nothing to one shows no growth.
-        metrics::counter!(telemetry::UNCLEAN_ELECTIONS).increment(0);
-        metrics::counter!(telemetry::COORDINATORS_ASTRAY).increment(0);
-        metrics::counter!(telemetry::INVARIANT_VIOLATIONS).increment(0);
-        metrics::counter!(telemetry::PIPELINED_RESPONSES).increment(0);
+        for name in [
+            telemetry::UNCLEAN_ELECTIONS,
+            telemetry::COORDINATORS_ASTRAY,
+            telemetry::INVARIANT_VIOLATIONS,
+            telemetry::PIPELINED_RESPONSES,
+            telemetry::NODES_FENCED,
+            telemetry::OBJECT_STORE_CORRUPT,
+            telemetry::DEAD_LETTERED_LINES,
+            telemetry::QUEUE_READ_FAILURES,
+            telemetry::QUEUE_CANCELLED,
+            telemetry::QUEUE_REDRIVEN,
+            telemetry::QUEUE_DISCARDED,
+        ] {
+            metrics::counter!(name).increment(0);
+        }
+        metrics::counter!(telemetry::SOURCE_REQUESTS, "result" => "failed").increment(0);
         Ok(broker)
     }
 

@@ -91,6 +91,7 @@ pub struct App {
     stop: CancellationToken,
     console: Console,
     prometheus: Option<PrometheusHandle>,
+    metric_totals: admin::metrics::Totals,
     /// Requests answered so far.
     requests: AtomicU64,
     /// The connections that wait for the outcome of the shutdown.
@@ -184,6 +185,7 @@ impl App {
             stop,
             console,
             prometheus,
+            metric_totals: Default::default(),
             requests: AtomicU64::new(0),
             after_drain: Default::default(),
         })

@@ -1,7 +1,5 @@
 //! Push subscriptions. Their permissions depend on who owns them, so the broker checks those, not the gate.
 
-use std::fmt::Write;
-
 use axum::extract::{FromRequestParts, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, Uri, header};
@@ -28,10 +26,6 @@ use pilgrimage_api::v1::{
 };
 use pilgrimage_broker::QueueControls;
 use pilgrimage_broker::subscriptions::{PutSubscription, SubscriptionError, SubscriptionStatus};
-use pilgrimage_core::telemetry::{
-    SUBSCRIPTION_BACKLOG, SUBSCRIPTION_DEAD_LETTERS, SUBSCRIPTION_DELIVERED, SUBSCRIPTION_FAILED,
-    SUBSCRIPTION_STATE,
-};
 use pilgrimage_core::types::{Code, GroupName, InvalidName, Secret, Timestamp, limits};
 use pilgrimage_render::Decoded;
 use pilgrimage_render::json_out::{Layout, put, put_stored};
@@ -430,30 +424,4 @@ pub(super) async fn redrive_subscription(
         .redrive_subscription(caller.user(), &name, max)
         .await?;
     Ok(redrive_response(&app, &queue, redriven).await)
-}
-
-/// Writes the metrics of the subscriptions that this node runs.
-pub(super) fn put_metrics(text: &mut String, statuses: Vec<SubscriptionStatus>) {
-    type Metric = (&'static str, &'static str, fn(&Subscription) -> Option<u64>);
-    let metrics: [Metric; 4] = [
-        (SUBSCRIPTION_BACKLOG, "gauge", |it| it.backlog),
-        (SUBSCRIPTION_DELIVERED, "counter", |it| Some(it.delivered)),
-        (SUBSCRIPTION_FAILED, "counter", |it| Some(it.failed)),
-        (SUBSCRIPTION_DEAD_LETTERS, "counter", |it| {
-            Some(it.counts?.dead)
-        }),
-    ];
-    let all: Vec<_> = statuses.into_iter().map(|it| wire(it, None)).collect();
-    // Writing into a text does not fail, and names have neither quotes nor backslashes.
-    for (metric, kind, value) in metrics {
-        let _ = writeln!(text, "\n# TYPE {metric} {kind}");
-        for (name, value) in all.iter().filter_map(|it| Some((&it.name, value(it)?))) {
-            let _ = writeln!(text, "{metric}{{subscription=\"{name}\"}} {value}");
-        }
-    }
-    let _ = writeln!(text, "\n# TYPE {SUBSCRIPTION_STATE} gauge");
-    for Subscription { name, state, .. } in &all {
-        let labels = format!("subscription=\"{name}\",state=\"{}\"", state.as_str());
-        let _ = writeln!(text, "{SUBSCRIPTION_STATE}{{{labels}}} 1");
-    }
 }

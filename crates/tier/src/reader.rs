@@ -125,6 +125,7 @@ impl Reader {
     /// Drops the cached blocks and lists.
     pub fn drop_cache(&self) {
         self.cache.clear();
+        self.publish_cache_size();
     }
 
     pub fn bucket(&self) -> &Bucket {
@@ -183,6 +184,11 @@ impl Reader {
         if let Some((path, manifest)) = new {
             self.cache.insert((path, 0), Item::List(Arc::new(manifest)));
         }
+        self.publish_cache_size();
+    }
+
+    fn publish_cache_size(&self) {
+        metrics::gauge!(OBJECT_STORE_CACHE_BYTES).set(self.cache.weight() as f64);
     }
 
     async fn item(self: &Arc<Self>, key: Key, piece: Option<&Piece>) -> Result<Item, StoreError> {
@@ -256,7 +262,7 @@ impl Reader {
             };
             if let Ok(item) = &fetched {
                 self.cache.insert(key.clone(), item.clone());
-                metrics::gauge!(OBJECT_STORE_CACHE_BYTES).set(self.cache.weight() as f64);
+                self.publish_cache_size();
             }
             self.loading.remove(&key);
             let _ = reply.send(fetched);

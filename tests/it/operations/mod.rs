@@ -6,6 +6,7 @@ mod clocks;
 mod deduplication;
 mod lost_volumes;
 mod memory;
+mod metrics;
 mod moves;
 mod nodes;
 mod outcomes;

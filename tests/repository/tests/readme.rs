@@ -1,6 +1,9 @@
 //! The documentation agrees with the repository: its links, tests, files, settings and metrics exist.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+#[path = "readme/metrics.rs"]
+mod metrics;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -221,51 +224,11 @@ fn documented_settings(heading: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn every_setting_is_documented_and_no_other() {
+fn every_node_setting_is_documented_and_no_other() {
     let mut node = fields("src/config.rs", "Options");
     node.extend(fields("src/config/node_config.rs", "NodeOptions"));
     node.remove("base");
     assert_eq!(documented_settings("## Node settings"), node);
-    let mut topic = fields("crates/core/src/types/settings.rs", "TopicSettings");
-    topic.extend(fields(
-        "crates/core/src/types/cleanup.rs",
-        "CleanupSettings",
-    ));
-    topic.extend(fields("crates/core/src/types/tier.rs", "TierSettings"));
-    assert_eq!(documented_settings("## Topic settings"), topic);
-}
-
-#[test]
-fn every_metric_is_documented_and_no_other() {
-    let telemetry = read("crates/core/src/telemetry.rs");
-    let exported: BTreeSet<&str> = telemetry
-        .split(": &str =")
-        .skip(1)
-        .filter_map(|rest| rest.split('"').nth(1))
-        .collect();
-    assert!(10 < exported.len());
-    let manual: String = documents().into_iter().map(read).collect();
-    let crates = crates();
-    let is_crate = |word: &str| {
-        crates
-            .iter()
-            .any(|name| word == format!("pilgrimage_{name}"))
-    };
-    let unknown: Vec<&str> = manual
-        .split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'))
-        .filter(|word| {
-            word.starts_with("pilgrimage_") && !exported.contains(word) && !is_crate(word)
-        })
-        .collect();
-    assert_eq!(unknown, Vec::<&str>::new());
-    let page = read("src/docs/metrics.md");
-    let listed = quoted(&page);
-    let missing: Vec<&str> = exported
-        .into_iter()
-        // These are on the autoscaler's page.
-        .filter(|name| !name.starts_with("pilgrimage_autoscaler_") && !listed.contains(name))
-        .collect();
-    assert_eq!(missing, Vec::<&str>::new());
 }
 
 /// The lines of the code blocks in `text`, split into words, without prompts and comments.

@@ -20,15 +20,21 @@ pub(super) async fn publish(autoscaling: &Autoscaling) -> Infallible {
         gauge!(telemetry::AUTOSCALER_NODES).set(status.nodes);
         gauge!(telemetry::AUTOSCALER_DESIRED_NODES).set(status.desired);
         gauge!(telemetry::AUTOSCALER_FAILED_ATTEMPTS).set(failures);
-        let (load, target) = (status.load.unwrap_or_default(), status.policy.target);
+        let (load, target) = (status.load, status.policy.target);
         let bytes = target.bytes_in_per_second.map(|bytes| bytes as f64);
         for (resource, load, target) in [
-            ("cpu", load.cpu, target.cpu),
-            ("bytes_in_per_second", load.bytes_in_per_second, bytes),
-            ("disk", load.disk, target.disk),
+            ("cpu", load.map(|it| it.cpu), target.cpu),
+            (
+                "bytes_in_per_second",
+                load.map(|it| it.bytes_in_per_second),
+                bytes,
+            ),
+            ("disk", load.map(|it| it.disk), target.disk),
         ] {
+            // NaN has no series.
+            let [load, target] = [load, target].map(|it| it.unwrap_or(f64::NAN));
             gauge!(telemetry::AUTOSCALER_LOAD, "resource" => resource).set(load);
-            gauge!(telemetry::AUTOSCALER_TARGET, "resource" => resource).set(target.unwrap_or(0.0));
+            gauge!(telemetry::AUTOSCALER_TARGET, "resource" => resource).set(target);
         }
     }
 }

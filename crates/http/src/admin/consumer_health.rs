@@ -1,6 +1,4 @@
-//! The health of groups, queues, subscriptions and schedules, as JSON and as a metric.
-
-use std::fmt::Write;
+//! The health of groups, queues, subscriptions and schedules.
 
 use axum::Json;
 use serde::Deserialize;
@@ -12,7 +10,6 @@ use crate::error::ApiError;
 use crate::extract::Params;
 use pilgrimage_api::v1::{ConsumerHealth, ConsumerHealthList, ConsumerKind};
 use pilgrimage_core::auth::Resource;
-use pilgrimage_core::telemetry::{CONSUMER_BLOCKED, CONSUMER_HEALTH, QUEUE_OLDEST_LOCK};
 use pilgrimage_core::types::GroupName;
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -45,55 +42,9 @@ pub(crate) async fn list_consumer_health(
     Ok(Json(list))
 }
 
-fn is_visible(caller: &Caller, health: &ConsumerHealth) -> bool {
+pub(super) fn is_visible(caller: &Caller, health: &ConsumerHealth) -> bool {
     health
         .name
         .parse()
         .is_ok_and(|name| caller.sees(Resource::Group(name)))
-}
-
-/// Writes the states of at most `limit` of them. The healthy ones are left out first.
-pub(super) fn put_metrics(text: &mut String, app: &AdmittedApp, caller: &Caller, limit: usize) {
-    let mut all = app.admin.consumer_health_here();
-    all.retain(|it| is_visible(caller, it));
-    all.sort_by_key(|it| it.state);
-    let _ = writeln!(text, "# TYPE {CONSUMER_HEALTH} gauge");
-    for health in all.iter().take(limit) {
-        let others = health
-            .problems
-            .iter()
-            .skip(1)
-            .map(|it| (it.state, it.duration_ms));
-        for (state, ms) in others.chain([(health.state, health.duration_ms)]) {
-            let (kind, name, state) = (health.kind.as_str(), &health.name, state.as_str());
-            let labels = format!("kind=\"{kind}\",name=\"{name}\",state=\"{state}\"");
-            let _ = writeln!(text, "{CONSUMER_HEALTH}{{{labels}}} {}", ms / 1000);
-        }
-    }
-    text.push('\n');
-    put_waits(text, app, caller, limit);
-}
-
-fn put_waits(text: &mut String, app: &AdmittedApp, caller: &Caller, limit: usize) {
-    let mut all = app.admin.consumer_waits_here();
-    all.retain(|it| caller.sees(Resource::Group(it.name.clone())));
-    let _ = writeln!(text, "# TYPE {CONSUMER_BLOCKED} gauge");
-    let blocked = all.iter().filter_map(|it| Some((it, it.blocked_ms?)));
-    for (consumer, ms) in blocked.take(limit) {
-        let (kind, name) = (consumer.kind.as_str(), &consumer.name);
-        let labels = format!("kind=\"{kind}\",name=\"{name}\"");
-        let _ = writeln!(text, "{CONSUMER_BLOCKED}{{{labels}}} {}", ms / 1000);
-    }
-    let _ = writeln!(text, "\n# TYPE {QUEUE_OLDEST_LOCK} gauge");
-    let locks = all
-        .iter()
-        .filter_map(|it| Some((&it.name, it.oldest_lock_ms?)));
-    for (name, ms) in locks.take(limit) {
-        let _ = writeln!(
-            text,
-            "{QUEUE_OLDEST_LOCK}{{queue=\"{name}\"}} {}",
-            ms / 1000
-        );
-    }
-    text.push('\n');
 }

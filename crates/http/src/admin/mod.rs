@@ -11,7 +11,7 @@ pub(super) mod lag;
 pub(super) mod legacy;
 pub(super) mod level;
 pub(super) mod memory;
-mod metrics_help;
+pub(super) mod metrics;
 pub(super) mod node;
 pub(super) mod object_storage;
 pub(super) mod overview;

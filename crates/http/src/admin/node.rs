@@ -1,25 +1,17 @@
-//! The node: its load, its health, its metrics.
+//! The node: its load and its health.
 
-use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 
-use super::memory::shown_users;
-use crate::auth::caller::Caller;
 use crate::error::ApiError;
 use crate::{AdmittedApp, App};
 use pilgrimage_api::v1::{Health, Node};
-use pilgrimage_broker::{Authenticated, Lags, ListedQueue};
+use pilgrimage_broker::Authenticated;
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::telemetry::{
-    DISK_FREE, DISK_TOTAL, GROUP_LAG, QUEUE_DIED, QUEUE_MESSAGES, TOPIC_BYTES, TOPIC_RECORDS,
-};
-use pilgrimage_core::types::{GroupName, TopicName};
 
 /// Describes the node, its load and its storage.
 #[utoipa::path(get, path = "/v1/node", tag = "Node", responses((status = 200, body = Node)))]
@@ -129,136 +121,6 @@ pub(crate) async fn readyz(
         axum::Json(health),
     )
         .into_response()
-}
-
-/// All metrics in the Prometheus text format.
-#[utoipa::path(get, path = "/metrics", tag = "Node", responses(
-    (status = 200, body = String, content_type = "text/plain"),
-))]
-pub(crate) async fn metrics(app: AdmittedApp, caller: Caller) -> impl IntoResponse {
-    let mut text = match caller.sees(Resource::Cluster) {
-        true => node_metrics(&app).await,
-        false => String::new(),
-    };
-    let sees_topic = |topic: &TopicName| caller.sees(Resource::Topic(topic.clone()));
-    let sees_group = |group: &GroupName| caller.sees(Resource::Group(group.clone()));
-    let mut topics = app.admin.local_topic_sizes();
-    topics.retain(|(topic, ..)| sees_topic(topic));
-    put_topics(&mut text, topics);
-    let mut compacted = app.compaction.local_compaction_stats();
-    compacted.retain(|(topic, _)| sees_topic(topic));
-    super::compaction::put_metrics(&mut text, compacted, TOPICS);
-    super::object_storage::put_remote_bytes(&mut text, &app.features, sees_topic, TOPICS);
-    super::consumer_health::put_metrics(&mut text, &app, &caller, LINES);
-    let standings = async { tokio::join!(app.consumers.lags(), app.consumers.queues_here()) };
-    // A scrape does not wait for nodes that are away; the next one may have it all.
-    let (standings, subscriptions) = tokio::join!(
-        tokio::time::timeout(STANDINGS, standings),
-        tokio::time::timeout(STANDINGS, app.subscriptions.subscriptions_here())
-    );
-    if let Ok((mut lags, mut queues)) = standings {
-        lags.retain(|(group, topic), _| sees_group(group) && sees_topic(topic));
-        queues.retain(|queue| sees_group(&queue.name));
-        put_standings(&mut text, &lags, &queues);
-    }
-    if let Ok(mut subscriptions) = subscriptions {
-        subscriptions.retain(|status| sees_group(&status.definition.name));
-        crate::subscriptions::put_metrics(&mut text, subscriptions);
-    }
-    (
-        [(
-            header::CONTENT_TYPE,
-            "text/plain; version=0.0.4; charset=utf-8",
-        )],
-        super::metrics_help::described(&text),
-    )
-}
-
-/// The metrics that name no topic, group or queue.
-async fn node_metrics(app: &AdmittedApp) -> String {
-    let memory = app.admin.node_memory(&shown_users(app)).await;
-    let mut text = app
-        .shared
-        .prometheus
-        .as_ref()
-        .map(|handle| handle.render())
-        .unwrap_or_default();
-    let brokers = app
-        .broker_ids()
-        .into_iter()
-        .filter_map(|id| app.features_here(&id));
-    let counters: Vec<_> = brokers
-        .map(|features| features.stats().counters())
-        .collect();
-    for (index, (name, _)) in app.stats().counters().iter().enumerate() {
-        let sum = counters.iter().map(|of_one| of_one[index].1).sum::<u64>();
-        // Writing into a text does not fail.
-        let _ = write!(text, "# TYPE {name} counter\n{name} {sum}\n\n");
-    }
-    let status = app.admin.status();
-    let disk = [
-        (DISK_FREE, status.disk_free),
-        (DISK_TOTAL, status.disk_total),
-    ];
-    for (name, bytes) in disk {
-        let _ = write!(text, "# TYPE {name} gauge\n{name} {bytes}\n\n");
-    }
-    super::memory::put_metrics(&mut text, app, &memory);
-    super::object_storage::put_restore_point_age(&mut text, &app.features);
-    text
-}
-
-/// How long a scrape waits for leaders to say how many records there are.
-const STANDINGS: Duration = Duration::from_secs(2);
-/// Most lines about groups, and about queues: whoever collects metrics pays for each.
-const LINES: usize = 10_000;
-
-/// Most topics with lines of their own.
-const TOPICS: usize = 1_000;
-
-/// Writes the largest topics, each given with its bytes and its records.
-fn put_topics(text: &mut String, mut topics: Vec<(TopicName, u64, u64)>) {
-    topics.sort_by_key(|(_, bytes, _)| std::cmp::Reverse(*bytes));
-    topics.truncate(TOPICS);
-    let _ = writeln!(text, "# TYPE {TOPIC_BYTES} gauge");
-    for (topic, bytes, _) in &topics {
-        let _ = writeln!(text, "{TOPIC_BYTES}{{topic=\"{topic}\"}} {bytes}");
-    }
-    let _ = writeln!(text, "\n# TYPE {TOPIC_RECORDS} counter");
-    for (topic, _, records) in &topics {
-        let _ = writeln!(text, "{TOPIC_RECORDS}{{topic=\"{topic}\"}} {records}");
-    }
-    text.push('\n');
-}
-
-fn put_standings(text: &mut String, lags: &Lags, queues: &[ListedQueue]) {
-    // Names of groups have neither quotes nor backslashes.
-    let _ = writeln!(text, "# TYPE {GROUP_LAG} gauge");
-    for ((group, topic), lag) in lags.iter().take(LINES) {
-        let _ = writeln!(
-            text,
-            "{GROUP_LAG}{{group=\"{group}\",topic=\"{topic}\"}} {lag}"
-        );
-    }
-    let _ = writeln!(text, "\n# TYPE {QUEUE_MESSAGES} gauge");
-    let all = queues.iter().take(LINES / 3);
-    let all = all.map(|queue| (&queue.name, crate::consume::queues::counts_of(queue)));
-    let all: Vec<_> = all.collect();
-    for (queue, counts) in &all {
-        let states = [
-            ("ready", counts.ready),
-            ("in_flight", counts.in_flight),
-            ("delayed", counts.delayed),
-        ];
-        for (state, count) in states {
-            let labels = format!("queue=\"{queue}\",state=\"{state}\"");
-            let _ = writeln!(text, "{QUEUE_MESSAGES}{{{labels}}} {count}");
-        }
-    }
-    let _ = writeln!(text, "\n# TYPE {QUEUE_DIED} counter");
-    for (queue, counts) in &all {
-        let _ = writeln!(text, "{QUEUE_DIED}{{queue=\"{queue}\"}} {}", counts.dead);
-    }
 }
 
 /// The OpenAPI document of this API.

@@ -1,6 +1,4 @@
-//! Object storage: its state, offloading a topic, and its gauges.
-
-use std::fmt::Write;
+//! Object storage: its state, and offloading a topic.
 
 use axum::Json;
 
@@ -11,9 +9,6 @@ use pilgrimage_api::v1::{
     ObjectStore, ObjectStoreFields, ObjectStoreStateFields, Offloaded, OffloadedFields,
     OffloadedPartitionFields, Problem,
 };
-use pilgrimage_broker::Features;
-use pilgrimage_core::telemetry::{RESTORE_POINT_AGE, TOPIC_REMOTE_BYTES};
-use pilgrimage_core::types::TopicName;
 
 /// The state of the object store, and the time of its latest restore point.
 #[utoipa::path(get, path = "/v1/object-store", tag = "Object storage", responses((status = 200, body = crate::schemas::ObjectStore)))]
@@ -64,35 +59,4 @@ pub(crate) async fn offload_topic(
         remote_bytes: stored.remote_bytes,
         partitions: partitions.map(Into::into).collect(),
     })))
-}
-
-/// Writes the age of the restore point, if the node has a store.
-pub(super) fn put_restore_point_age(text: &mut String, features: &Features) {
-    if let Some(age) = features.object_storage.loss_window() {
-        let (name, seconds) = (RESTORE_POINT_AGE, age.as_secs_f64());
-        // Writing to a string cannot fail.
-        let _ = write!(text, "# TYPE {name} gauge\n{name} {seconds:.3}\n\n");
-    }
-}
-
-/// Writes the remote bytes of up to `limit` visible topics, the largest of those that have any.
-pub(super) fn put_remote_bytes(
-    text: &mut String,
-    features: &Features,
-    is_visible: impl Fn(&TopicName) -> bool,
-    limit: usize,
-) {
-    let storage = &features.object_storage;
-    let topics = features.admin.topic_ids().into_iter();
-    let sizes = topics.map(|(name, id)| (name, storage.usage(id).remote_bytes));
-    let mut sizes = Vec::from_iter(sizes.filter(|(name, bytes)| 0 < *bytes && is_visible(name)));
-    if sizes.is_empty() {
-        return;
-    }
-    sizes.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
-    let _ = writeln!(text, "# TYPE {TOPIC_REMOTE_BYTES} gauge");
-    for (topic, bytes) in sizes.iter().take(limit) {
-        let _ = writeln!(text, "{TOPIC_REMOTE_BYTES}{{topic=\"{topic}\"}} {bytes}");
-    }
-    text.push('\n');
 }

@@ -352,18 +352,35 @@ impl Consumers {
     /// How far the groups are behind that are coordinated here.
     #[boxed]
     pub async fn lags(&self) -> Lags {
+        self.partial_lags().await.0
+    }
+
+    /// The same, without the topics of which a leader does not respond.
+    #[boxed]
+    pub async fn known_lags(&self) -> Lags {
+        let (mut lags, partial) = self.partial_lags().await;
+        lags.retain(|key, _| !partial.contains(key));
+        lags
+    }
+
+    /// The lags in the partitions whose leaders respond, and which of the sums lack a partition.
+    async fn partial_lags(&self) -> (Lags, BTreeSet<(GroupName, TopicName)>) {
         let (groups, names, bounds) = self.groups_here().await;
         let view = self.node.view();
-        let mut lags = Lags::new();
+        let (mut lags, mut partial) = (Lags::new(), BTreeSet::new());
         for (name, group) in &groups {
             for (key, (offset, _)) in places(group, &view) {
-                let bounds = bounds.get(&key).copied();
-                if let (Some(topic), Some(lag)) = (names.get(&key.0), lag(offset, bounds)) {
-                    *lags.entry((name.clone(), topic.clone())).or_default() += lag;
+                let Some(topic) = names.get(&key.0) else {
+                    continue;
+                };
+                let sum = (name.clone(), topic.clone());
+                match lag(offset, bounds.get(&key).copied()) {
+                    Some(lag) => *lags.entry(sum).or_default() += lag,
+                    None => _ = partial.insert(sum),
                 }
             }
         }
-        lags
+        (lags, partial)
     }
 
     /// The lag and the high watermark in each partition of the groups that are coordinated here. A group is left

@@ -275,6 +275,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/storage/src/journal/lease.rs", 1),
     // The paths that conditional requests are creating: each adds and removes its own.
     ("crates/http/src/conditions.rs", 1),
+    // What the last scrape counted, for four kinds of objects: each scrape advances it.
+    ("crates/http/src/admin/metrics/mod.rs", 5),
     // What a connection is serving: its request says so, and its socket reads it.
     ("crates/http/src/conn/timeouts.rs", 1),
     // The segments of a retired journal file: each flushing thread takes the next one.
