@@ -35,7 +35,7 @@ export interface GetJobOptions {
 /** A retry is also `waiting` once it is due, and `delayed` before that. */
 export type JobFilter = "all" | "waiting" | "delayed" | "running" | "retrying" | "done" | "dead" | "cancelled" | "not_reached" | "in_flight";
 
-export interface ListJobsOptions {
+interface ListOptions {
   state?: JobFilter | readonly JobFilter[] | undefined;
   key?: string | Uint8Array | undefined;
   /** Default: 100. */
@@ -44,8 +44,14 @@ export interface ListJobsOptions {
   pageToken?: string | undefined;
 }
 
-/** A list by state or key has a `nextPageToken` if more jobs may follow. */
-export type JobPage = JobInfo[] & { nextPageToken?: string | undefined };
+/** At least one of `state` and `key` must have a value. */
+export type ListJobsOptions = ListOptions & ({ state: ListOptions["state"] } | { key: ListOptions["key"] });
+
+export interface JobPage {
+  jobs: JobInfo[];
+  /** Set if more jobs may follow. */
+  nextPageToken: string | undefined;
+}
 
 export interface EventsUrlOptions {
   /** How long the URL's token is valid, from a second to a day. Default: 15 minutes. */
@@ -144,17 +150,19 @@ export class Jobs {
     return jobInfo(await this.#transport.json<wire.Job>("POST", `${this.#pathOf(id)}/retry`), true);
   }
 
-  /**
-   * A page of the jobs in a `state` or with a `key`, newest first. It may be short although more follow, but only the last can be empty.
-   * Without either, the first `limit` running and retrying jobs, without their progress.
-   */
-  async list(options: ListJobsOptions = {}): Promise<JobPage> {
+  /** A page of the jobs in a `state` or with a `key`, newest first. It may be short although more follow, but only the last can be empty. */
+  list(options: ListJobsOptions): Promise<JobPage>;
+  /** The first `limit` running and retrying jobs (default: 100), without their progress. */
+  list(options?: { limit?: number | undefined }): Promise<JobInfo[]>;
+  async list(options: ListOptions = {}): Promise<JobPage | JobInfo[]> {
     onlyOptions(options, ["state", "key", "limit", "pageToken"]);
     const limit = integer("limit", options.limit ?? 100, 1, Number.MAX_SAFE_INTEGER);
     const [state, key] = [options.state?.toString(), options.key];
     if (key !== undefined && typeof key !== "string" && !isBytes(key)) throw new TypeError("the key must be a string or a Uint8Array");
-    const isFiltered = state !== undefined || key !== undefined;
-    const found: JobPage = [];
+    // The names decide, as in the overloads. A key that is missing by mistake must not list the jobs of all users.
+    const isFiltered = "state" in options || "key" in options || "pageToken" in options;
+    if (isFiltered && state === undefined && key === undefined) throw new TypeError('state and key are both undefined; to list every job, pass state: "all"');
+    const found: JobInfo[] = [];
     let token = options.pageToken || undefined;
     do {
       const query = { state, key, limit: Math.min(limit - found.length, PAGE_MAX), page_token: token };
@@ -162,8 +170,7 @@ export class Jobs {
       found.push(...page.jobs.map((job) => jobInfo(job, isFiltered)));
       token = page.next_page_token ?? undefined;
     } while (token && found.length < (isFiltered ? 1 : limit));
-    if (isFiltered && token) found.nextPageToken = token;
-    return found;
+    return isFiltered ? { jobs: found, nextPageToken: token } : found;
   }
 
   /** With `states`, the events also tell when the job waits for a retry. */

@@ -10,7 +10,8 @@ export function onlyOptions<T extends object>(options: T, names: ReadonlyArray<k
 
 export function integer(name: string, value: number, min: number, max: number): number {
   if (Number.isInteger(value) && value >= min && value <= max) return value;
-  throw new RangeError(`${name} must be an integer from ${min} to ${max}, not ${value}`);
+  const given = typeof value === "number" || value == null ? value : `a value of the type ${typeof value}`;
+  throw new RangeError(`${name} must be an integer from ${min} to ${max}, not ${given}`);
 }
 
 /** The path of one object of a collection. */

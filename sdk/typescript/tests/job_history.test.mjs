@@ -17,20 +17,21 @@ describe("lists, retries and the states of jobs", { concurrency: 4 }, () => {
     await jobs.submit("delayed", { delay: "1h" });
     const inputs = async (options) => {
       const page = await jobs.list({ ...options, limit: 2 });
-      assert.ok(page.length <= 2);
-      return [...page.map((job) => ({ ...job }).input), ...(page.nextPageToken ? await inputs({ ...options, pageToken: page.nextPageToken }) : [])];
+      assert.ok(page.jobs.length <= 2);
+      return [...page.jobs.map((job) => ({ ...job }).input), ...(page.nextPageToken ? await inputs({ ...options, pageToken: page.nextPageToken }) : [])];
     };
     assert.deepEqual(await inputs({ key }), values.reverse());
     assert.deepEqual([await inputs({ key: "a+b &c" }), await inputs({ state: ["cancelled", "delayed"] }), await jobs.list()], [["cancelled"], ["delayed", "cancelled"], []]);
     await assert.rejects(jobs.list({ state: "asleep" }), InvalidError);
-    await assert.rejects(jobs.list({ key: false }), TypeError);
+    for (const key of [false, undefined]) await assert.rejects(jobs.list({ key }), TypeError);
+    await assert.rejects(jobs.list({ key, limit: "1" }), /^RangeError: limit .* not a value of the type string$/);
   });
 
-  test("a list goes on while its pages are empty", async () => {
+  test("a list goes on while its pages are empty, and keeps its token in JSON", async () => {
     const pages = { null: { jobs: [], next_page_token: "a" }, a: { jobs: [{ state: "done", result_expired: true }], next_page_token: "b" } };
     const fetch = async (url) => Response.json(pages[new URL(url).searchParams.get("page_token")]);
-    const page = await new Client(node.url, { fetch }).jobs("q").list({ state: "done" });
-    assert.deepEqual([page.map(({ resultExpired }) => resultExpired), page.nextPageToken], [[true], "b"]);
+    const page = JSON.parse(JSON.stringify(await new Client(node.url, { fetch }).jobs("q").list({ state: "done" })));
+    assert.deepEqual([page.jobs.map(({ resultExpired }) => resultExpired), page.nextPageToken], [[true], "b"]);
   });
 
   test("a dead job is retried once, although the response is lost, and names the new job", async (t) => {
