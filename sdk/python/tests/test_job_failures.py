@@ -4,6 +4,7 @@ import asyncio
 import logging
 import threading
 from contextlib import asynccontextmanager, contextmanager, suppress
+from dataclasses import dataclass
 
 import pytest
 import sentry_sdk
@@ -102,6 +103,39 @@ def test_a_failure_has_its_stack_whatever_the_hook_does(client, name, work, capl
         swallowed, broken = (wait_until(lambda id=id: jobs.get(id).stack) for id in ids)
     assert "in handle" in swallowed and swallowed.endswith("the end") and "in hook" in broken
     assert [record.exc_info[0] for record in caplog.records if record.exc_info] == [ValueError, ZeroDivisionError]
+
+
+@dataclass(frozen=True)
+class FrozenError(Exception):
+    code: int
+
+
+class FieldsError(Exception):
+    def __getattr__(self, name):
+        raise KeyError(name)
+
+
+@pytest.mark.parametrize("kind", ["thread", "coroutine", "lambda"])
+def test_an_unusual_exception_keeps_its_error_and_stack(client, name, work, caplog, kind):
+    client.queue(name).configure(max_deliveries=1)
+    jobs, errors = client.jobs(name), [FrozenError, FieldsError, ValueError]
+
+    @contextmanager
+    def hook(job):
+        yield
+
+    def fails_here(job):
+        raise errors[job.value](402) from (FieldsError("cause") if job.value else None)
+
+    async def coroutine(job):
+        fails_here(job)
+
+    ids = [jobs.submit(n, headers={"traceparent": f"00-{1:032x}-{1:016x}-01"}) for n in range(3)]
+    with running(work, {"thread": fails_here, "coroutine": coroutine, "lambda": lambda job: coroutine(job)}[kind], around=hook):
+        for id, error in zip(ids, errors, strict=True):
+            stack, text = wait_until(lambda id=id: jobs.get(id).stack), f"{error.__name__}: 402"
+            assert "in fails_here" in stack and stack.endswith(text) and jobs.get(id).last_error.endswith(text) and text in caplog.text
+    assert "FieldsError: cause" in stack
 
 
 def test_a_hook_that_would_fail_every_job_is_refused(client, name):

@@ -16,7 +16,7 @@ from ._lifetime import CALLERS
 from ._records import Record
 from ._signals import SHUTDOWN, in_main_thread
 from ._threads import PerProcess, Threads, finish, in_thread
-from ._trace import trace_of
+from ._trace import RecordTrace
 from ._transport import STOP_CHECK_INTERVAL, Transport
 
 # A request for messages is never cancelled, which would use up an attempt of each. Its wait bounds a shutdown.
@@ -96,7 +96,7 @@ class Runner(ABC):
         """Calls the handler. Whatever that raises becomes an `Exception`, unless the consumer itself is cancelled."""
         halt_if_inherited()
         try:
-            with trace_of(record.header_pairs):
+            with RecordTrace(record.header_pairs):
                 result = await self._call((record, *arguments))
             if is_unstarted_generator(result):
                 raise TypeError("the handler returned a generator, whose code has not run")

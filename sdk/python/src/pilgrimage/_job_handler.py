@@ -3,14 +3,8 @@
 import asyncio
 import inspect
 import types
-from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterator
-from contextlib import (
-    AbstractContextManager,
-    ExitStack,
-    contextmanager,
-    nullcontext,
-    suppress,
-)
+from collections.abc import Awaitable, Callable, Coroutine, Generator
+from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from contextvars import Context, copy_context
 from typing import Any
 
@@ -18,6 +12,7 @@ from ._handlers import awaited, check_handler, is_unstarted_generator
 from ._outcomes import Reject, is_failure
 from ._records import to_json
 from ._running_job import Attempt, RunningJob
+from ._stacks import described, log_error
 from ._transport import log
 
 Around = Callable[[RunningJob], AbstractContextManager[object]]
@@ -31,7 +26,7 @@ def adapted(handler: Callable[[RunningJob], object], around: Around | None) -> C
 
     async def in_task(job: RunningJob) -> object:
         job._attempt.begin()
-        with _scope(job, around):
+        with _Scope(job, around):
             result = handler(job)
             assert inspect.isawaitable(result)
             return await _await(job._attempt, result)
@@ -43,7 +38,7 @@ def adapted(handler: Callable[[RunningJob], object], around: Around | None) -> C
 
     def call(job: RunningJob, context: Context) -> object:
         with ExitStack() as scope:
-            scope.enter_context(_scope(job, around))
+            scope.enter_context(_Scope(job, around))
             if inspect.isawaitable(result := handler(job)):
                 return _within(context, resume(job, result, scope.pop_all()))
             return _keep(job._attempt, result)
@@ -61,28 +56,44 @@ def _check_hook(around: Around) -> None:
         raise TypeError("around must return a context manager for a plain `with`, as a function with @contextmanager does")
 
 
-@contextmanager
-def _scope(job: RunningJob, around: Around | None) -> Iterator[None]:
-    """The hook sees the failure after it was logged, and cannot turn it into a success."""
-    attempt, failure = job._attempt, None
-    attempt.context = copy_context()
-    try:
-        with nullcontext() if around is None else around(job):
-            attempt.context = copy_context()
-            try:
-                yield
-            except (Exception, asyncio.CancelledError) as error:
-                failure = error
-            if attempt.stopped is not None and attempt.stopped.error is not None:
-                failure = attempt.stopped.error
-            if failure is not None:
-                log_failure(attempt, failure)
+class _Scope:
+    """The hook sees the failure after it was logged. It may choose the verdict, but cannot hide the failure.
+
+    This is a class because `@contextmanager` assigns to the exceptions that pass it, which a frozen one refuses.
+    """
+
+    def __init__(self, job: RunningJob, around: Around | None) -> None:
+        self._attempt = job._attempt
+        self._attempt.context = copy_context()
+        self._hook = nullcontext() if around is None else around(job)
+
+    def __enter__(self) -> None:
+        self._hook.__enter__()
+        self._attempt.context = copy_context()
+
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
+        failure, stopped = error, self._attempt.stopped
+        if isinstance(error, Exception | asyncio.CancelledError | None) and stopped is not None and stopped.error is not None:
+            failure = stopped.error
+        if failure is None:
+            self._hook.__exit__(None, None, None)
+            return
+        log_failure(self._attempt, failure)
+        traceback = failure.__traceback__
+        try:
+            self._hook.__exit__(type(failure), failure, traceback)
+        except Exception as raised:
+            if raised is not failure:
+                if not is_failure(raised):
+                    raise
+                log.warning("the hook around job %s failed too: %s", self._attempt.id, described(raised))
+        failure.with_traceback(traceback)
+        try:
+            if failure is not error:
                 raise failure
-        if failure is not None:
-            raise failure
-    finally:
-        # A reference cycle would keep the handler's variables alive.
-        del failure
+        finally:
+            # A reference cycle would keep the handler's variables alive.
+            del failure, stopped, error
 
 
 def log_failure(attempt: Attempt, error: BaseException | None) -> None:
@@ -92,7 +103,7 @@ def log_failure(attempt: Attempt, error: BaseException | None) -> None:
     if isinstance(error, Exception) and is_failure(error) and attempt.is_first_failure():
         # A logging handler that fails must not change the job's outcome.
         with suppress(Exception):
-            log.error("attempt %d of job %s failed", attempt.number, attempt.id, exc_info=error)
+            log_error(error, "attempt %d of job %s failed", attempt.number, attempt.id)
 
 
 async def _await(attempt: Attempt, pending: Awaitable[object]) -> object:

@@ -1,9 +1,9 @@
 """What becomes of a message whose handler raises. `sdk/outcomes.json` has the cases that all clients share."""
 
-import traceback
 from collections.abc import Iterator
 from datetime import datetime
 
+from ._stacks import described
 from ._time import Duration, seconds, seconds_until
 
 # The node refuses a whole acknowledgement for one value beyond these.
@@ -89,4 +89,4 @@ def outcome_of(error: Exception) -> Outcome:
         if isinstance(longest, Snooze):
             return Snooze(longest.delay, whole_key=longest.whole_key)
         return Retry(longest.delay, reason=None if longest.reason is None else shortened(longest.reason))
-    return Retry(reason=shortened("".join(traceback.format_exception_only(leaves[0])).strip()))
+    return Retry(reason=shortened(described(leaves[0])))

@@ -1,7 +1,6 @@
 """W3C Trace Context, if OpenTelemetry is installed."""
 
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable
 from importlib import import_module
 from typing import Any
 
@@ -23,13 +22,15 @@ def current_trace() -> dict[str, str]:
     return {name: carrier[name] for name in _HEADERS if name in carrier} if carrier else carrier
 
 
-@contextmanager
-def trace_of(headers: Iterable[tuple[str, str | bytes]]) -> Iterator[None]:
-    """Makes the span that wrote a record the parent of new spans."""
-    carrier = {name.lower(): value for name, value in headers if name.lower() in _HEADERS and isinstance(value, str)} if _propagate else {}
-    token = _context.attach(_propagate.extract(carrier, _context.get_current())) if carrier else None
-    try:
-        yield
-    finally:
-        if token is not None:
-            _context.detach(token)
+class RecordTrace:
+    """Makes the span that wrote a record the parent of new spans. A frozen exception could not pass `@contextmanager`."""
+
+    def __init__(self, headers: Iterable[tuple[str, str | bytes]]) -> None:
+        self._carrier = {name.lower(): value for name, value in headers if name.lower() in _HEADERS and isinstance(value, str)} if _propagate else {}
+
+    def __enter__(self) -> None:
+        self._token = _context.attach(_propagate.extract(self._carrier, _context.get_current())) if self._carrier else None
+
+    def __exit__(self, *_: object) -> None:
+        if self._token is not None:
+            _context.detach(self._token)
