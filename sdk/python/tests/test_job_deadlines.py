@@ -55,11 +55,21 @@ def test_the_deadline_of_a_job_moves_while_it_waits_behind_a_busy_handler(relay,
 
     async def handle(job):
         began.append(job.token)
-        wait_until(lambda: [it for request in relay.seen for it in request.verdicts.get("renew", ()) if it["token"] != began[0] and it.get("timeout") == "3605000ms"])
+        wait_until(lambda: [it for request in relay.seen for it in request.verdicts.get("renew", ()) if it["token"] != began[0] and it.get("timeout") == "28805000ms"])
 
     ids = [client.jobs(name).submit(n) for n in range(8)]
     with Client(relay.url) as worker, running(worker.jobs(name).work, handle, concurrency=8, timeout="1h"):
         assert [(job.state, job.attempt) for job in (client.jobs(name).get(id, wait=TIMEOUT) for id in ids)] == [("done", 1)] * 8
+
+
+def test_the_deadline_lets_the_handlers_of_all_workers_block_in_turn(relay, name):
+    def has_sent(timeout):
+        return any(request.body.get("timeout") == timeout for request in relay.of("acquire"))
+
+    with Client(relay.url) as worker, running(worker.jobs(name).work, print, concurrency=8, timeout=3):
+        wait_until(lambda: has_sent("29000ms"))
+        with running(worker.jobs(name).work, print, concurrency=2, timeout=10):
+            wait_until(lambda: has_sent("49000ms"))
 
 
 def test_a_job_that_has_missed_its_renewals_moves_its_deadline_before_it_begins(relay, client, name, monkeypatch):

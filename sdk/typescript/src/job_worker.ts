@@ -33,13 +33,16 @@ const GRACE = 20_000;
 const RENEWAL_INTERVAL_MAX = 2000;
 /** The cluster level that has deadlines, last attempts, stack traces and the causes of lost locks. */
 const TERMS_LEVEL = 9;
-/** The node's deadline is this much later than the handler's, so that a healthy worker reports a timeout first. */
+/** The node's deadline is this much later than the handlers need, so that a healthy worker reports a timeout first. */
 const DEADLINE_MARGIN = 5000;
 const DEADLINE_MAX = 7 * 864e5;
 /** A job that starts later than this after its acquire was sent has too little of that margin left. */
 const LATE_START = ACQUIRE_WAIT + 1000;
 /** A larger result gets a request of its own, which may be compressed. */
 const SHARED_RESULT_BYTES = 32 << 10;
+
+/** How long each worker's handlers can block this thread, one after another and each within its timeout. No renewal leaves meanwhile. */
+const busyTimes = new Map<Worker, number>();
 
 const named = (name: string, message: string): Error => Object.assign(new Error(message), { name });
 
@@ -50,6 +53,7 @@ type Outcome = { value: unknown; result: string } | { error: unknown; result: Re
 export class JobWorker<T> extends Worker {
   /** A shutdown snoozes what it has acquired, so every acquire can wait. */
   protected readonly drainsFirst = false;
+  protected override readonly snoozesLast = true;
   readonly #attempts = new Map<Held, Attempt>();
   readonly #stopping = new AbortController();
   readonly #shutdown = named("AbortError", "the worker is shutting down");
@@ -83,8 +87,10 @@ export class JobWorker<T> extends Worker {
     if (signal?.aborted) stop();
     signal?.addEventListener("abort", stop);
     try {
+      busyTimes.set(this, this.#timeout * (options.concurrency ?? 1));
       await super.run({ ...options, signal: this.#stopping.signal });
     } finally {
+      busyTimes.delete(this);
       signal?.removeEventListener("abort", stop);
       cancel?.();
     }
@@ -103,7 +109,7 @@ export class JobWorker<T> extends Worker {
 
   protected override terms(): JobTerms | undefined {
     if (this.level < TERMS_LEVEL) return undefined;
-    const timeout = this.#timeout + DEADLINE_MARGIN;
+    const timeout = [...busyTimes.values()].reduce((sum, time) => sum + time, DEADLINE_MARGIN);
     return { last_attempts: true, timeout: timeout <= DEADLINE_MAX ? `${timeout}ms` : undefined };
   }
 
@@ -150,7 +156,8 @@ export class JobWorker<T> extends Worker {
         return attempt.isInterrupted ? undefined : await this.handler(attempt.job);
       } finally {
         // A handler that blocks the event loop ends before its timer can fire, although the node has ended its delivery.
-        if (attempt.held.timeout && performance.now() - attempt.startedAt > this.#timeout + DEADLINE_MARGIN) attempt.interrupt(this.#timeoutError(), "timeout");
+        const { timeout } = attempt.held;
+        if (timeout && performance.now() - attempt.startedAt > milliseconds("timeout", timeout)) attempt.interrupt(this.#timeoutError(), "timeout");
       }
     });
     return this.#conclude(attempt, ending);

@@ -1,6 +1,7 @@
 import { acknowledgements, type Completion, type Held, lossOf, Result, takeBatch, timeoutFor, type Verdict } from "./acknowledgements.js";
 import { PilgrimageError } from "./errors.js";
 import { integer } from "./options.js";
+import { Snooze } from "./outcomes.js";
 import { FEW_CONNECTIONS, longPoll } from "./polls.js";
 import { deserialise, EXACT_VALUES, type StoredRecord } from "./records.js";
 import { Renewals } from "./renewals.js";
@@ -68,6 +69,7 @@ export abstract class Worker {
   #acquires = 0;
   #waiting = 0;
   #covered = 0;
+  #lastAcquireAt = 0;
   #isAcknowledging = false;
   #isScheduled = false;
   /** Whether the last acquire was full, and whether all have been. */
@@ -94,6 +96,9 @@ export abstract class Worker {
 
   /** Whether acquires do not wait until the backlog that the worker finds at its start has ended. */
   protected abstract readonly drainsFirst: boolean;
+
+  /** Whether the snoozes of a shutdown wait for the acquires in flight, which would take those messages back. */
+  protected readonly snoozesLast: boolean = false;
 
   protected abstract renewalInterval(lock: number): number;
 
@@ -156,14 +161,17 @@ export abstract class Worker {
         return;
       }
     }
+    // An acquire that is overdue may hang for longer than the process has left.
+    const keepsSnoozes = isStopping && this.snoozesLast && this.#acquires > 0 && now - this.#lastAcquireAt < 2 * ACQUIRE_WAIT;
     // Those that can be carried gather behind the acquire that does not wait.
-    const batch = this.#isAcknowledging ? [] : takeBatch(this.#ready, (held) => !canCarry(held));
+    const batch = this.#isAcknowledging ? [] : takeBatch(this.#ready, (held) => !canCarry(held) && !(keepsSnoozes && held.verdict instanceof Snooze));
     if (batch.length > 0) void this.#acknowledge(batch);
   }
 
   async #acquire(max: number, wait: number, batch: Held[]): Promise<void> {
     const { signal } = this.#options;
     const [wasFull, sentAt, terms] = [this.#wasFull, performance.now(), this.terms?.()];
+    this.#lastAcquireAt = sentAt;
     this.#count(1, max, wait);
     try {
       const { messages, last_attempts } = await longPoll(wait, signal, (wait) => this.#exchange(max, wait, terms, batch), (page) => page.messages.length);

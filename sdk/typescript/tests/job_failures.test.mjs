@@ -101,18 +101,6 @@ describe("stopped and failed jobs", { concurrency: 8 }, () => {
     assert.match((await jobs.get(ids[59])).stack, /^Error: .*\n…\n.*the end$/s);
   });
 
-  test("the deadline moves while output is being stored, and not while the handler runs", async (t) => {
-    const { endings } = await filled("storing", [1]);
-    const timeouts = [];
-    const fetch = intercepting(async ({ path, body }, forward) => {
-      if (body?.renew) timeouts.push(body.renew[0].timeout);
-      if (path.endsWith("result")) await until("a moved deadline", () => timeouts.at(-1));
-      return forward();
-    });
-    work(t, "storing", () => ((timeouts.length = 0), until("a renewal", () => timeouts.length > 0).then(() => "x".repeat(40_000))), { timeout: "1h" }, { fetch });
-    assert.deepEqual([(await endings())[0].state, timeouts[0], timeouts.at(-1)], ["done", undefined, "3605000ms"]);
-  });
-
   const UNRUN = "around has ended without calling run";
   const TWICE = "around may call run only once, and only before it has ended";
   // The hook, whether the handler fails, how often it runs, the job's result or error, and the reported errors.
@@ -151,10 +139,53 @@ describe("stopped and failed jobs", { concurrency: 8 }, () => {
   });
 });
 
-describe("jobs behind a handler that blocks", () => {
+// These run one at a time, because all workers share the clock, and add to each other's deadlines.
+describe("deadlines and shutdowns", () => {
   withNode();
 
-  test("each gets its whole timeout, and one that was lost meanwhile is not begun", async (t) => {
+  test("the deadline moves while output is being stored, and not while the handler runs", async (t) => {
+    const { endings } = await filled("storing", [1]);
+    const timeouts = [];
+    const fetch = intercepting(async ({ path, body }, forward) => {
+      if (body?.renew) timeouts.push(body.renew[0].timeout);
+      if (path.endsWith("result")) await until("a moved deadline", () => timeouts.at(-1));
+      return forward();
+    });
+    work(t, "storing", () => ((timeouts.length = 0), until("a renewal", () => timeouts.length > 0).then(() => "x".repeat(40_000))), { timeout: "1h" }, { fetch });
+    assert.deepEqual([(await endings())[0].state, timeouts[0], timeouts.at(-1)], ["done", undefined, "3605000ms"]);
+  });
+
+  test("the deadline lets the handlers of all workers resume together and block in turn", async (t) => {
+    const { endings } = await filled("turns", range(3));
+    const advance = stopClock(t);
+    let [begun, timeout, resume] = [0];
+    const shared = new Promise((resolve) => (resume = resolve));
+    const fetch = intercepting(({ body }, forward) => ((timeout ??= body?.timeout), forward()));
+    const handler = async () => {
+      if (++begun === 3) resume();
+      await shared;
+      advance(500_000);
+    };
+    work(t, "neighbour", forever, { concurrency: 2, timeout: "1s" });
+    work(t, "turns", handler, { concurrency: 3, timeout: "10m" }, { fetch });
+    assert.deepEqual([(await endings()).map(({ state }) => state), timeout], [Array(3).fill("done"), "1807000ms"]);
+  });
+
+  test("a worker that shuts down does not take its snoozed job back", async (t) => {
+    const { jobs, ids } = await filled("leaving", [1]);
+    stopClock(t);
+    let hasBegun = false;
+    const fetch = intercepting(({ path }, forward) => {
+      if (hasBegun && path.endsWith("acquire")) void worker.close();
+      return forward();
+    });
+    const worker = work(t, "leaving", (job) => ((hasBegun = true), untilStopped(job)), { concurrency: 2, grace: 0 }, { fetch });
+    await until("the snooze", async () => (await jobs.get(ids[0])).state === "retrying");
+    await worker.close();
+    assert.equal((await jobs.get(ids[0])).attempt, 1);
+  });
+
+  test("each job behind a handler that blocks gets its whole timeout, and one that was lost meanwhile is not begun", async (t) => {
     const { jobs, ids, endings } = await filled("behind", range(4));
     const advance = stopClock(t);
     const [begun, moves] = [[], []];

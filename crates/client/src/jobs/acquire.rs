@@ -45,7 +45,7 @@ impl<'a> JobAcquire<'a> {
         Self {
             request,
             last_attempts: is_allowed,
-            timeout: node_timeout(worker.timeout).filter(|_| is_allowed),
+            timeout: node_timeout(worker.timeout, worker.at_once).filter(|_| is_allowed),
             requested: Instant::now(),
         }
     }

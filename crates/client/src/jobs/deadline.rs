@@ -12,8 +12,11 @@ const TIMEOUT_MAX: Duration = Duration::from_millis(limits::QUEUE_DELAY_MS_MAX);
 const LATE_START: Duration = Duration::from_secs(3);
 
 /// The timeout of an acquire for handlers with this time limit. None if the node takes none as long.
-pub(super) fn node_timeout(limit: Duration) -> Option<Duration> {
-    limit.checked_add(MARGIN).filter(|it| *it <= TIMEOUT_MAX)
+///
+/// They share one task, and may block it one after another with no renewal in between.
+pub(super) fn node_timeout(limit: Duration, at_once: usize) -> Option<Duration> {
+    let busy = limit.checked_mul(u32::try_from(at_once).ok()?)?;
+    busy.checked_add(MARGIN).filter(|it| *it <= TIMEOUT_MAX)
 }
 
 /// Decides which renewals move the deadline of one delivery.
@@ -66,6 +69,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_deadline_lets_all_handlers_block_in_turn() {
+        let seconds = Duration::from_secs;
+        assert_eq!(node_timeout(seconds(3), 8), Some(seconds(29)));
+        assert_eq!(node_timeout(seconds(3), usize::MAX), None);
+        assert_eq!(node_timeout(Duration::MAX, 2), None);
+    }
+
+    #[test]
     fn a_deadline_moves_only_for_a_late_start_or_while_output_is_stored() {
         let (origin, seconds) = (Instant::now(), Duration::from_secs);
         for (limit, start, running, storing) in [
@@ -74,7 +85,8 @@ mod tests {
             (TIMEOUT_MAX, 6, None, None),
             (Duration::MAX, 6, None, None),
         ] {
-            let deadline = Deadline::running(node_timeout(limit), origin, origin + seconds(start));
+            let timeout = node_timeout(limit, 1);
+            let deadline = Deadline::running(timeout, origin, origin + seconds(start));
             assert_eq!(deadline.moved(origin + seconds(8)), running.map(seconds));
             deadline.on_handler_end();
             assert_eq!(deadline.moved(origin + seconds(8)), storing.map(seconds));

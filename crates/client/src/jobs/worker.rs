@@ -32,7 +32,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct JobWorker {
     pub(super) jobs: Jobs,
     pub(super) timeout: Duration,
-    at_once: usize,
+    pub(super) at_once: usize,
     grace: Duration,
     lock: Option<Duration>,
 }
@@ -75,8 +75,8 @@ impl JobWorker {
 
     /// The time limit of a handler, after which it is dropped and its delivery has failed. By default there is none.
     ///
-    /// From cluster level 9, the node ends the delivery five seconds later even if the worker hangs, provided that this
-    /// is within seven days.
+    /// From cluster level 9, the node ends the delivery even if the worker hangs. Handlers may block the thread in turn,
+    /// so it waits for this limit times [`at_once`](Self::at_once), plus five seconds, if that is within seven days.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self

@@ -4,26 +4,32 @@ A node counts from the delivery, but a handler's timeout counts from its own sta
 """
 
 from ._running_job import Attempt
+from ._threads import PerProcess
 
 # In this time, a healthy worker stops the handler and reports that.
 _MARGIN = 5.0
 _MAX_TIMEOUT = 7 * 86400
 _LATE = 0.5
 
+BUSY_TIMES: PerProcess[dict[object, float]] = PerProcess(dict)
+"""How long each worker's handlers can hold the GIL, one after another and each within its timeout. No deadline moves meanwhile."""
 
-class Deadlines:
-    def __init__(self, handler_timeout: float) -> None:
-        self.timeout = handler_timeout + _MARGIN
-        self.is_supported = self.timeout <= _MAX_TIMEOUT
 
-    def moved(self, attempt: Attempt | None, now: float) -> float | None:
-        """The timeout that a renewal must carry, if any."""
-        if attempt is None or attempt.began is None or attempt.has_ended:
-            return self.timeout
-        if attempt.began - attempt.deadline_from > _LATE and (left := attempt.began + self.timeout - now) > 0:
-            return min(left, self.timeout)
-        return None
+def node_timeout() -> float | None:
+    """The timeout of an acquire, unless a node takes none as long."""
+    timeout = sum(BUSY_TIMES.get().copy().values()) + _MARGIN
+    return timeout if timeout <= _MAX_TIMEOUT else None
 
-    def is_too_near(self, attempt: Attempt, now: float) -> bool:
-        """Whether renewals were missed, so that a handler that began now might not get its time."""
-        return now - attempt.deadline_from > _MARGIN / 2
+
+def moved_timeout(timeout: float, attempt: Attempt | None, now: float) -> float | None:
+    """The timeout that a renewal must carry, if any."""
+    if attempt is None or attempt.began is None or attempt.has_ended:
+        return timeout
+    if attempt.began - attempt.deadline_from > _LATE and (left := attempt.began + timeout - now) > 0:
+        return min(left, timeout)
+    return None
+
+
+def is_too_near(attempt: Attempt, now: float) -> bool:
+    """Whether renewals were missed, so that a handler that began now might not get its time."""
+    return now - attempt.deadline_from > _MARGIN / 2

@@ -14,7 +14,7 @@ from . import _wire
 from ._errors import AuthError, NotFoundError, PilgrimageError
 from ._handlers import LAST_TIMEOUT, POLL_WAIT, Runner
 from ._job_check import check_jobs
-from ._job_deadlines import Deadlines
+from ._job_deadlines import BUSY_TIMES, is_too_near, moved_timeout, node_timeout
 from ._job_handler import log_failure
 from ._job_info import job_id
 from ._locks import MAX_ACKNOWLEDGEMENTS, MAX_RESULT_BYTES, Result, Verdicts, renewal
@@ -62,10 +62,17 @@ class JobWorker(Worker):
         # The tokens of the handlers that still run, but have lost their places. `_mutex` guards it.
         self._replaced: set[str] = set()
         self._is_watching = True
-        self._deadlines, self._has_details = Deadlines(self._timeout), False
+        self._has_details = False
         self._last_begin = self._caught_up_at = -math.inf
         # Whether the handlers' event loop owes a response, and whether a handler was given up meanwhile. `_mutex` guards both.
         self._awaits_loop = self._loop_hangs = False
+
+    def _serve(self) -> None:
+        BUSY_TIMES.get()[self] = self._timeout * self._concurrency
+        try:
+            super()._serve()
+        finally:
+            BUSY_TIMES.get().pop(self, None)
 
     def _acquire_all(self) -> None:
         self._senders = Threads(min(self._concurrency, _MAX_SENDERS), "pilgrimage-job-output")
@@ -77,15 +84,15 @@ class JobWorker(Worker):
         if not self._has_details and (level := response.headers.get("pilgrimage-cluster-level", "")).isdecimal() and int(level) >= _DETAILS_LEVEL:
             self._has_details = True
 
-    def _has_deadlines(self) -> bool:
-        return self._has_details and self._deadlines.is_supported
+    def _node_timeout(self) -> float | None:
+        return node_timeout() if self._has_details else None
 
     def _acquire_request(self, wanted: int, wait: float) -> _wire.AcquireRequest:
         request = super()._acquire_request(wanted, wait)
         if self._has_details:
             request["last_attempts"] = True
-        if self._has_deadlines():
-            request["timeout"] = duration_text(self._deadlines.timeout)
+        if timeout := self._node_timeout():
+            request["timeout"] = duration_text(timeout)
         return request
 
     def _post_acquire(self, request: _wire.AcquireRequest, verdicts: Verdicts, timeout: float, **options: Any) -> _wire.Acquired:
@@ -104,10 +111,12 @@ class JobWorker(Worker):
 
     def _add_timeouts(self, renewals: list[_wire.Renew], now: float) -> list[Attempt]:
         """Returns the attempts whose deadlines the renewals will move."""
+        if (whole := self._node_timeout()) is None:
+            return []
         moved = []
-        for entry in renewals if self._has_deadlines() else ():
+        for entry in renewals:
             attempt = self._attempts.get(entry["token"])
-            if timeout := self._deadlines.moved(attempt, now):
+            if timeout := moved_timeout(whole, attempt, now):
                 entry["timeout"] = duration_text(timeout)
                 moved += [attempt] if attempt else []
         return moved
@@ -129,7 +138,7 @@ class JobWorker(Worker):
     def _before_begin(self, attempt: Attempt) -> None:
         """Handlers that hold the GIL one after another leave the other threads no time to move the deadlines of the jobs that wait."""
         now = time.monotonic()
-        if self._has_deadlines() and self._deadlines.is_too_near(attempt, now) and self._caught_up_at + LAST_TIMEOUT <= now:
+        if is_too_near(attempt, now) and self._node_timeout() and self._caught_up_at + LAST_TIMEOUT <= now:
             with self._mutex:
                 idle = [other for other in self._attempts.values() if other.began is None or other.has_ended]
             self._renew_now(idle, LAST_TIMEOUT)
