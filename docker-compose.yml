@@ -1,5 +1,6 @@
 # Three nodes: `docker compose up` (or docker-compose up, from 1.29 on), then http://localhost:8080, :8081 or :8082.
 # Kafka clients on this machine connect to localhost:9092, :9093 or :9094, and those in other containers to broker1:19092.
+# packaging/docker-compose.monitoring.yml adds Prometheus and Grafana.
 
 x-environment: &environment
   # A container has to listen on all of its own addresses to be reachable from its host and from the others. A node that

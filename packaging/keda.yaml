@@ -1,4 +1,4 @@
-# Scales two Deployments of consumers with KEDA: `billing` by a group's lag, and `mailer` by a queue's backlog.
+# Scales two Deployments of consumers with KEDA: `billing` by a group's lag, and `mailer` by a queue's runnable messages.
 # It assumes a release named pilgrimage in the same namespace, `default`, and an API key of a viewer:
 #
 #   pilgrimage user create keda --role viewer --no-password
@@ -49,9 +49,11 @@ spec:
   triggers:
     - type: metrics-api
       metadata:
-        # Create the queue first (`pilgrimage queue set mails --topic mails`): until then its backlog is 0.
+        # Create the queue first (`pilgrimage queue set mails --topic mails`): until then it reports 0.
         url: https://pilgrimage.default.svc:8080/v1/queues/mails/backlog
-        valueLocation: backlog
+        # Unlike `backlog`, this leaves out what a pause or a limit holds back.
+        valueLocation: runnable
+        # The jobs that one pod runs at once.
         targetValue: "20"
         authMode: bearer
       authenticationRef:

@@ -96,6 +96,29 @@ networkPolicy:
   # The same for the Kafka ports. Empty: as `httpFrom`.
   kafkaFrom: []
 
+monitoring:
+  podMonitor:
+    # Has the Prometheus Operator scrape every node.
+    enabled: false
+    # Key `token`: an API key of a viewer. Required.
+    existingSecret: ""
+    # Whether a public CA has signed your own certificate. Otherwise its Secret needs the key `ca.crt`.
+    publicCa: false
+  rules:
+    # The alert rules, as a PrometheusRule.
+    enabled: false
+    # The URL of your copy of src/docs, for each alert's `runbook_url`. Empty: that is a path in the repository.
+    manualUrl: ""
+  # The labels by which your Prometheus selects those two objects, such as `release: kube-prometheus-stack`.
+  labels: {}
+  # The `job` label of this cluster's metrics, which no other cluster may have. Empty: NAMESPACE/STATEFULSET.
+  job: ""
+  dashboard:
+    # The dashboard, as a ConfigMap for Grafana's sidecar. One serves all releases.
+    enabled: false
+    # Empty: `grafana_dashboard: "1"`.
+    labels: {}
+
 autoscaler:
   # The Role and RoleBinding that let the nodes scale their StatefulSet.
   createRole: true
