@@ -76,6 +76,10 @@ async fn each_limit_is_named_and_leaves_only_what_it_allows_runnable() {
         json!({"backlog": 20, "runnable": 6}),
     )
     .await;
+    assert_eq!(
+        api.get(&format!("{QUEUE}/report")).await["held_by"],
+        "no_worker"
+    );
     api.post(&format!("{QUEUE}/pause"), json!({})).await;
     reports(&api, QUEUE, json!(["paused", 20, 0, 0, 0])).await;
 }

@@ -6,7 +6,7 @@ use crate::cli::subscriptions::Endpoint;
 use crate::support::caller::Caller;
 use crate::support::cluster::Cluster;
 use crate::support::server::Server;
-use crate::support::wait_until;
+use crate::support::{Node, command, wait_until};
 
 /// Waits until the whole list is `expected`, each as `KIND NAME STATE`.
 pub(crate) async fn wait_for_health(caller: &Caller, expected: &[&str]) {
@@ -268,4 +268,44 @@ async fn a_group_that_leaves_records_without_a_commit_is_not_healthy() {
         caller.post(&format!("{path}/leave"), leave).await.success();
     }
     wait_for_health(&caller, &["group empty healthy", "group poison unknown"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_paused_subscription_that_is_full_says_so() {
+    let (dir, endpoint) = (tempfile::tempdir().unwrap(), Endpoint::start());
+    let mut start = command(dir.path());
+    start
+        .arg("start")
+        .env("TEST_TUNING", "queue_messages=8,parked_messages=8");
+    let node = Node::start_as(start, &dir.path().join("data"), "127.0.0.1:0").await;
+    let (caller, path) = (Caller::anonymous(&node), "/v1/subscriptions/s");
+    caller.topic("t", &[]).await;
+    caller
+        .put(
+            path,
+            json!({"topics": ["t"], "url": endpoint.url, "fair": true}),
+        )
+        .await
+        .success();
+    caller
+        .post(&format!("{path}/pause"), json!({}))
+        .await
+        .success();
+    let records = (0..300).map(|it| json!({"key": it.to_string(), "value": it}));
+    caller
+        .post("/v1/topics/t/records", records.collect())
+        .await
+        .success();
+    wait_until("both problems and a warning", || async {
+        // The list of keys has it read its backlog.
+        caller.get(&format!("{path}/keys")).await.success();
+        let health = caller.get("/v1/consumer-health").await.json();
+        [0, 1].map(|it| &health["consumers"][0]["problems"][it]["state"]) == ["paused", "full"]
+            && caller
+                .get(path)
+                .await
+                .body
+                .contains("subscription s is full")
+    })
+    .await;
 }

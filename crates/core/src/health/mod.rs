@@ -1,5 +1,6 @@
 //! The health of groups, queues, subscriptions and schedules, derived from successive samples. Pure.
 
+mod crash_loop;
 mod growth;
 mod monitor;
 mod queue;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::crash_loop::CrashLoop;
 use super::growth::Growth;
 use super::report::RETENTION_WARNING_MS;
 use super::withheld::Waits;
@@ -116,6 +117,7 @@ struct History {
     window_start: Option<Totals>,
     is_falling_behind: bool,
     growth: Growth,
+    crash_loop: CrashLoop,
     queue: Option<Arc<QueueMetrics>>,
     kept_for_ms: Option<u64>,
     /// For each lane without a commit, the end of its log at its first sample.
@@ -137,6 +139,7 @@ impl History {
     }
 
     fn observe(&mut self, mut sample: Sample, now: u64) {
+        self.judge_absent_workers(&mut sample, now);
         let ignored = self.ignore_history(&mut sample.lanes);
         let is_partial = sample.states.contains(&HealthState::Unknown);
         // These explain the lack of progress, so it is not reported as well.
@@ -246,6 +249,20 @@ impl History {
         let is_proven = (has_moved || has_long_job) && !self.waits.has_lasted_since(self.first_at);
         self.healthy_since =
             (is_proven && self.conditions.is_empty()).then_some(self.healthy_since.unwrap_or(now));
+    }
+
+    /// A queue lacks no worker if its workers only restart, or if it has nothing that they could take.
+    fn judge_absent_workers(&mut self, sample: &mut Sample, now: u64) {
+        if let (Some(queue), [lane]) = (&sample.queue, &mut sample.lanes[..]) {
+            lane.has_consumer |= self.crash_loop.observe(
+                lane.has_consumer,
+                lane.finished,
+                queue.totals.retries,
+                now,
+            );
+            sample.is_limited |=
+                !lane.has_consumer && queue.report.as_ref().is_some_and(|it| it.runnable == 0);
+        }
     }
 
     /// Until a Kafka group commits, its backlog omits the records that were written before it joined. Returns the

@@ -5,6 +5,8 @@ use utoipa::ToSchema;
 
 /// A message that has been due for less than this is only waiting for its turn.
 const SHORT_WAIT_MS: u64 = 5_000;
+/// Workers that have sent nothing for this long may be dead, although their locks hold.
+const SILENCE_MS: u64 = 30_000;
 
 /// What keeps a queue's due messages from running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -59,8 +61,13 @@ impl Holdup {
             self.as_str(),
             format!("`pilgrimage queue keys {queue}` names the keys"),
         );
+        let value = if matches!(self, Self::Rate | Self::KeyRate) {
+            "N/DURATION"
+        } else {
+            "N"
+        };
         let raise = format!(
-            "raise it with `pilgrimage queue set {queue} --{}`",
+            "raise it with `pilgrimage queue set {queue} --{} {value}`",
             setting.replace('_', "-")
         );
         match self {
@@ -111,6 +118,10 @@ pub struct Demand {
     pub busy: u64,
     /// The messages that waiting acquires ask for.
     pub idle: u64,
+    /// Whether there were any lately.
+    pub has_spare_workers: bool,
+    /// The time since a worker's last request.
+    pub silent_ms: u64,
     /// Whether a worker has a message, or has sent a request lately.
     pub has_worker: bool,
     /// Its pause, or the limit that keeps workers from the due messages.
@@ -140,7 +151,7 @@ pub struct QueueReport {
     pub busy_workers: u64,
     /// The further messages that workers have asked for in vain, within the last five seconds.
     pub idle_workers: u64,
-    /// The messages in flight, and those that workers could take now. A rate allows those of one second, and at least one.
+    /// The messages in flight, and those that workers could take now. A rate allows those of one second, at least one, and more while no worker is idle.
     pub runnable: u64,
 }
 
@@ -161,9 +172,25 @@ impl Demand {
                 Some(Holdup::NoWorker)
             }
             Some(limit) => Some(limit),
-            None => (self.idle == 0 && is_late).then_some(Holdup::TooFewWorkers),
+            None => (!self.has_spare_workers && is_late).then_some(Holdup::TooFewWorkers),
         };
-        let (detail, hint) = held_by.map(|it| it.explain(queue)).unzip();
+        let explain = |cause: Holdup| match cause.explain(queue) {
+            (detail, hint)
+                if cause != Holdup::Paused && self.busy != 0 && SILENCE_MS <= self.silent_ms =>
+            {
+                (
+                    format!(
+                        "{detail}, but no worker has sent a request for {} s",
+                        self.silent_ms / 1_000
+                    ),
+                    format!(
+                        "check that its workers are alive, since dead ones keep their messages until the locks expire; if they are, {hint}"
+                    ),
+                )
+            }
+            texts => texts,
+        };
+        let (detail, hint) = held_by.map(explain).unzip();
         QueueReport {
             held_by,
             detail,

@@ -234,7 +234,7 @@ fn only_a_queue_below_its_limits_is_told_to_add_consumers() {
         (
             Some(Holdup::KeyRate),
             Holdup::KeyRate,
-            "raise it with `pilgrimage queue set q --key-rate`",
+            "raise it with `pilgrimage queue set q --key-rate N/DURATION`",
         ),
     ] {
         let monitor = [1, 10].into_iter().fold(Monitor::default(), |monitor, n| {
@@ -254,4 +254,68 @@ fn only_a_queue_below_its_limits_is_told_to_add_consumers() {
         );
         assert!(problem.hint.starts_with(advice), "{problem:?}");
     }
+}
+
+/// A queue with one unfinished message.
+fn with_workers(has_worker: bool, takeable: u64, retries: u64) -> Sample {
+    let demand = Demand {
+        due: takeable,
+        takeable,
+        has_worker,
+        ..Demand::default()
+    };
+    let totals = QueueTotals {
+        retries,
+        ..QueueTotals::default()
+    };
+    let metrics = QueueMetrics {
+        report: Some(demand.report("q", None)),
+        pending_dead_letters: None,
+        totals,
+    };
+    let mut sample = Sample {
+        queue: Some(metrics.into()),
+        ..working(0, 1)
+    };
+    sample.lanes[0].has_consumer = has_worker;
+    sample
+}
+
+#[test]
+fn a_queue_lacks_no_worker_during_a_backoff_or_between_two_crashes() {
+    assert_eq!(
+        changes(200, |at| with_workers(false, u64::from(100 <= at), 0)),
+        [(0, Healthy, 0), (120, NoConsumers, 20)]
+    );
+    let crashes = changes(1_000, |at| {
+        with_workers(at % 60 == 0 && at <= 600, 1, at.min(600) / 60)
+    });
+    assert_eq!(
+        crashes[1..],
+        [
+            (20, NoConsumers, 20),
+            (60, Stuck, 60),
+            (960, NoConsumers, 960)
+        ]
+    );
+}
+
+#[test]
+fn silent_workers_are_suspected_before_the_limit_that_their_locks_fill() {
+    let suspects = [1_000, 60_000].map(|silent_ms| {
+        let demand = Demand {
+            due: 1,
+            busy: 2,
+            has_worker: true,
+            silent_ms,
+            limit: Some(Holdup::Concurrency),
+            ..Demand::default()
+        };
+        demand
+            .report("q", None)
+            .hint
+            .unwrap()
+            .starts_with("check that its workers are alive")
+    });
+    assert_eq!(suspects, [false, true]);
 }

@@ -265,6 +265,7 @@ impl Queues {
             Ok(()) | Err(GroupError::Denied(Denial::NoQueue(_)))
         ) {
             self.full.forget(queue);
+            self.message_reader.wait_times.forget(queue);
             Box::pin(self.topics.sqs().clear(queue.as_str())).await?;
         }
         deleted

@@ -242,8 +242,12 @@ impl Reserve {
             is_fair: !queue.fairness().is_off(),
             due_in_ms: queue.due_in(now, wall),
         });
-        if let Some((node, others)) = self.idle {
-            let is_idle = reserved.is_err() && self.if_empty != Some(IfEmpty::Retries);
+        let is_idle = reserved.is_err();
+        // One that asks again at once tells then.
+        if let Some((node, others)) = self
+            .idle
+            .filter(|_| !is_idle || self.if_empty != Some(IfEmpty::Retries))
+        {
             queue.note_idle_workers(node, others + if is_idle { self.max } else { 0 }, now);
         }
         if let (Err(nothing), Some(IfEmpty::Waits)) = (&mut reserved, self.if_empty) {

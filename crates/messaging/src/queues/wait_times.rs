@@ -11,6 +11,8 @@ use pilgrimage_core::types::{GroupName, Timestamp};
 
 /// When there are more, the half that has been unused for the longest is dropped.
 const MAX_QUEUES: usize = 2_000;
+/// A queue is dropped after this time without a delivery, because another node may have deleted it.
+const UNUSED_MS: i64 = 24 * 3_600_000;
 
 /// The waits of each queue, and when it last had one.
 #[derive(Default)]
@@ -43,6 +45,15 @@ impl WaitTimes {
             let median = *times.select_nth_unstable(MAX_QUEUES / 2).1;
             queues.retain(|_, it| median < it.1);
         }
+    }
+
+    pub(super) fn forget(&self, queue: &GroupName) {
+        self.queues().remove(queue);
+    }
+
+    pub(crate) fn forget_unused(&self, now: Timestamp) {
+        self.queues()
+            .retain(|_, (_, used_at)| now.0 < used_at.0 + UNUSED_MS);
     }
 
     /// Those of the queues that this node has served.

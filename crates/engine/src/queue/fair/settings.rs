@@ -60,9 +60,13 @@ impl KeyRate {
     /// A key may get this much of its rate at once.
     pub const BURST: Duration = Duration::from_millis(100);
 
-    /// The deliveries of one second, and at least one.
-    pub(crate) fn per_second(self) -> u64 {
-        (u64::from(self.deliveries.get()) * 1_000).div_ceil(self.period_ms.max(1).into())
+    /// The deliveries that an autoscaler should provide for: those of one second, and at least one. Workers with long jobs
+    /// may be far below the rate, so it lets `busy` ones double, as far as half a minute's deliveries allow.
+    pub(crate) fn headroom(self, busy: u64) -> u64 {
+        let within = |ms: u64| {
+            (u64::from(self.deliveries.get()) * ms).div_ceil(self.period_ms.max(1).into())
+        };
+        busy.clamp(within(1_000), within(30_000))
     }
 
     /// The time between two deliveries.

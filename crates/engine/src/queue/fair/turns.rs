@@ -491,15 +491,22 @@ impl Turns {
 
     /// How many messages the limits of their keys keep in their lanes for the next second, and the limit that stops the
     /// longest lane now.
-    pub(crate) fn held_by_keys(&self, rate: Option<KeyRate>) -> (u64, Option<KeyLimit>) {
+    pub(crate) fn held_by_keys(
+        &self,
+        rate: Option<KeyRate>,
+        are_all_busy: bool,
+    ) -> (u64, Option<KeyLimit>) {
         let (mut held, mut longest) = (0, (0, None));
         for (key, state) in self.keys.iter().filter(|(key, _)| key.is_some()) {
             let limit = self.limits.reached(*key, state);
             let slots = self.limits.concurrency.saturating_sub(state.in_flight());
+            let busy = u64::from(if are_all_busy { state.locked } else { 0 });
             let is_spent = self.limits.now_ns + 1_000 * NS_PER_MS < state.spent_until_ns;
             let allowed = match 0 < state.resting || is_spent {
                 true => 0,
-                false => rate.map_or(u64::MAX, KeyRate::per_second).min(slots.into()),
+                false => rate
+                    .map_or(u64::MAX, |it| it.headroom(busy))
+                    .min(slots.into()),
             };
             held += u64::from(state.lane.len).saturating_sub(allowed);
             if limit.is_some() && longest.0 < state.lane.len {

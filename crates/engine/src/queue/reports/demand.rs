@@ -89,6 +89,11 @@ impl Queue {
                 Stage::Kept { at } if wall < at => continue,
                 Stage::Kept { at } => tally.on_undelivered(offset, at),
                 _ if now < due => continue,
+                // It was due before this coordinator took over.
+                Stage::Paused { at, .. } if Some(due) <= self.agenda.resumed_at => {
+                    let waited = wall.0.saturating_sub(at.0).try_into().unwrap_or(0);
+                    tally.oldest_retry_ms = tally.oldest_retry_ms.max(Some(waited));
+                }
                 _ => tally.oldest_retry_ms = tally.oldest_retry_ms.max(Some(now.since(due))),
             }
             // The index counts the parked ones.
@@ -138,7 +143,8 @@ impl Queue {
             }
         }
         let idle = self.idle_workers(Moment(now));
-        let (allowed, limit) = self.within_limits(unblocked, busy, idle != 0);
+        let has_spare_workers = Moment(now) < self.agenda.spare_workers_until;
+        let (allowed, limit) = self.within_limits(unblocked, busy, has_spare_workers);
         let (takeable, limit) = match (unblocked, in_windows) {
             _ if self.is_paused => (0, Some(Holdup::Paused)),
             // Only an acquire finds out that there is room again.
@@ -153,7 +159,9 @@ impl Queue {
             takeable,
             busy,
             idle,
-            has_worker: busy != 0 || self.is_polled(now),
+            has_spare_workers,
+            silent_ms: Moment(now).since(self.agenda.wanted),
+            has_worker: busy + idle != 0 || self.has_heard_from_worker(now),
             limit: limit.filter(|it| due != 0 || *it == Holdup::Paused),
         };
         found
@@ -169,16 +177,16 @@ impl Queue {
         let (Some(turns), limits) = (&self.agenda.turns, self.fairness) else {
             return (messages, None);
         };
-        let (held, key_limit) = turns.held_by_keys(limits.key_rate);
+        let (held, key_limit) = turns.held_by_keys(limits.key_rate, !has_idle_workers);
         let of_keys = messages
             .saturating_sub(held)
             .max(u64::from(key_limit == Some(KeyLimit::Rate)));
         let slots = limits
             .concurrency
             .map_or(u64::MAX, |it| u64::from(it.get()).saturating_sub(busy));
-        let allowed = of_keys
-            .min(slots)
-            .min(limits.rate.map_or(u64::MAX, |it| it.per_second()));
+        let allowed = of_keys.min(slots).min(limits.rate.map_or(u64::MAX, |it| {
+            it.headroom(if has_idle_workers { 0 } else { busy })
+        }));
         let limit = match turns.queue_limit() {
             reached @ Some(KeyLimit::QueueConcurrency) => reached,
             _ if messages <= held => key_limit,

@@ -15,11 +15,19 @@ impl Queue {
         now < self.agenda.wanted + POLLED_MS
     }
 
+    /// The same, but the start of this coordinator counts as no request.
+    pub(super) fn has_heard_from_worker(&self, now: u64) -> bool {
+        self.is_polled(now) && self.agenda.wanted != self.agenda.resumed_at.unwrap_or(Moment::ZERO)
+    }
+
     /// Takes in for how many messages the acquires on a node are waiting.
     pub fn note_idle_workers(&mut self, node: NodeId, messages: usize, now: u64) {
         let (now, idle) = (Moment(now), &mut self.agenda.idle_workers);
         idle.retain(|(other, _, at)| *other != node && now < *at + POLLED_MS);
-        idle.extend((messages != 0).then_some((node, messages, now)));
+        if messages != 0 {
+            idle.push((node, messages, now));
+            self.agenda.spare_workers_until = now + POLLED_MS;
+        }
     }
 
     pub(super) fn idle_workers(&self, now: Moment) -> u64 {
