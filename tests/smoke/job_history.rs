@@ -179,6 +179,17 @@ async fn renewals_do_not_outlast_a_timeout_and_say_why_they_are_lost() {
         .post(ACQUIRE, json!({"timeout": "0s"}))
         .await
         .failed(400, "timeout");
+    // Programs that mean a wait by this have always been served.
+    let in_query = api
+        .caller
+        .post(&format!("{ACQUIRE}?timeout=0s"), json!({}))
+        .await;
+    assert!(
+        in_query
+            .success()
+            .header("pilgrimage-warning")
+            .contains("no effect")
+    );
 }
 
 #[tokio::test]

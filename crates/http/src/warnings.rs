@@ -25,6 +25,7 @@ pub(crate) const SEVERAL_KEY_FORMS: &str = "a consumer with latest_per_key has r
     cancels its reminder only if both keys have the same bytes; one_key_form=true converts all keys to one form";
 pub(crate) const UNMARKED: &str = "the topics may still accept a key in several forms, so that a tombstone misses its \
     reminder: repeat the request";
+pub(crate) const TIMEOUT_IN_QUERY: &str = "timeout has no effect in the query; use wait to wait for messages, or put timeout into the body to limit each delivery";
 pub(crate) const KEY_NOT_RESTING: &str = "whole_key put off only the messages themselves, because the queue is not \
     fair; set fair=true";
 pub(crate) const SHORT_DELAY: &str = "deliver-after has no unit, so it counts milliseconds, not seconds; add a unit, \

@@ -54,9 +54,10 @@ impl RouteOptions {
             }
         }
         let body = serde_json::to_string(&operation.request_body).unwrap_or_default();
-        // The released type lacks this field, which only the finished document has.
+        // The released type lacks these fields, which only the finished document has.
         if body.contains("/schemas/AcquireRequest\"") {
-            self.0.push(("acknowledge".to_owned(), "the body"));
+            self.0
+                .extend(["acknowledge", "last_attempts"].map(|it| (it.to_owned(), "the body")));
         }
         for (name, schema) in schemas {
             if let RefOr::T(Schema::Object(object)) = schema

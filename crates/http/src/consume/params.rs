@@ -15,6 +15,8 @@ pub(crate) struct AcquireParams {
     lock: Option<String>,
     /// Instead of `wait` in the body.
     wait: Option<String>,
+    /// It has no effect here, and gets a warning, because programs that mean `wait` by it must not lose their messages.
+    pub(super) timeout: Option<String>,
 }
 
 impl AcquireParams {

@@ -30,7 +30,7 @@ use crate::extract::{
 };
 use crate::jobs::level_header;
 use crate::schemas::ValuesHeader;
-use crate::warnings::Warning;
+use crate::warnings::{TIMEOUT_IN_QUERY, Warning};
 use pilgrimage_api::v1::{
     self, AcknowledgeRequest, Acknowledged, AcquireRequest, Acquired, DeadLetters, Problem,
     QueueConfigPatch, QueueCounts, QueueDetails, QueueDetailsFields, QueueExitsFields,
@@ -380,6 +380,7 @@ pub(crate) async fn acquire(
         app.jobs.require_history("timeout or last_attempts").await?;
     }
     let (mut request, mut carried) = body.split();
+    let ignored = Warning::when(options.timeout.is_some(), TIMEOUT_IN_QUERY);
     options.add_to(&mut request)?;
     default_topic(&queue)?;
     let topics = request.topics.as_deref().map(names).transpose()?;
@@ -434,6 +435,7 @@ pub(crate) async fn acquire(
     // Once messages are locked it is too late to turn their client away: they would count as tried.
     desk.await_room(ROOM).await?;
     let mut others = snooze(&app, &queue, snoozes).await?;
+    others.warning.0 = others.warning.0.or(ignored.0);
     if others.results.iter().any(Result::is_err) || !completions.refused.is_empty() {
         acquire.wait = Duration::ZERO;
     }

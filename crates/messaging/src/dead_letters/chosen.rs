@@ -128,8 +128,8 @@ impl DeadLetters {
             request.letters.push((partition, offset));
         }
         metrics::counter!(QUEUE_REDRIVEN).increment(sent as u64);
-        // First, so that a repeated retry finds either its copy's name or its letter. The letters are sent either way.
-        let _ = self.note_retries(queue, retries.clone()).await;
+        // First, so that a repeated retry finds either its copy's name or its letter.
+        self.note_retries(queue, retries.clone()).await?;
         self.remove(request).await?;
         failure.map_or(Ok((sent, retries)), Err)
     }

@@ -45,8 +45,10 @@ pub enum JobError {
     InvalidPage,
     #[error("job {0} is neither dead nor cancelled, so it cannot be retried")]
     NotRetryable(JobId),
+    #[error("the queue no longer knows how job {0} ended; if it has a dead letter, redrive that")]
+    EndingForgotten(JobId),
     #[error(
-        "the dead letter of job {0} was already redriven or discarded; submit the job again if it should run"
+        "the dead letter of job {0} was discarded, or was redriven as a job whose id the queue does not remember"
     )]
     LetterHandled(JobId),
     #[error("job {0} is not retried, because a newer record of its key has replaced it")]
@@ -87,6 +89,7 @@ impl JobError {
             Self::TooScattered(_) => Code::LimitReached,
             Self::ConsumesResults(_)
             | Self::NotRetryable(_)
+            | Self::EndingForgotten(_)
             | Self::LetterHandled(_)
             | Self::Replaced(_) => Code::Conflict,
             Self::Letter(error) => error.code(),

@@ -68,6 +68,7 @@ impl FollowedJob {
             Some(Status::Ended(Outcome::Cancelled)) => Ok(None),
             Some(Status::Ended(Outcome::Dead)) => self.letter(Depth::All).await,
             Some(Status::Dying(_)) => Err(JobError::LetterUncopied(self.id.clone())),
+            Some(Status::Forgotten) => Err(JobError::EndingForgotten(self.id.clone())),
             _ => Err(JobError::NotRetryable(self.id.clone())),
         }
     }

@@ -10,7 +10,7 @@ use crate::operations::upgrade::unfinalized::Unfinalized;
 use crate::support::api::Api;
 use crate::support::jobs::{
     ACKNOWLEDGE, ACQUIRE, Endings, JOBS, QUEUE, RESULTS, all_stored, complete, done, id_of,
-    numbered, record, refusals, result, sorted, stored, take,
+    numbered, record, refusals, result, sorted, stored, take, untimed,
 };
 use crate::support::{eventually, require};
 
@@ -32,7 +32,7 @@ async fn jobs_share_requests_at_level_8_and_go_on_while_it_is_raised() {
     let mut jobs = take(worker, 4).await;
     let cancelled = jobs.pop().unwrap();
     let path = format!("{JOBS}/{}/cancel", id_of(&cancelled));
-    let ending = json!({"job": api.post(&path, json!({})).await});
+    let ending = json!({"job": untimed(api.post(&path, json!({})).await)});
     assert_eq!(endings.line().await, Some(ending));
 
     let mut large = result(&jobs[2]);

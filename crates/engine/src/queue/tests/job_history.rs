@@ -187,3 +187,28 @@ fn the_history_keeps_the_job_that_has_ended_last_whatever_its_offset_is() {
     let has_end = |it: usize| bed.job_status(&leases[it]).times.ended.is_some();
     assert_eq!([0, 1, 2, 3].map(has_end), [true, true, false, false]);
 }
+
+#[test]
+fn a_due_retry_keeps_its_age_through_a_failover() {
+    let mut bed = bed(1);
+    let lease = bed.take(1)[0];
+    bed.say(lease.token, release(None)).unwrap();
+    bed.run_for(20_000);
+    for _ in 0..2 {
+        let due = bed.queue.due_messages(&BTreeMap::new(), bed.now, bed.wall);
+        assert_eq!(
+            (due.oldest_retry_ms, due.demand.has_worker),
+            (Some(19_000), false)
+        );
+        bed.fail_over();
+    }
+}
+
+#[test]
+fn busy_workers_may_double_within_half_a_minute_of_their_rate() {
+    let rate = KeyRate {
+        deliveries: NonZeroU32::MIN,
+        period_ms: 1_000,
+    };
+    assert_eq!([0, 20, 100].map(|busy| rate.headroom(busy)), [1, 20, 30]);
+}
