@@ -43,18 +43,15 @@ impl Scrape {
         name: &str,
         series: impl IntoIterator<Item = ([&'a str; N], impl Display)>,
     ) {
-        let mut labels = None;
+        // Also without series, because programs find out from the type's line that a metric exists.
+        let labels = self.describe(name);
         for (values, value) in series {
-            let labels = *labels.get_or_insert_with(|| self.describe(name));
             self.line(name, labels, &values, &value);
         }
     }
 
     /// Writes all series of a histogram with one label.
     pub(super) fn put_histograms(&mut self, name: &str, series: &[(&str, &Durations)]) {
-        if series.is_empty() {
-            return;
-        }
         let labels = self.describe(name);
         let with_bound = [labels, &["le"]].concat();
         let [bucket, sum, count] = ["bucket", "sum", "count"].map(|it| format!("{name}_{it}"));
@@ -158,6 +155,14 @@ mod tests {
             r#"pilgrimage_metrics_omitted{kind="topics"} 2"#,
         ];
         assert_eq!(series(scrape), expected);
+    }
+
+    #[test]
+    fn a_metric_without_series_keeps_its_type() {
+        let mut scrape = Scrape::default();
+        scrape.put(TOPIC_BYTES, None::<([&str; 1], u64)>);
+        assert!(scrape.text.contains("# TYPE pilgrimage_topic_bytes gauge"));
+        assert!(series(scrape).is_empty());
     }
 
     #[test]
