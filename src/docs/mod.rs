@@ -160,6 +160,15 @@ pub mod kafka_internals {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("internals/queue_internals.md"))]
 pub mod queue_internals {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("internals/http_internals.md"))]
+pub mod http_internals {}
+
+#[cfg_attr(any(doc, doctest), doc = include_str!("internals/source_internals.md"))]
+pub mod source_internals {}
+
+#[cfg_attr(any(doc, doctest), doc = include_str!("internals/schema_internals.md"))]
+pub mod schema_internals {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("internals/budgets.md"))]
 pub mod budgets {}
 
