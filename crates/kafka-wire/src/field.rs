@@ -5,7 +5,7 @@ use uuid::Uuid;
 
 use crate::reader::Reader;
 use crate::writer::Writer;
-use crate::{DecodeError, ErrorCode, Malformed};
+use crate::{Chunks, DecodeError, ErrorCode, Malformed};
 
 /// Most elements that are allocated before they have been read.
 const PREALLOCATED: usize = 64;
@@ -128,10 +128,22 @@ macro_rules! nullable {
 }
 nullable!(String, read: Reader::string, write: write_string, null: Writer::string);
 nullable!(Bytes, read: Reader::bytes, write: Writer::bytes, null: Writer::length);
+nullable!(Chunks, read: read_chunks, write: write_chunks, null: Writer::length);
 nullable!(Vec<T> where T, read: read_array, write: write_array, null: Writer::length);
 
 fn write_string(writer: &mut Writer, text: &str) {
     writer.string(Some(text));
+}
+
+fn read_chunks(reader: &mut Reader) -> Result<Option<Chunks>, DecodeError> {
+    Ok(reader.bytes()?.map(Chunks::from))
+}
+
+fn write_chunks(writer: &mut Writer, chunks: &Chunks) {
+    writer.length(Some(chunks.len()));
+    for piece in chunks.pieces() {
+        writer.share(piece);
+    }
 }
 
 fn read_array<T: Field>(reader: &mut Reader) -> Result<Option<Vec<T>>, DecodeError> {

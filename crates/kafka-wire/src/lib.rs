@@ -8,6 +8,7 @@
 
 mod api;
 mod batch;
+mod chunks;
 mod consumer;
 mod declare;
 mod declined;
@@ -28,8 +29,9 @@ mod writer;
 pub use api::{ApiKey, Request, RequestBody, ResponseBody};
 pub use batch::{
     Batch, BatchError, BatchWriteError, BatchWriter, Batches, Compression, Header, Headers,
-    Producer, Record, RecordIter, Records, TimestampType,
+    PayloadCrc, Producer, Record, RecordIter, Records, TimestampType,
 };
+pub use chunks::Chunks;
 pub use consumer::{Assignment, CONSUMER_PROTOCOL_TYPE, Subscription, TopicPartitions};
 pub use declined::decline;
 pub use error_code::ErrorCode;

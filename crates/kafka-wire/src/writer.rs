@@ -100,6 +100,11 @@ impl Writer {
 
     pub(crate) fn bytes(&mut self, bytes: &Bytes) {
         self.length(Some(bytes.len()));
+        self.share(bytes);
+    }
+
+    /// As [`fixed`](Self::fixed), but it copies only a few bytes.
+    pub(crate) fn share(&mut self, bytes: &Bytes) {
         if bytes.len() < SHARED_BYTES {
             self.fixed(bytes);
         } else {

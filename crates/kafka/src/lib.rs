@@ -18,6 +18,7 @@ mod error;
 mod frames;
 mod handlers;
 mod limits;
+mod output;
 mod oversized;
 mod recompress;
 mod record_rules;

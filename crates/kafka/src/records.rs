@@ -4,12 +4,13 @@ use bytes::Bytes;
 
 use crate::codecs::Offer;
 use crate::error::Failure;
+use crate::output::{Output, SharedPayloads};
 use crate::{epochs, recompress};
 use pilgrimage_broker::budget::ConvertedBatches;
-use pilgrimage_core::record::kafka::{header_to_kafka, to_kafka};
+use pilgrimage_core::record::kafka::{header_to_kafka, payload_crc, to_kafka};
 use pilgrimage_core::record::{Batch, Header, RecordRef, flags};
-use pilgrimage_core::types::{LeaderEpoch, Offset, TimestampType, limits};
-use pilgrimage_kafka_wire::{self as wire, BatchWriter, ErrorCode};
+use pilgrimage_core::types::{LeaderEpoch, Offset, TimestampType};
+use pilgrimage_kafka_wire::{self as wire, BatchWriter, Chunks, ErrorCode};
 
 /// How many times as long it takes to compress a byte as to convert it.
 const COMPRESSION_WORK: usize = 16;
@@ -18,6 +19,8 @@ const COMPRESSION_WORK: usize = 16;
 #[derive(Debug, Clone)]
 pub(crate) struct Excerpt {
     pub(crate) batches: Bytes,
+    /// Whether their buffer has about `limit` bytes at most, or only these batches. The response may then refer to it.
+    pub(crate) may_share: bool,
     pub(crate) from: Offset,
     /// The batches have all records below this.
     pub(crate) next: Offset,
@@ -26,7 +29,7 @@ pub(crate) struct Excerpt {
     /// What the client takes in one response: of this partition, and in all.
     pub(crate) partition_max_bytes: usize,
     pub(crate) response_max_bytes: usize,
-    /// Whether the first record or compressed batch is written even if it exceeds the limit, so that the consumer makes progress.
+    /// Whether the first record or whole batch is written even if it exceeds the limit, so that the consumer makes progress.
     pub(crate) needs_one: bool,
     /// The leader epoch just before `next`; none if clients are not told epochs.
     pub(crate) last_epoch: Option<LeaderEpoch>,
@@ -43,7 +46,7 @@ pub(crate) struct Excerpt {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Written {
     pub(crate) records: u64,
-    /// The batches that it has compressed, and those with a Kafka payload that it has sent uncompressed.
+    /// The batches that it has compressed, and the compressed Kafka payloads that it has sent uncompressed.
     pub(crate) converted: u64,
     /// The uncompressed size of the batches that it has compressed, or found in the cache.
     pub(crate) recompressed_bytes: usize,
@@ -51,38 +54,44 @@ pub(crate) struct Written {
     pub(crate) next: Offset,
 }
 
+/// What [`Excerpt::write`] will take.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Cost {
+    /// About the bytes that it has to convert.
+    pub(crate) work: usize,
+    /// The size of the largest batch that it decompresses.
+    pub(crate) largest_decompressed: usize,
+}
+
 impl Excerpt {
-    /// About the bytes that [`write`](Self::write) has to copy or convert.
-    pub(crate) fn work(&self) -> usize {
-        let mut rest = self.batches.clone();
-        let batches = std::iter::from_fn(|| Batch::take(&mut rest).ok());
-        let work = |batch: Batch| match self.as_it_came(&batch) {
-            Some(sent) => sent.encoded_len(),
-            None if self.target_for(&batch.header).is_some() => {
-                COMPRESSION_WORK * batch.header.unpacked_len as usize
+    pub(crate) fn cost(&self) -> Cost {
+        let (mut rest, mut cost) = (self.batches.clone(), Cost::default());
+        while let Ok(batch) = Batch::take(&mut rest) {
+            let len = batch.header.unpacked_len as usize;
+            if let Some(sent) = self.as_it_came(&batch, rest.is_empty()) {
+                cost.work += sent.encoded_len() - sent.payload.len();
+                continue;
             }
-            None => batch.header.unpacked_len as usize,
-        };
-        batches.map(work).sum()
+            let is_recompressed = self.target_for(&batch.header).is_some();
+            cost.work += len * if is_recompressed { COMPRESSION_WORK } else { 1 };
+            if batch.header.is_compressed() {
+                cost.largest_decompressed = cost.largest_decompressed.max(len);
+            }
+        }
+        cost
     }
 
-    /// The size of the largest batch that [`write`](Self::write) decompresses.
-    pub(crate) fn largest_decompressed(&self) -> usize {
-        let mut rest = self.batches.clone();
-        let batches = std::iter::from_fn(|| Batch::take(&mut rest).ok());
-        let decompressed =
-            batches.filter(|it| it.header.is_compressed() && self.as_it_came(it).is_none());
-        decompressed
-            .map(|it| it.header.unpacked_len as usize)
-            .max()
-            .unwrap_or(0)
-    }
-
-    /// The batch with its producer's compression, if the client can take that. It must not get records before `from`,
+    /// The batch as its producer has sent it, if the client can take that. It must not get records before `from`,
     /// which may have been deleted.
-    fn as_it_came(&self, batch: &Batch) -> Option<wire::Batch> {
+    fn as_it_came(&self, batch: &Batch, is_last: bool) -> Option<wire::Batch> {
+        // Old clients fail on an empty batch, so an uncompressed one is stretched over the gap at the end.
+        let is_stretched = is_last
+            && batch.header.end_offset() < self.next
+            && self.last_producer.is_none()
+            && !batch.header.is_compressed();
         to_kafka(batch).filter(|sent| {
-            self.offer.passes(sent.compression)
+            !is_stretched
+                && self.offer.passes(sent.compression)
                 && self.from <= batch.header.base_offset
                 && self.takes(sent)
                 && self.inflates(&batch.header, sent.compression)
@@ -117,19 +126,35 @@ impl Excerpt {
         }
     }
 
-    /// Appends it to `out` as Kafka batches. They reach up to `next` even if no record does, or consumers
+    /// Encodes it as Kafka batches. They reach up to `next` even if no record does, or consumers
     /// that wait for the end offset would hang in front of a gap.
     pub(crate) fn write(
+        self,
+        Cost { work, .. }: Cost,
+        cache: &ConvertedBatches,
+    ) -> Result<(Written, Chunks), Failure> {
+        // A response is charged for its own length, so it must not keep a much larger buffer in memory.
+        let least_shared = match self.may_share {
+            true => self.limit.max(self.batches.len()) / 2,
+            false => usize::MAX,
+        };
+        let mut bytes = Vec::with_capacity(self.limit.min(work + work / 16 + 128));
+        let mut shared = SharedPayloads::default();
+        let written = self.write_to(&mut bytes, &mut shared, cache)?;
+        Ok((written, shared.splice(bytes, least_shared)))
+    }
+
+    fn write_to(
         mut self,
-        out: &mut Vec<u8>,
+        bytes: &mut Vec<u8>,
+        shared: &mut SharedPayloads,
         cache: &ConvertedBatches,
     ) -> Result<Written, Failure> {
-        let work = self.work();
-        out.reserve(self.limit.min(work + work / 16 + 128));
         let shown = |epoch: Option<LeaderEpoch>| epoch.map_or(epochs::UNKNOWN, epochs::to_kafka);
         let mut out = Output {
-            max_len: out.len() + self.limit,
-            writer: BatchWriter::new(out, wire::TimestampType::CreateTime),
+            limit: self.limit,
+            shared,
+            writer: BatchWriter::new(bytes, wire::TimestampType::CreateTime),
             needs_one: self.needs_one,
             written: Written {
                 records: 0,
@@ -143,9 +168,10 @@ impl Excerpt {
         while !self.batches.is_empty() {
             let batch = Batch::take(&mut self.batches).map_err(unreadable)?;
             let epoch = shown(self.last_epoch.and(Some(batch.header.leader_epoch)));
-            let is_complete = if let Some(sent) = self.as_it_came(&batch) {
+            let sent = self.as_it_came(&batch, self.batches.is_empty());
+            let is_complete = if let Some(sent) = sent {
                 out.writer.continue_with(epoch, sent.timestamp_type);
-                out.push_whole(&sent)?
+                out.share(&sent, payload_crc(&batch, &sent))?
             } else {
                 out.writer
                     .continue_with(epoch, self.timestamp_type_of(&batch.header));
@@ -180,7 +206,7 @@ impl Excerpt {
 
     /// Returns whether all records of the batch have fitted.
     fn write_plain(&self, batch: &Batch, out: &mut Output<'_>) -> Result<bool, Failure> {
-        if let Some(sent) = to_kafka(batch) {
+        if let Some(sent) = to_kafka(batch).filter(|_| batch.header.is_compressed()) {
             out.written.converted += 1;
             return out.push_records(&sent, self.from.0.cast_signed());
         }
@@ -238,62 +264,6 @@ impl Excerpt {
     }
 }
 
-/// A partition's part of a response. Its methods return whether what they were given has fitted.
-struct Output<'a> {
-    writer: BatchWriter<'a>,
-    max_len: usize,
-    needs_one: bool,
-    written: Written,
-}
-
-impl Output<'_> {
-    #[inline]
-    fn max_len(&self) -> usize {
-        match self.needs_one && self.written.records == 0 {
-            true => usize::MAX,
-            false => self.max_len,
-        }
-    }
-
-    #[inline]
-    fn push<'h>(
-        &mut self,
-        record: wire::Record<'_, impl Iterator<Item = wire::Header<'h>> + Clone>,
-    ) -> Result<bool, Failure> {
-        let (next, max_len) = (Offset(record.offset.cast_unsigned() + 1), self.max_len());
-        let fits = self
-            .writer
-            .push_within(record, max_len)
-            .map_err(unreadable)?;
-        if fits {
-            (self.written.records, self.written.next) = (self.written.records + 1, next);
-        }
-        Ok(fits)
-    }
-
-    fn push_whole(&mut self, batch: &wire::Batch) -> Result<bool, Failure> {
-        if self.max_len() < self.writer.buffer_len() + batch.encoded_len() {
-            return Ok(false);
-        }
-        self.writer.push_whole(batch).map_err(unreadable)?;
-        self.written.records += batch.record_count as u64;
-        self.written.next = Offset(batch.last_offset().cast_unsigned() + 1);
-        Ok(true)
-    }
-
-    /// Writes the batch's records from that offset on, uncompressed.
-    fn push_records(&mut self, batch: &wire::Batch, from: i64) -> Result<bool, Failure> {
-        let records = batch.records(limits::UNPACKED_BYTES).map_err(unreadable)?;
-        for record in records.iter() {
-            let record = record.map_err(unreadable)?;
-            if from <= record.offset && !self.push(record)? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-}
-
 #[inline]
 pub(crate) fn to_wire<'a>(
     record: &RecordRef<'a>,
@@ -314,7 +284,7 @@ pub(crate) fn unreadable(error: impl ToString) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codecs::Codecs;
+    use crate::codecs::{Codecs, JavaLibraries};
     use pilgrimage_broker::budget::{Budget, Exhausted};
     use pilgrimage_core::record::kafka::{Payload, ProducedBatch, from_kafka};
     use pilgrimage_core::record::{BatchBuilder, Codec, Extension, Producer};
@@ -348,6 +318,7 @@ mod tests {
         let batch = builder.build(Codec::Zstd, Producer::default());
         Excerpt {
             batches: batch.map(Bytes::from).unwrap_or_default(),
+            may_share: true,
             from: Offset(0),
             next: Offset(records.len() as u64),
             limit: 1 << 20,
@@ -370,8 +341,8 @@ mod tests {
     }
 
     fn fetched_through(excerpt: Excerpt, cache: &ConvertedBatches) -> (Written, Vec<wire::Batch>) {
-        let mut out = Vec::new();
-        let written = excerpt.write(&mut out, cache).unwrap();
+        let cost = excerpt.cost();
+        let (written, out) = excerpt.write(cost, cache).unwrap();
         (
             written,
             wire::Batches::new(out.into()).map(Result::unwrap).collect(),
@@ -442,12 +413,89 @@ mod tests {
         assert_eq!(written(2, 1, false), (0, 2));
     }
 
+    /// The stored form of a producer's batch.
+    fn kept(sent: &wire::Batch) -> Bytes {
+        let mut bytes = Vec::new();
+        let mut writer = BatchWriter::new(&mut bytes, sent.timestamp_type);
+        writer.push_whole(sent).unwrap();
+        writer.finish();
+        let crc = wire::PayloadCrc::of_batch(&bytes).unwrap();
+        let records = sent.records(usize::MAX).unwrap();
+        let payload = Payload::of(sent, &records, crc);
+        assert!(payload.is_some());
+        let mut batch = ProducedBatch::new(payload, 0, None, Extension::default());
+        for record in records.iter() {
+            let record = from_kafka(record.unwrap(), records.bytes()).unwrap();
+            batch.push(record, Timestamp(0));
+        }
+        let batch = batch.build(Codec::None, Producer::default());
+        batch.unwrap().into()
+    }
+
+    /// Ten records as a producer has sent them with this codec, and as they are stored.
+    fn from_producer(codec: wire::Compression) -> (wire::Batch, Excerpt) {
+        let own = stored(&vec![Record::text("x".repeat(1000)); 10]);
+        let sent = fetched(own.clone()).1.remove(0).compressed(codec);
+        let excerpt = Excerpt {
+            batches: kept(&sent),
+            limit: sent.encoded_len(),
+            offer: Codecs::default().offer(None, true),
+            ..own
+        };
+        (sent, excerpt)
+    }
+
+    #[test]
+    fn a_response_refers_to_the_stored_payload_unless_that_would_keep_a_larger_buffer() {
+        let cache = ConvertedBatches::within(Budget::new(1 << 20, Exhausted::Responses));
+        for codec in [wire::Compression::None, wire::Compression::Gzip] {
+            let (sent, usual) = from_producer(codec);
+            let stored = usual.batches.as_ptr_range();
+            for (limit, may_share) in [(usual.limit, true), (1 << 20, true), (usual.limit, false)] {
+                let excerpt = Excerpt {
+                    limit,
+                    may_share,
+                    ..usual.clone()
+                };
+                let cost = excerpt.cost();
+                let (_, chunks) = excerpt.write(cost, &cache).unwrap();
+                let mut pieces = chunks.pieces().iter();
+                let is_shared = pieces.any(|it| stored.contains(&it.as_ptr()));
+                // Our header is longer than the few bytes that gzip leaves.
+                let fills_buffer = limit == usual.limit && codec == wire::Compression::None;
+                assert_eq!(is_shared, may_share && fills_buffer, "{codec} {limit}");
+                assert_eq!(wire::Batch::produced(chunks.into()).unwrap(), sent);
+            }
+        }
+    }
+
+    #[test]
+    fn an_uncompressed_payload_is_rebuilt_to_start_inside_it_to_fit_a_limit_or_to_pass_a_gap() {
+        let (_, usual) = from_producer(wire::Compression::None);
+        let shapes = |change: &dyn Fn(&mut Excerpt)| {
+            let mut excerpt = usual.clone();
+            change(&mut excerpt);
+            let (written, batches) = fetched(excerpt);
+            assert_eq!(written.converted, 0);
+            let shape = |it: wire::Batch| (it.base_offset, it.record_count, it.last_offset());
+            Vec::from_iter(batches.into_iter().map(shape))
+        };
+        assert_eq!(shapes(&|_| {}), [(0, 10, 9)]);
+        assert_eq!(shapes(&|it| it.from = Offset(7)), [(7, 3, 9)]);
+        let small = |it: &mut Excerpt| (it.limit, it.partition_max_bytes) = (3500, 3500);
+        assert_eq!(shapes(&small), [(0, 3, 2)]);
+        assert_eq!(shapes(&|it| it.limit -= 1), []);
+        assert_eq!(shapes(&|it| it.next = Offset(20)), [(0, 10, 19)]);
+        let marker = |it: &mut Excerpt| (it.next, it.last_producer) = (Offset(11), Some(1));
+        assert_eq!(shapes(&marker), [(0, 10, 9), (10, 1, 10)]);
+    }
+
     /// A batch of about 600 KB, for a client that gets gzip.
     fn for_java(seed: u64) -> (Vec<Record>, Excerpt) {
         let value =
             |n: u64| format!("{:x} ", (seed + n).wrapping_mul(0x9e37_79b9_7f4a_7c15)).repeat(60);
         let records: Vec<_> = (0..600).map(|n| Record::text(value(n))).collect();
-        let codecs = Codecs::of(crate::client::Library::Java, || false);
+        let codecs = Codecs::of(crate::client::Library::Java, JavaLibraries::default);
         let excerpt = Excerpt {
             offer: codecs.offer(None, false),
             needs_one: true,
@@ -512,9 +560,7 @@ mod tests {
                 .1
                 .remove(0)
                 .compressed(wire::Compression::Zstd);
-            let payload = Payload::of(&sent, &sent.records(usize::MAX).unwrap());
-            let kept = ProducedBatch::new(payload, 0, None, Extension::default());
-            let kept = Bytes::from(kept.build(Codec::None, Producer::default()).unwrap());
+            let kept = kept(&sent);
             for (offer, from) in [(java.offer, 0), (java.offer, 7), (Offer::default(), 7)] {
                 let own = Excerpt {
                     offer,

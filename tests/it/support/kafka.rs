@@ -238,7 +238,7 @@ pub fn fetched(mut response: FetchResponse) -> FetchResponsePartition {
 pub fn messages(fetched: &FetchResponsePartition) -> Vec<(i64, Message)> {
     assert_eq!(fetched.error_code, ErrorCode::NONE);
     let mut all = Vec::new();
-    for batch in Batches::new(fetched.records.clone().unwrap()) {
+    for batch in Batches::new(fetched.records.clone().unwrap().into()) {
         for record in batch.unwrap().records(usize::MAX).unwrap().iter() {
             let record = record.unwrap();
             let headers = (record.headers).map(|(name, value)| (name.into(), value.map(Vec::from)));

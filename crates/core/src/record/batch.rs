@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use bytes::{Bytes, BytesMut};
 
 use super::builder::{BatchBuilder, Producer};
-use super::header::{Codec, HEADER_LEN, Header, HeaderError, flags};
+use super::header::{BODY_AT, Codec, HEADER_LEN, Header, HeaderError, flags};
 use super::mark::{Extension, Key, Sent};
 use super::payload::{RecordRef, Records};
 use super::{
@@ -13,6 +13,7 @@ use super::{
     check_due_on_append, check_record, kafka, replace_half_surrogates,
 };
 use crate::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId, TopicSettings, limits};
+use pilgrimage_kafka_wire::PayloadCrc;
 
 /// Why bytes are not a batch, or not one that may be appended.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -109,6 +110,12 @@ impl Batch {
         let payload = &self.bytes[HEADER_LEN + self.header.extension_len as usize..];
         let len = self.header.unpacked_len;
         let payload = match self.header.codec {
+            _ if self.header.has_kafka_records() => {
+                return Ok(Unpacked {
+                    header: &self.header,
+                    payload: Cow::Borrowed(payload),
+                });
+            }
             _ if self.header.has_kafka_payload() => {
                 Cow::Owned(kafka::convert(self).ok_or(BatchError::Unpack(len))?)
             }
@@ -263,15 +270,15 @@ impl Batch {
     /// # Errors
     /// [`BatchError::Unpack`] when the batch is damaged.
     pub fn compressed(&self, level: i32) -> Result<Option<Self>, BatchError> {
-        let unpacked = self.unpack()?;
+        let records = self.unpack()?.into_own_layout()?;
         let extension = self.extension()?;
-        let packed =
-            zstd::bulk::compress(&unpacked.payload, level).map_err(|_| BatchError::Unpack(0))?;
+        let packed = zstd::bulk::compress(&records, level).map_err(|_| BatchError::Unpack(0))?;
         let smaller = self.with_payload(extension, &packed, Some(Codec::Zstd));
         Ok((smaller.bytes.len() < self.bytes.len()).then_some(smaller))
     }
 
-    /// The same batch in a form that every release reads: a Kafka payload becomes our own records under zstd.
+    /// The same batch in a form that every release reads: a Kafka payload becomes our own records, under zstd if it was
+    /// compressed.
     ///
     /// # Errors
     /// When such a batch is damaged.
@@ -281,6 +288,11 @@ impl Batch {
             return Ok(self);
         }
         self.verify()?;
+        if self.header.has_kafka_records() {
+            let mut bytes = Vec::with_capacity(self.bytes.len());
+            self.put_without_kafka_payload(&mut bytes)?;
+            return Self::take(&mut bytes.into());
+        }
         let (records, extension) = (self.unpack()?.payload, self.stored_extension()?);
         let packed = zstd::bulk::compress(&records, 1).ok();
         let converted = match packed.filter(|packed| packed.len() < records.len()) {
@@ -288,6 +300,30 @@ impl Batch {
             None => self.with_payload(extension, &records, Some(Codec::None)),
         };
         Ok(converted.rechained(self.header.prev_crc))
+    }
+
+    /// Appends that form to `to`. The batch must have been verified, as those from a log are.
+    ///
+    /// # Errors
+    /// When its Kafka payload is malformed.
+    #[doc(hidden)]
+    pub fn put_without_kafka_payload(self, to: &mut Vec<u8>) -> Result<(), BatchError> {
+        if !self.header.has_kafka_records() {
+            to.extend_from_slice(&self.without_kafka_payload()?.bytes);
+            return Ok(());
+        }
+        let start = to.len();
+        to.extend_from_slice(&self.bytes[..HEADER_LEN + usize::from(self.header.extension_len)]);
+        kafka::put_own_records(&self.unpack()?.payload, &self.header, to)?;
+        let bytes = &mut to[start..];
+        let mut header = Header {
+            batch_len: bytes.len() as u32,
+            log_flags: self.header.log_flags & !flags::KAFKA,
+            ..self.header
+        };
+        seal_body(&mut header, bytes);
+        write_assigned(&mut header, bytes);
+        Ok(())
     }
 
     /// The extension as it is stored.
@@ -378,7 +414,7 @@ impl Batch {
         };
         if let Some(codec) = codec {
             header.codec = codec;
-            header.log_flags &= !flags::KAFKA_PAYLOAD;
+            header.log_flags &= !flags::KAFKA;
         }
         seal_body(&mut header, &mut bytes);
         Self {
@@ -471,10 +507,20 @@ pub struct Unpacked<'a> {
     payload: Cow<'a, [u8]>,
 }
 
-impl Unpacked<'_> {
+impl<'a> Unpacked<'a> {
     /// The records, in order of offset.
     pub fn records(&self) -> Records<'_> {
         Records::new(&self.payload, self.header)
+    }
+
+    /// The records as a [`BatchBuilder`] would have encoded them.
+    fn into_own_layout(self) -> Result<Cow<'a, [u8]>, BatchError> {
+        if !self.header.has_kafka_records() {
+            return Ok(self.payload);
+        }
+        let mut records = Vec::with_capacity(self.payload.len());
+        kafka::put_own_records(&self.payload, self.header, &mut records)?;
+        Ok(records.into())
     }
 }
 
@@ -538,8 +584,17 @@ pub(super) fn write_assigned(header: &mut Header, bytes: &mut [u8]) {
 
 /// Writes the header, then sums the body zone and payload into it.
 pub(super) fn seal_body(header: &mut Header, bytes: &mut [u8]) {
+    seal_body_before(header, bytes, None);
+}
+
+/// The same, without reading the last bytes if their checksum is `known`.
+pub(super) fn seal_body_before(header: &mut Header, bytes: &mut [u8], known: Option<PayloadCrc>) {
     write_header(header, bytes);
-    header.body_crc = crc32c::crc32c(&bytes[76..]);
+    header.body_crc = match known {
+        Some(known) => known.after(&bytes[BODY_AT..bytes.len() - known.payload_len()]),
+        None => crc32c::crc32c(&bytes[BODY_AT..]),
+    };
+    debug_assert!(known.is_none() || header.body_crc == crc32c::crc32c(&bytes[BODY_AT..]));
     bytes[72..76].copy_from_slice(&header.body_crc.to_le_bytes());
 }
 

@@ -4,12 +4,13 @@ use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::batch::{Batch, seal_body};
-use super::header::{Codec, HEADER_LEN, Header, flags};
+use super::batch::{Batch, seal_body_before};
+use super::header::{Codec, HEADER_LEN, Header};
 use super::mark::Extension;
 use super::payload::put_record;
 use super::{Record, TransactionTag, lookalike};
 use crate::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId};
+use pilgrimage_kafka_wire::PayloadCrc;
 
 /// An idempotent producer's mark on a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -172,9 +173,12 @@ impl BatchBuilder {
     }
 
     /// Finishes an empty batch with the `parts` of a Kafka payload, whose records would take `unpacked_len` as ours.
+    /// `crc` is that of the last part.
     pub(super) fn build_from_kafka(
         mut self,
         parts: &[&[u8]],
+        crc: PayloadCrc,
+        log_flags: u32,
         outline: Outline,
         unpacked_len: usize,
         producer: Producer,
@@ -188,7 +192,7 @@ impl BatchBuilder {
         self.count = outline.count;
         self.base_timestamp = outline.base_timestamp;
         self.max_timestamp = outline.max_timestamp;
-        self.seal(unpacked_len, Codec::None, flags::KAFKA_PAYLOAD, producer)
+        self.seal(unpacked_len, Codec::None, log_flags, Some(crc), producer)
     }
 
     pub(super) fn build_at(
@@ -207,10 +211,10 @@ impl BatchBuilder {
         };
         let unpacked_len = records.len();
         let Some(packed) = packed else {
-            return self.seal(unpacked_len, Codec::None, 0, producer);
+            return self.seal(unpacked_len, Codec::None, 0, None, producer);
         };
         self.bytes = [&self.bytes[..self.start], &packed].concat();
-        self.seal(unpacked_len, Codec::Zstd, 0, producer)
+        self.seal(unpacked_len, Codec::Zstd, 0, None, producer)
     }
 
     /// Writes the header in front of the finished payload.
@@ -219,6 +223,7 @@ impl BatchBuilder {
         unpacked_len: usize,
         codec: Codec,
         log_flags: u32,
+        known: Option<PayloadCrc>,
         producer: Producer,
     ) -> Option<Batch> {
         if self.count == 0 {
@@ -249,7 +254,7 @@ impl BatchBuilder {
             key_id: 0,
             extension_len: (self.start - HEADER_LEN) as u16,
         };
-        seal_body(&mut header, &mut bytes);
+        seal_body_before(&mut header, &mut bytes, known);
         let mut bytes = bytes.freeze();
         Batch::take(&mut bytes).ok()
     }

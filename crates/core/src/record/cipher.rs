@@ -8,7 +8,7 @@ use zeroize::Zeroizing;
 
 use super::TransactionTag;
 use super::batch::{BatchError, seal_body, write_assigned};
-use super::header::{HEADER_LEN, Header, HeaderError};
+use super::header::{BODY_AT, HEADER_LEN, Header, HeaderError};
 use super::mark::{Extension, Key, Mark, Sent};
 use super::seal::{derive, random};
 use crate::types::{Offset, Partition, TopicId, limits};
@@ -17,8 +17,6 @@ use crate::types::{Offset, Partition, TopicId, limits};
 const TRAILER_LEN: usize = 4 + 12 + 16;
 /// Most bytes by which encryption makes a batch longer: the trailer and one field of the extension.
 pub(super) const MAX_GROWTH: usize = 64;
-/// Where the authenticated part of the header begins: behind `body_crc`.
-const BODY_AT: usize = 76;
 
 /// One of a topic's data keys.
 pub struct DataKey {

@@ -13,6 +13,8 @@ use uuid::Uuid;
 pub const MAGIC: [u8; 4] = *b"PLG\x01";
 /// Bytes of a batch header.
 pub const HEADER_LEN: usize = 128;
+/// Where the bytes begin that `body_crc` covers.
+pub(super) const BODY_AT: usize = 76;
 
 /// Bits of a header's flags; a batch with a bit that is not listed here is refused.
 pub mod flags {
@@ -21,8 +23,13 @@ pub mod flags {
     /// The payload holds the records as a Kafka producer has compressed them. [`unpack`](crate::record::Batch::unpack)
     /// converts them.
     pub const KAFKA_PAYLOAD: u32 = 2;
+    /// The payload holds the uncompressed records of a Kafka producer, in Kafka's layout.
+    /// [`unpack`](crate::record::Batch::unpack) reads them like any others.
+    pub const KAFKA_RECORDS: u32 = 4;
+    /// Either of the two.
+    pub(crate) const KAFKA: u32 = KAFKA_PAYLOAD | KAFKA_RECORDS;
     /// All assigned bits that this version knows.
-    pub const KNOWN_LOG: u32 = APPEND_TIME | KAFKA_PAYLOAD;
+    pub const KNOWN_LOG: u32 = APPEND_TIME | KAFKA;
 }
 
 /// How the records of a batch are packed.
@@ -123,16 +130,22 @@ impl Header {
         )
     }
 
-    /// Whether it has the flag [`KAFKA_PAYLOAD`](flags::KAFKA_PAYLOAD).
+    /// Whether its records are as a Kafka producer has sent them, compressed or not.
     #[doc(hidden)]
     pub fn has_kafka_payload(&self) -> bool {
-        self.log_flags & flags::KAFKA_PAYLOAD != 0
+        self.log_flags & flags::KAFKA != 0
+    }
+
+    /// Whether it has the flag [`KAFKA_RECORDS`](flags::KAFKA_RECORDS).
+    #[inline]
+    pub(crate) fn has_kafka_records(&self) -> bool {
+        self.log_flags & flags::KAFKA_RECORDS != 0
     }
 
     /// Whether its records are compressed, by us or by a Kafka producer.
     #[doc(hidden)]
     pub fn is_compressed(&self) -> bool {
-        self.codec == Codec::Zstd || self.has_kafka_payload()
+        self.codec == Codec::Zstd || self.log_flags & flags::KAFKA_PAYLOAD != 0
     }
 
     /// Whether the batch is longer than a log takes.
@@ -187,7 +200,9 @@ impl Header {
         for (field, wrong) in [
             (
                 "log_flags",
-                header.log_flags & !flags::KNOWN_LOG != 0 || u32_at(b, 68) != 0,
+                header.log_flags & !flags::KNOWN_LOG != 0
+                    || header.log_flags & flags::KAFKA == flags::KAFKA
+                    || u32_at(b, 68) != 0,
             ),
             ("flags", b[77..80] != [0; 3]),
             (

@@ -1,17 +1,20 @@
-//! Kafka's records as ours, and batches that keep them as a Kafka producer has compressed them. Layout:
+//! Kafka's records as ours, and batches that keep them as a Kafka producer has sent them. Layout:
 //! `docs/internals/log_format.md`, "Kafka payload".
 
 mod produced;
+mod uncompressed;
 
 pub use produced::{Payload, ProducedBatch};
+pub(super) use uncompressed::{Formats, put_own_records, split_uncompressed};
 
 use bytes::{Buf, Bytes};
 use serde::de::IgnoredAny;
 
+use super::header::BODY_AT;
 use super::payload::put_record;
 use super::{Batch, Format, HEADER_LEN, Header, Record, check_json, flags};
 use crate::types::Timestamp;
-use pilgrimage_kafka_wire::{self as wire, Compression, TimestampType};
+use pilgrimage_kafka_wire::{self as wire, Compression, PayloadCrc, TimestampType};
 
 /// The most headers of one record. A decoded header takes many times the memory of an empty one on the wire.
 const HEADERS: usize = 65_536;
@@ -62,8 +65,8 @@ fn with_format(mut record: Record) -> Record {
     record
 }
 
-/// Chooses as `/publish` does, except that a value never has to match its content type. A Kafka payload does not store
-/// the result, so a change here would change stored records.
+/// Chooses as `/publish` does, except that a value never has to match its content type. A compressed payload does not
+/// store the result, so a change here would change stored records.
 #[inline]
 fn format_of(value: &[u8], headers: &[(String, Bytes)]) -> Format {
     // The schema registry's wire format starts with a zero byte, and is often valid UTF-8.
@@ -107,6 +110,9 @@ pub fn to_kafka(batch: &Batch) -> Option<wire::Batch> {
         .slice(HEADER_LEN + usize::from(header.extension_len)..);
     let compression = Compression::from_id(payload.try_get_u8().ok()?.into()).ok()?;
     let base_timestamp = payload.try_get_i64_le().ok()?;
+    if header.has_kafka_records() {
+        payload.advance(Formats::bytes_for(header.record_count).min(payload.len()));
+    }
     let (timestamp_type, max_timestamp) = match header.log_flags & flags::APPEND_TIME {
         0 => (TimestampType::CreateTime, header.max_timestamp),
         _ => (TimestampType::LogAppendTime, header.append_time),
@@ -126,7 +132,14 @@ pub fn to_kafka(batch: &Batch) -> Option<wire::Batch> {
     })
 }
 
-/// The records of a Kafka payload, in the bytes that a [`BatchBuilder`](super::BatchBuilder) would make of them. None if
+/// The checksum of the records that [`to_kafka`] has returned as `sent`. It follows from the stored one, so a consumer
+/// notices any change since they were produced.
+pub fn payload_crc(batch: &Batch, sent: &wire::Batch) -> PayloadCrc {
+    let body = &batch.bytes()[BODY_AT..];
+    PayloadCrc::of_suffix(body, batch.header.body_crc, sent.payload.len())
+}
+
+/// The records of a compressed payload, in the bytes that a [`BatchBuilder`](super::BatchBuilder) would make of them. None if
 /// it is damaged.
 pub(super) fn convert(batch: &Batch) -> Option<Vec<u8>> {
     let (len, base) = (

@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 
+use super::kafka::{self, Formats};
 use super::{BatchError, Format, Record, StoredRecord, lookalike, varint};
 use crate::types::{Offset, Timestamp};
+use pilgrimage_kafka_wire as wire;
 
 const FORMAT_BITS: u8 = 0b0000_0011;
 
@@ -29,10 +31,7 @@ pub(super) fn put_record(
     varint::put(scratch, record.headers.len() as u64);
     let headers_start = scratch.len();
     for (name, value) in &record.headers {
-        varint::put(scratch, name.len() as u64);
-        scratch.extend_from_slice(name.as_bytes());
-        varint::put(scratch, value.len() as u64);
-        scratch.extend_from_slice(value);
+        put_header(scratch, name, value);
     }
     if is_lookalike {
         lookalike::mark(scratch, headers_start);
@@ -49,7 +48,7 @@ pub(super) fn put_record(
 }
 
 /// One record, borrowed from its batch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Eq)]
 pub struct RecordRef<'a> {
     /// Its place.
     pub offset: Offset,
@@ -63,15 +62,29 @@ pub struct RecordRef<'a> {
     pub format: Format,
     headers: &'a [u8],
     header_count: u32,
+    /// Whether `headers` has Kafka's layout.
+    is_from_kafka: bool,
+}
+
+impl PartialEq for RecordRef<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        (self.offset, self.timestamp, self.format) == (other.offset, other.timestamp, other.format)
+            && (self.key, self.value) == (other.key, other.value)
+            && self.headers().eq(other.headers())
+            && self.is_lookalike() == other.is_lookalike()
+    }
 }
 
 impl<'a> RecordRef<'a> {
     /// Names and values of the headers, in order.
     #[inline]
     pub fn headers(&self) -> impl Iterator<Item = (&'a str, &'a [u8])> + Clone + use<'a> {
-        let mut rest = self.headers;
+        let (mut rest, is_from_kafka) = (self.headers, self.is_from_kafka);
         // Taken apart once already when the record was parsed, so every step succeeds.
-        (0..self.header_count).map_while(move |_| take_header(&mut rest))
+        (0..self.header_count).map_while(move |_| match is_from_kafka {
+            true => take_kafka_header(&mut rest),
+            false => take_header(&mut rest),
+        })
     }
 
     /// Number of headers.
@@ -92,7 +105,7 @@ impl<'a> RecordRef<'a> {
     /// Whether it is marked as a client's record that only looks like a dead letter.
     #[doc(hidden)]
     pub fn is_lookalike(&self) -> bool {
-        lookalike::has_mark(self.headers)
+        !self.is_from_kafka && lookalike::has_mark(self.headers)
     }
 
     /// Whether it looks like a dead letter and has no such mark.
@@ -134,7 +147,12 @@ impl<'a> RecordRef<'a> {
         varint::put(scratch, len(self.key));
         scratch.extend_from_slice(self.key.unwrap_or_default());
         varint::put(scratch, self.header_count.into());
-        scratch.extend_from_slice(self.headers);
+        match self.is_from_kafka {
+            true => self
+                .headers()
+                .for_each(|(name, value)| put_header(scratch, name, value)),
+            false => scratch.extend_from_slice(self.headers),
+        }
         varint::put(scratch, len(self.value));
         let value = self.value.unwrap_or_default();
         varint::put(to, (scratch.len() + value.len()) as u64);
@@ -161,6 +179,20 @@ impl<'a> RecordRef<'a> {
     }
 }
 
+#[inline]
+fn put_header(to: &mut Vec<u8>, name: &str, value: &[u8]) {
+    varint::put(to, name.len() as u64);
+    to.extend_from_slice(name.as_bytes());
+    varint::put(to, value.len() as u64);
+    to.extend_from_slice(value);
+}
+
+/// Records with a null header are not stored in Kafka's layout.
+fn take_kafka_header<'a>(rest: &mut &'a [u8]) -> Option<(&'a str, &'a [u8])> {
+    let (name, value) = wire::Headers::take_first(rest)?;
+    Some((name, value?))
+}
+
 fn take_header<'a>(rest: &mut &'a [u8]) -> Option<(&'a str, &'a [u8])> {
     let len = varint::take(rest)?;
     let name = std::str::from_utf8(varint::take_bytes(rest, len)?).ok()?;
@@ -178,17 +210,29 @@ pub struct Records<'a> {
     append_time: Option<Timestamp>,
     last_offset_delta: u32,
     next_delta: u32,
+    /// None unless the records have Kafka's layout, which has no place for them.
+    formats: Option<Formats<'a>>,
 }
 
 impl<'a> Records<'a> {
     pub(super) fn new(payload: &'a [u8], header: &super::Header) -> Self {
         let append_time =
             (header.log_flags & super::flags::APPEND_TIME != 0).then_some(header.append_time);
+        let (base_timestamp, formats, rest) = match header.has_kafka_records() {
+            true => {
+                // Without its parts, the first record is malformed.
+                let parts = kafka::split_uncompressed(payload, header);
+                let (base_timestamp, formats, rest) = parts.unwrap_or_default();
+                (Timestamp(base_timestamp), Some(formats), rest)
+            }
+            false => (header.base_timestamp, None, payload),
+        };
         Self {
-            rest: payload,
+            rest,
+            formats,
             left: header.record_count,
             base_offset: header.base_offset,
-            base_timestamp: header.base_timestamp,
+            base_timestamp,
             append_time,
             last_offset_delta: header.last_offset_delta,
             next_delta: 0,
@@ -199,6 +243,15 @@ impl<'a> Records<'a> {
     #[doc(hidden)]
     pub fn skip_to(mut self, offset: Offset) -> Self {
         let wanted = offset.0.saturating_sub(self.base_offset.0);
+        if self.formats.is_some() {
+            while u64::from(self.next_delta) < wanted
+                && self.left != 0
+                && wire::Record::skip(&mut self.rest)
+            {
+                (self.next_delta, self.left) = (self.next_delta + 1, self.left - 1);
+            }
+            return self;
+        }
         let skip = |mut rest: &'a [u8]| {
             let len = varint::take(&mut rest)?;
             let delta = varint::take(&mut varint::take_bytes(&mut rest, len)?.get(1..)?)?;
@@ -259,6 +312,27 @@ impl<'a> Records<'a> {
             format,
             headers,
             header_count,
+            is_from_kafka: false,
+        })
+    }
+
+    /// Such records have consecutive offsets.
+    fn take_kafka_record(&mut self, formats: Formats<'a>) -> Option<RecordRef<'a>> {
+        let record = wire::Record::take(&mut self.rest, 0, self.base_timestamp.0)?;
+        let delta = self.next_delta;
+        if record.offset != i64::from(delta) || record.headers.clone().any(|it| it.1.is_none()) {
+            return None;
+        }
+        self.next_delta = delta.checked_add(1)?;
+        Some(RecordRef {
+            offset: Offset(self.base_offset.0.checked_add(delta.into())?),
+            timestamp: self.append_time.or(record.timestamp.map(Timestamp))?,
+            key: record.key,
+            value: record.value,
+            format: formats.of(delta)?,
+            headers: record.headers.bytes(),
+            header_count: record.headers.len() as u32,
+            is_from_kafka: true,
         })
     }
 }
@@ -278,7 +352,11 @@ impl<'a> Iterator for Records<'a> {
             };
         }
         self.left -= 1;
-        let Some(record) = self.take_record() else {
+        let record = match self.formats {
+            None => self.take_record(),
+            Some(formats) => self.take_kafka_record(formats),
+        };
+        let Some(record) = record else {
             (self.left, self.rest) = (0, &[]);
             return Some(Err(BatchError::Malformed));
         };

@@ -142,7 +142,9 @@ capabilities! {
 
     9 DeletedQueues     "What a deleted queue or a removed topic had finished."
     9 ExtendedSnapshots "Producer snapshots with an overflow section, on disk, in the object store and for new replicas."
+    9 JavaZstd          "Java consumers get the zstd that a topic's `compression.type` names, if the cluster was founded at this level."
     9 JobHistory        "Lists and retries of jobs, and the timeouts, times and stack traces that a queue stores for them."
+    9 KafkaRecords      "Batches whose uncompressed records are stored as a Kafka producer has sent them."
     9 QueueReports      "Nodes tell a queue of its idle workers, and ask for its report and the age of its messages."
     9 QueuedResults     "A queue stores a job's result with its acceptance, and announces the jobs that have ended."
 }

@@ -8,7 +8,7 @@ use pilgrimage_core::record::{BatchError, kafka, split_batches};
 use pilgrimage_core::tasks::bulk;
 use pilgrimage_core::types::Code;
 
-/// Converts the batches that have a Kafka payload. They stay compressed, so their size hardly changes, but the caller's
+/// Converts the batches that have a Kafka payload. Compressed ones stay compressed, so their size hardly changes, but the caller's
 /// quota pays for all that was decompressed.
 pub(crate) async fn native(app: &AdmittedApp, batches: Bytes) -> Result<Bytes, ApiError> {
     if !kafka::has_payloads(&batches) {
@@ -23,7 +23,7 @@ pub(crate) async fn native(app: &AdmittedApp, batches: Bytes) -> Result<Bytes, A
             if let Some(user) = user.as_ref().filter(|_| header.has_kafka_payload()) {
                 user.count_bytes(header.unpacked_len.saturating_sub(header.batch_len).into());
             }
-            converted.extend_from_slice(batch.without_kafka_payload()?.bytes());
+            batch.put_without_kafka_payload(&mut converted)?;
         }
         Ok::<_, BatchError>(Bytes::from(converted))
     };

@@ -10,6 +10,7 @@
 //! | 21 | attributes | 57 | record count |
 //! | 23 | last offset delta | | |
 
+mod checksum;
 mod compression;
 mod framing;
 mod records;
@@ -17,6 +18,7 @@ mod writer;
 
 use bytes::{Buf, Bytes};
 
+pub use checksum::PayloadCrc;
 pub use compression::Compression;
 pub use records::{Header, Headers, Record, RecordIter, Records};
 pub use writer::{BatchWriteError, BatchWriter};

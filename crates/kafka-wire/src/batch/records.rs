@@ -27,6 +27,50 @@ pub struct Record<'a, H = Headers<'a>> {
     pub headers: H,
 }
 
+impl<'a> Record<'a> {
+    /// Takes the first record off `rest`, with its offset and time relative to those bases. None if it is malformed.
+    #[inline]
+    pub fn take(rest: &mut &'a [u8], base_offset: i64, base_timestamp: i64) -> Option<Self> {
+        let mut fields = required(rest).ok()?;
+        let record = Self::read(&mut fields, base_offset, base_timestamp, None).ok()?;
+        fields.is_empty().then_some(record)
+    }
+
+    /// The same without decoding it. Returns whether there was one.
+    #[inline]
+    pub fn skip(rest: &mut &[u8]) -> bool {
+        let mut after = *rest;
+        required(&mut after).map(|_| *rest = after).is_ok()
+    }
+
+    #[inline]
+    fn read(
+        rest: &mut &'a [u8],
+        base_offset: i64,
+        base_timestamp: i64,
+        log_append_time: Option<i64>,
+    ) -> Result<Self, Malformed> {
+        let _attributes = take(rest, 1)?;
+        let created = base_timestamp.wrapping_add(signed(rest, i64::BITS)?);
+        let timestamp = log_append_time.unwrap_or(created);
+        let offset = base_offset.wrapping_add(signed(rest, i32::BITS)?);
+        let (key, value) = (nullable(rest)?, nullable(rest)?);
+        let count = signed(rest, i32::BITS)?;
+        let count = usize::try_from(count).map_err(|_| Malformed::NegativeLength(count as i32))?;
+        let headers = Headers { rest, count };
+        for _ in 0..count {
+            header(rest)?;
+        }
+        Ok(Record {
+            offset,
+            timestamp: (timestamp != NO_TIMESTAMP).then_some(timestamp),
+            key,
+            value,
+            headers,
+        })
+    }
+}
+
 /// The decompressed records of a batch.
 #[derive(Debug, Clone)]
 pub struct Records {
@@ -83,7 +127,10 @@ impl<'a> RecordIter<'a> {
         let (index, count) = (self.index, self.records.count);
         let malformed = |cause| BatchError::Record(index, cause);
         let mut fields = required(&mut self.rest).map_err(malformed)?;
-        let record = self.read_fields(&mut fields).map_err(malformed)?;
+        let batch = self.records;
+        let (offset, timestamp) = (batch.base_offset, batch.base_timestamp);
+        let record = Record::read(&mut fields, offset, timestamp, batch.log_append_time);
+        let record = record.map_err(malformed)?;
         if !fields.is_empty() {
             return Err(BatchError::RecordLength(index));
         }
@@ -91,29 +138,6 @@ impl<'a> RecordIter<'a> {
             return Err(BatchError::Count(count as i32));
         }
         Ok(record)
-    }
-
-    #[inline]
-    fn read_fields(&self, rest: &mut &'a [u8]) -> Result<Record<'a>, Malformed> {
-        let batch = self.records;
-        let _attributes = take(rest, 1)?;
-        let created = batch.base_timestamp.wrapping_add(signed(rest, i64::BITS)?);
-        let timestamp = batch.log_append_time.unwrap_or(created);
-        let offset = batch.base_offset.wrapping_add(signed(rest, i32::BITS)?);
-        let (key, value) = (nullable(rest)?, nullable(rest)?);
-        let count = signed(rest, i32::BITS)?;
-        let count = usize::try_from(count).map_err(|_| Malformed::NegativeLength(count as i32))?;
-        let headers = Headers { rest, count };
-        for _ in 0..count {
-            header(rest)?;
-        }
-        Ok(Record {
-            offset,
-            timestamp: (timestamp != NO_TIMESTAMP).then_some(timestamp),
-            key,
-            value,
-            headers,
-        })
     }
 }
 
@@ -139,6 +163,20 @@ impl<'a> Iterator for RecordIter<'a> {
 pub struct Headers<'a> {
     rest: &'a [u8],
     count: usize,
+}
+
+impl<'a> Headers<'a> {
+    /// The remaining headers as they are encoded.
+    #[inline]
+    pub fn bytes(&self) -> &'a [u8] {
+        self.rest
+    }
+
+    /// Takes the first header off such bytes.
+    #[inline]
+    pub fn take_first(rest: &mut &'a [u8]) -> Option<Header<'a>> {
+        header(rest).ok()
+    }
 }
 
 impl<'a> Iterator for Headers<'a> {

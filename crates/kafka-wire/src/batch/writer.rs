@@ -1,4 +1,4 @@
-//! Writes records as uncompressed batches, and passes on batches that are compressed already.
+//! Writes records as uncompressed batches, and passes on batches that are encoded already.
 
 use bytes::BufMut;
 
@@ -7,7 +7,7 @@ use super::{
     TRANSACTIONAL,
 };
 use crate::writer::put_varint;
-use crate::{Batch, Header, Producer, Record, TimestampType};
+use crate::{Batch, Header, PayloadCrc, Producer, Record, TimestampType};
 
 const MAX_OFFSET_DELTA: i64 = i32::MAX as i64;
 const MAX_BATCH_BYTES: usize = i32::MAX as usize;
@@ -182,6 +182,20 @@ impl<'a> BatchWriter<'a> {
     /// Appends the payload of `batch` as it is, with that batch's offsets, times and codec. The leader epoch, the
     /// timestamp type and the producer are this writer's.
     pub fn push_whole(&mut self, batch: &Batch) -> Result<(), BatchWriteError> {
+        self.push_encoded(batch, None)
+    }
+
+    /// The same without the payload, whose checksum is `crc`. The caller sends it after the bytes written so far.
+    pub fn push_header(&mut self, batch: &Batch, crc: PayloadCrc) -> Result<(), BatchWriteError> {
+        debug_assert_eq!(crc.payload_len(), batch.payload.len());
+        self.push_encoded(batch, Some(crc))
+    }
+
+    fn push_encoded(
+        &mut self,
+        batch: &Batch,
+        omitted: Option<PayloadCrc>,
+    ) -> Result<(), BatchWriteError> {
         if batch.base_offset <= self.last_offset {
             return Err(BatchWriteError::Offset(batch.base_offset));
         }
@@ -193,10 +207,12 @@ impl<'a> BatchWriter<'a> {
         });
         self.last_offset = batch.last_offset();
         self.out.put_bytes(0, HEADER_BYTES);
-        self.out.extend_from_slice(&batch.payload);
+        if omitted.is_none() {
+            self.out.extend_from_slice(&batch.payload);
+        }
         let flags = self.flags;
         self.flags |= batch.compression as u16;
-        self.close();
+        self.close_before(omitted);
         self.flags = flags;
         Ok(())
     }
@@ -253,11 +269,16 @@ impl<'a> BatchWriter<'a> {
     }
 
     fn close(&mut self) {
+        self.close_before(None);
+    }
+
+    /// Writes the header of the open batch, whose payload is in the buffer unless it is `omitted`.
+    fn close_before(&mut self, omitted: Option<PayloadCrc>) {
         let Some(open) = self.open.take() else {
             return;
         };
         let batch = &mut self.out[open.start..];
-        let length = batch.len() - LENGTH_END;
+        let length = batch.len() - LENGTH_END + omitted.map_or(0, PayloadCrc::payload_len);
         let mut header = &mut batch[..HEADER_BYTES];
         header.put_i64(open.base_offset);
         header.put_i32(length as i32);
@@ -278,7 +299,10 @@ impl<'a> BatchWriter<'a> {
         header.put_i16(self.producer.epoch);
         header.put_i32(self.producer.base_sequence);
         header.put_i32(open.count);
-        let crc = crc32c::crc32c(&batch[CRC_END..]);
+        let crc = match omitted {
+            Some(payload) => payload.after(&batch[CRC_END..]),
+            None => crc32c::crc32c(&batch[CRC_END..]),
+        };
         batch[CRC_AT..CRC_END].copy_from_slice(&crc.to_be_bytes());
     }
 }

@@ -1,10 +1,9 @@
 //! Fetch, ListOffsets and OffsetForLeaderEpoch.
 
-use bytes::Bytes;
 use uuid::Uuid;
 
-use crate::ErrorCode;
 use crate::declare::messages;
+use crate::{Chunks, ErrorCode};
 
 messages! {
     /// Reads records.
@@ -65,7 +64,7 @@ messages! {
         aborted_transactions: Option<Vec<FetchResponseAbortedTransaction>> = Some(Vec::new()),
         preferred_read_replica: i32 [11..] = -1,
         /// See [`BatchWriter`](crate::BatchWriter). The default is empty, because not every client accepts null.
-        records: Option<Bytes> = Some(Bytes::new()),
+        records: Option<Chunks> = Some(Chunks::new()),
     }
     /// A transaction whose records the consumer must skip.
     FetchResponseAbortedTransaction {

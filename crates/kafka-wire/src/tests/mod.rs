@@ -131,6 +131,12 @@ impl Sample for Bytes {
     }
 }
 
+impl Sample for crate::Chunks {
+    fn sample(source: &mut Source, field: &str) -> Self {
+        Bytes::sample(source, field).into()
+    }
+}
+
 impl<T: Sample> Sample for Vec<T> {
     fn sample(source: &mut Source, field: &str) -> Self {
         let count = if source.is_golden() {

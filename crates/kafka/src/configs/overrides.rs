@@ -10,6 +10,7 @@ use super::{
     Config, Edit, FURTHER, Kind, LOCAL_BYTES, LOCAL_MS, MAX_AFTER, MAX_BEFORE, MAX_DIFFERENCE,
     MAX_LAG, MIN_INSYNC, NO_COPY, REMOTE_STORAGE, invalid, kind_of, of_topic, patch,
 };
+use crate::codecs::TopicCodec;
 use crate::error::Failure;
 use crate::limits::CONFIG_BYTES;
 use pilgrimage_core::types::{Capability, Compression, Timestamp, TopicConfig, TopicConfigPatch};
@@ -75,17 +76,18 @@ impl Overrides {
 }
 
 /// The codec of a topic's `compression.type`, as clients see it described. None for `producer`.
-pub(crate) fn topic_codec(setting: Compression, stored: Option<Arc<str>>) -> Option<Codec> {
+pub(crate) fn topic_codec(setting: Compression, stored: Option<Arc<str>>) -> Option<TopicCodec> {
     const NAME: &str = "compression.type";
     let Overrides(set) = Overrides::decode(stored.filter(|it| it.contains(NAME)));
-    match (setting, set.get(NAME).map(String::as_str)) {
-        (Compression::Producer, Some("uncompressed")) => Some(Codec::None),
-        (Compression::Producer, _) => None,
-        (Compression::Zstd, Some("gzip")) => Some(Codec::Gzip),
-        (Compression::Zstd, Some("snappy")) => Some(Codec::Snappy),
-        (Compression::Zstd, Some("lz4")) => Some(Codec::Lz4),
-        (Compression::Zstd, _) => Some(Codec::Zstd),
-    }
+    let (codec, is_named) = match (setting, set.get(NAME).map(String::as_str)) {
+        (Compression::Producer, Some("uncompressed")) => (Codec::None, true),
+        (Compression::Producer, _) => return None,
+        (Compression::Zstd, Some("gzip")) => (Codec::Gzip, true),
+        (Compression::Zstd, Some("snappy")) => (Codec::Snappy, true),
+        (Compression::Zstd, Some("lz4")) => (Codec::Lz4, true),
+        (Compression::Zstd, name) => (Codec::Zstd, name == Some("zstd")),
+    };
+    Some(TopicCodec { codec, is_named })
 }
 
 /// How many milliseconds a record's timestamp may lie before and after its arrival.

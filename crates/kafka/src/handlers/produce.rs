@@ -25,7 +25,7 @@ use pilgrimage_kafka_wire::messages::{
     InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
     ProduceResponsePartition, ProduceResponseRecordError, ProduceResponseTopic,
 };
-use pilgrimage_kafka_wire::{self as wire, Compression, ErrorCode};
+use pilgrimage_kafka_wire::{self as wire, Compression, ErrorCode, PayloadCrc};
 
 /// The first version with record batches.
 const FIRST_VERSION: i16 = 3;
@@ -227,11 +227,12 @@ async fn acknowledge(
     response
 }
 
-/// The producer and the transaction of a batch.
+/// The producer, the transaction and the checksum of a batch.
 #[derive(Clone)]
 struct Origin {
     once: Once,
     transaction: Option<TransactionKey>,
+    crc: PayloadCrc,
 }
 
 /// A converted batch.
@@ -259,7 +260,8 @@ impl Intake<'_> {
         partition: &LedPartition,
         records: Bytes,
     ) -> Result<Batch, Failure> {
-        let sent = wire::Batch::produced(records)?;
+        let sent = wire::Batch::produced(records.clone())?;
+        let crc = PayloadCrc::of_batch(&records).ok_or(wire::BatchError::NotOneBatch)?;
         if sent.is_control {
             return Err(Failure::new(
                 ErrorCode::INVALID_RECORD,
@@ -272,6 +274,7 @@ impl Intake<'_> {
         }
         let origin = Origin {
             once,
+            crc,
             transaction: self.verifier.verify(self.call, partition, &sent).await?,
         };
         let rules = RecordRules::new(self.call.topics(), partition.topic(), &sent);
@@ -434,8 +437,12 @@ fn build(
         sum.add_bytes(records.bytes());
         sum.finish()
     };
+    let payload = match partition.keeps_payload(sent.compression != Compression::None) {
+        true => Payload::of(sent, records, origin.crc),
+        false => None,
+    };
     let mut batch = partition.batch(
-        Payload::of(sent, records),
+        payload,
         records.bytes().len() + 256,
         &origin.once,
         origin.transaction,

@@ -10,7 +10,7 @@ use crate::write::retry_check::RetryCheck;
 use crate::write::{Once, owned, validate};
 use crate::{LedPartition, ProduceError};
 use pilgrimage_core::record::kafka::{Payload, ProducedBatch};
-use pilgrimage_core::record::{Batch, Producer, Record, TransactionKey};
+use pilgrimage_core::record::{Batch, Codec, Producer, Record, TransactionKey};
 use pilgrimage_core::types::{Acks, Capability, Timestamp, limits};
 use pilgrimage_node::partition::{AppendError, AppendRequest, Appended, Enqueued, Reservation};
 
@@ -77,8 +77,20 @@ impl OrderedAppend {
 }
 
 impl LedPartition {
+    /// Whether a batch may keep the payload that its records came in. A topic that compresses keeps no uncompressed one.
+    #[doc(hidden)]
+    pub fn keeps_payload(&self, is_compressed: bool) -> bool {
+        match is_compressed {
+            true => self.local.allows(Capability::KafkaPayloads),
+            false => {
+                self.local.allows(Capability::KafkaRecords)
+                    && codec_of(&self.topic.0) == Codec::None
+            }
+        }
+    }
+
     /// Starts a batch of about `bytes`. `fingerprint` must be the same for a retry, and is called only if `once`
-    /// needs it. The batch keeps the `payload` that its records came in, if the cluster's level allows that.
+    /// needs it. It may have a `payload` only if the partition [keeps](Self::keeps_payload) it.
     pub fn batch(
         &self,
         payload: Option<Payload>,
@@ -93,7 +105,7 @@ impl LedPartition {
         Ok(OrderedBatch {
             to: self,
             builder: ProducedBatch::new(
-                payload.filter(|_| self.local.allows(Capability::KafkaPayloads)),
+                payload,
                 bytes,
                 transaction.map(TransactionKey::tag),
                 marking.extension,

@@ -32,7 +32,15 @@ async fn client(server: &Server, software: &str) -> Connection {
     kafka
 }
 
-/// The events of one batch. Half of their keys come again in the next.
+/// The directory of a node named `single`, which a release has stored.
+fn upgraded(store: &str) -> tempfile::TempDir {
+    let (dir, _) = released::extract(store, "single");
+    std::fs::rename(dir.path().join("single"), dir.path().join("data")).unwrap();
+    dir
+}
+
+/// The events of one batch. Half of their keys come again in the next. Uncompressed, the even rounds are converted on
+/// arrival, because of their null header.
 fn events(round: usize) -> Vec<Message> {
     let now = 1_700_000_000_000;
     let event = |n: usize| Message {
@@ -40,7 +48,7 @@ fn events(round: usize) -> Vec<Message> {
         key: Some(format!("{}", round * PER_BATCH / 2 + n).into()),
         headers: vec![
             ("content-type".into(), Some("application/json".into())),
-            ("none".into(), None),
+            ("none".into(), (round % 2 == 1).then(Vec::new)),
         ],
         ..text(&json!({"n": n, "round": round, "note": "stocked ".repeat(40)}).to_string())
     };
@@ -58,7 +66,7 @@ async fn fill(kafka: &mut Connection, topic: &str, compresses: bool) {
 
 /// The codecs of the batches that have records.
 fn codecs(fetched: &FetchResponsePartition) -> Vec<Compression> {
-    let batches = Batches::new(fetched.records.clone().unwrap()).map(Result::unwrap);
+    let batches = Batches::new(fetched.records.clone().unwrap().into()).map(Result::unwrap);
     let batches = batches.filter(|it| it.record_count != 0 && !it.is_control);
     batches.map(|it| it.compression).collect()
 }
@@ -234,11 +242,7 @@ async fn with_the_setting_every_client_gets_the_codec_of_the_producer_or_the_top
 #[tokio::test]
 async fn an_upgraded_cluster_sends_java_gzip_until_its_operator_chooses() {
     use Compression::{Gzip, Lz4};
-    let upgraded = || {
-        let (dir, _) = released::extract("store-a651178", "single");
-        std::fs::rename(dir.path().join("single"), dir.path().join("data")).unwrap();
-        dir
-    };
+    let upgraded = || upgraded("store-a651178");
     for (dir, flags, expected) in [
         (upgraded(), &[][..], Gzip),
         (upgraded(), &["--kafka-java-codec", "lz4"], Lz4),
@@ -258,6 +262,30 @@ async fn an_upgraded_cluster_sends_java_gzip_until_its_operator_chooses() {
         java.call(&edit("t", &[("compression.type", 0, Some("gzip"))]))
             .await;
         assert_eq!(codecs(&java.fetch("t", 1).await), [Gzip; 4], "{flags:?}");
+    }
+}
+
+#[tokio::test]
+async fn java_gets_zstd_only_on_a_new_cluster_and_if_kafkas_config_of_the_topic_names_it() {
+    use Compression::{Lz4, Zstd};
+    let new = || tempfile::tempdir().unwrap();
+    for (dir, flags, expected) in [
+        (new(), &[][..], Zstd),
+        (new(), &["--kafka-java-codec", "lz4"], Lz4),
+        (upgraded("store-05eac2e"), &[], Lz4),
+    ] {
+        let server = Server::start_in(dir, &[&["--id", "single"], flags].concat()).await;
+        let settings = json!({"partitions": 1, "compression": "zstd"});
+        server.http.put("/v1/topics/t", settings).await.success();
+        let mut java = client(&server, "apache-kafka-java").await;
+        java.produce("t", compressed(Zstd, batch(None, &events(0))))
+            .await;
+        assert_eq!(codecs(&java.fetch("t", 0).await), [Lz4], "{flags:?}");
+        java.call(&edit("t", &[("compression.type", 0, Some("zstd"))]))
+            .await;
+        assert_eq!(codecs(&java.fetch("t", 0).await), [expected], "{flags:?}");
+        let mut librdkafka = client(&server, "librdkafka").await;
+        assert_eq!(codecs(&librdkafka.fetch("t", 0).await), [Lz4]);
     }
 }
 
@@ -419,7 +447,7 @@ async fn compressed_batches_of_transactions_are_hidden_until_their_commit_and_de
         (fetched.last_stable_offset == 4).then_some(fetched)
     })
     .await;
-    let batches = Batches::new(fetched.records.clone().unwrap()).map(Result::unwrap);
+    let batches = Batches::new(fetched.records.clone().unwrap().into()).map(Result::unwrap);
     let shapes =
         Vec::from_iter(batches.map(|it| (it.last_offset(), it.compression, it.is_control)));
     assert_eq!(

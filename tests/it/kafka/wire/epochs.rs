@@ -29,7 +29,7 @@ async fn valid_until(kafka: &mut Connection, leader_epoch: i32) -> i64 {
 
 /// The leader epoch of each fetched batch.
 async fn of_batches(kafka: &mut Connection) -> Vec<i32> {
-    let bytes = kafka.fetch("t", 0).await.records.unwrap();
+    let bytes = bytes::Bytes::from(kafka.fetch("t", 0).await.records.unwrap());
     let number = |at: usize| i32::from_be_bytes(bytes[at..at + 4].try_into().unwrap());
     let (mut at, mut epochs) = (0, Vec::new());
     while at < bytes.len() {

@@ -97,14 +97,14 @@ async fn a_gap_at_the_end_of_the_log_is_spanned_by_a_batch() {
     while offset < 3 {
         let fetched = kafka.fetch("t", offset).await;
         read.extend(values(&fetched));
-        let last = Batches::new(fetched.records.unwrap())
+        let last = Batches::new(fetched.records.unwrap().into())
             .last()
             .expect("a consumer would hang");
         offset = last.unwrap().last_offset() + 1;
     }
     assert_eq!((offset, read), (3, vec!["kept".to_owned()]));
     let inside = kafka.fetch("t", 2).await;
-    let batch = Batches::new(inside.records.unwrap())
+    let batch = Batches::new(inside.records.unwrap().into())
         .next()
         .unwrap()
         .unwrap();
@@ -150,7 +150,9 @@ async fn a_queue_gets_kafka_records_and_its_redriven_copies_are_skipped() {
 
     let fetched = kafka.fetch("t", 0).await;
     assert_eq!((fetched.high_watermark, values(&fetched).len()), (5, 5));
-    let last = Batches::new(fetched.records.unwrap()).last().unwrap();
+    let last = Batches::new(fetched.records.unwrap().into())
+        .last()
+        .unwrap();
     assert_eq!(last.unwrap().last_offset(), 4);
     for offset in [5, 10] {
         let at_end = kafka.fetch("t", offset).await;

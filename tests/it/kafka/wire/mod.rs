@@ -21,6 +21,7 @@ mod replicas;
 mod resends;
 pub(crate) mod security;
 mod starts;
+mod stored_batches;
 mod tiering;
 mod topic_ids;
 mod transactions;

@@ -89,7 +89,7 @@ async fn a_tolerance_limits_create_times_and_records_keep_their_timestamp_type()
         ))
         .await;
     kafka.produce("t", at(1 << 45)).await;
-    let batches = Batches::new(kafka.fetch("t", 0).await.records.unwrap());
+    let batches = Batches::new(kafka.fetch("t", 0).await.records.unwrap().into());
     assert_eq!(
         Vec::from_iter(batches.map(|it| it.unwrap().timestamp_type)),
         [TimestampType::CreateTime, TimestampType::LogAppendTime]

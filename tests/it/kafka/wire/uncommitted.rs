@@ -65,7 +65,8 @@ async fn with_the_setting_only_that_level_gets_open_and_aborted_records() {
     other.write("t", "k", "committed").await;
     assert_eq!(other.end(true).await, 0);
     assert_eq!(waiting.offset("t", -1).await.offset, 8);
-    let batches = pilgrimage_kafka_wire::Batches::new(waiting.fetch("t", 7).await.records.unwrap());
+    let batches =
+        pilgrimage_kafka_wire::Batches::new(waiting.fetch("t", 7).await.records.unwrap().into());
     assert_eq!(batches.last().unwrap().unwrap().last_offset(), 7);
 }
 

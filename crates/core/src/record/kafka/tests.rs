@@ -71,17 +71,23 @@ fn sent(codec: Compression, messages: &[Message]) -> wire::Batch {
     wire::Batch::produced(compressed(codec, bytes.into())).unwrap()
 }
 
+fn payload(sent: &wire::Batch) -> Option<Payload> {
+    let bytes = &sent.payload;
+    let crc = PayloadCrc::of_suffix(bytes, crc32c::crc32c(bytes), bytes.len());
+    Payload::of(sent, &sent.records(usize::MAX).unwrap(), crc)
+}
+
 fn builder(sent: &wire::Batch) -> (BatchBuilder, Option<Payload>) {
     let (records, mut builder) = (sent.records(usize::MAX).unwrap(), BatchBuilder::default());
     for record in records.iter() {
         builder.push(&from_kafka(record.unwrap(), records.bytes()).unwrap(), NOW);
     }
-    (builder, Payload::of(sent, &records))
+    (builder, payload(sent))
 }
 
 fn produced(sent: &wire::Batch) -> ProducedBatch {
     let records = sent.records(usize::MAX).unwrap();
-    let mut batch = ProducedBatch::new(Payload::of(sent, &records), 0, None, Extension::default());
+    let mut batch = ProducedBatch::new(payload(sent), 0, None, Extension::default());
     for record in records.iter() {
         batch.push(
             binary_from_kafka(record.unwrap(), records.bytes()).unwrap(),
@@ -136,10 +142,11 @@ fn read(batch: &Batch) -> Vec<StoredRecord> {
 
 /// What a Kafka consumer reads from the unchanged payload.
 fn fetched(batch: &Batch) -> Vec<StoredRecord> {
-    let (batch, mut bytes) = (to_kafka(batch).unwrap(), Vec::new());
-    BatchWriter::new(&mut bytes, batch.timestamp_type)
-        .push_whole(&batch)
+    let (sent, mut bytes) = (to_kafka(batch).unwrap(), Vec::new());
+    BatchWriter::new(&mut bytes, sent.timestamp_type)
+        .push_header(&sent, payload_crc(batch, &sent))
         .unwrap();
+    bytes.extend_from_slice(&sent.payload);
     let records = wire::Batch::produced(bytes.into())
         .unwrap()
         .records(usize::MAX)
@@ -189,6 +196,34 @@ proptest! {
         let native = kept.without_kafka_payload().unwrap();
         prop_assert_eq!(Header::parse_assigned(native.bytes()).unwrap().log_flags, converted.header.log_flags);
         prop_assert_eq!(read(&native), expected);
+    }
+
+    #[test]
+    fn uncompressed_records_are_read_where_they_lie_and_convert_to_the_same_bytes(
+        mut messages in proptest::collection::vec(any_message(), 0..12),
+        is_encrypted: bool,
+        use_append_time: bool,
+    ) {
+        messages.iter_mut().for_each(|it| it.3.retain(|(_, value)| value.is_some()));
+        let sent = sent(Compression::None, &[&messages[..], &[filler()]].concat());
+        let converted = builder(&sent).0.build(Codec::None, Producer::default()).unwrap();
+        let [kept, converted] = [kept(&sent), converted].map(|it| through_log(&it, is_encrypted, use_append_time));
+        prop_assert!(kept.header.has_kafka_payload() && !kept.header.is_compressed());
+        prop_assert_eq!(&to_kafka(&kept).unwrap().payload, &sent.payload);
+        prop_assert_eq!(fetched(&kept), read(&converted));
+
+        let (theirs, ours) = (kept.unpack().unwrap(), converted.unpack().unwrap());
+        for from in (39..55).map(Offset) {
+            let [theirs, ours] = [&theirs, &ours].map(|it| Vec::from_iter(it.records().skip_to(from)));
+            prop_assert_eq!(theirs, ours);
+        }
+        let last = theirs.records().last().unwrap().unwrap().value.unwrap();
+        prop_assert!(kept.bytes().as_ptr_range().contains(&last.as_ptr()));
+
+        prop_assert_eq!(read(&compacted(&kept)), read(&compacted(&converted)));
+        prop_assert_eq!(compacted(&kept).header.codec, Codec::None);
+        prop_assert_eq!(read(&kept.compressed(3).unwrap().unwrap()), read(&converted));
+        prop_assert_eq!(kept.clone().without_kafka_payload().unwrap(), converted);
     }
 }
 
@@ -254,13 +289,59 @@ fn a_payload_is_kept_only_if_consumers_would_read_our_offsets_and_times_from_it(
         ..usual
     };
     for unusual in [
-        sent(Compression::None, &[filler()]),
+        sent(Compression::None, &[filler(), untimed.clone()]),
         sent(Compression::Lz4, &[filler(), untimed]),
         append_time,
         repeated_offset,
     ] {
         assert!(builder(&unusual).1.is_none());
     }
+}
+
+#[test]
+fn small_uncompressed_batches_and_those_with_a_null_header_are_converted() {
+    let small = (Some(1), None, Some(b"v".into()), Vec::new());
+    let mut with_null = filler();
+    with_null.3.push(("a", None));
+    for messages in [&[small][..], &[filler(), with_null]] {
+        assert!(payload(&sent(Compression::None, messages)).is_none());
+    }
+}
+
+#[test]
+fn a_consumer_notices_a_byte_that_changes_after_the_batch_was_verified() {
+    let batch = kept(&sent(Compression::None, &[filler()]));
+    let mut bytes = batch.bytes().to_vec();
+    *bytes.iter_mut().rfind(|it| **it == b'x').unwrap() = b'y';
+    let batch = Batch::take(&mut bytes.into()).unwrap();
+    let (sent, mut bytes) = (to_kafka(&batch).unwrap(), Vec::new());
+    BatchWriter::new(&mut bytes, sent.timestamp_type)
+        .push_header(&sent, payload_crc(&batch, &sent))
+        .unwrap();
+    bytes.extend_from_slice(&sent.payload);
+    let received = wire::Batch::produced(bytes.into());
+    assert!(matches!(received, Err(wire::BatchError::Checksum { .. })));
+}
+
+#[test]
+fn uncompressed_records_that_a_client_has_forged_are_refused() {
+    let mut message = filler();
+    message.3.push(("a", Some(b"b")));
+    let batch = kept(&sent(Compression::None, &[message]));
+    assert_eq!(batch.check(1 << 20, None), Err(BatchError::Malformed));
+    let forged = |len: usize, change: &dyn Fn(&mut Header)| {
+        let (mut header, mut bytes) = (batch.header.clone(), batch.bytes()[..len].to_vec());
+        header.batch_len = len as u32;
+        change(&mut header);
+        crate::record::batch::seal_body(&mut header, &mut bytes);
+        Batch::take(&mut bytes.into()).and_then(Batch::without_kafka_payload)
+    };
+    let len = batch.bytes().len();
+    assert!(forged(len, &|_| {}).is_ok());
+    assert!((HEADER_LEN..len).all(|cut| forged(cut, &|_| {}).is_err()));
+    assert!(forged(len, &|it| it.unpacked_len += 1).is_err());
+    assert!(forged(len, &|it| (it.record_count, it.last_offset_delta) = (2, 1)).is_err());
+    assert!(forged(len, &|it| it.log_flags |= flags::KAFKA_PAYLOAD).is_err());
 }
 
 #[test]

@@ -24,7 +24,7 @@ use self::session::FetchSession;
 use super::{Call, Reply};
 use crate::admit::BRIEF_DELAY;
 use crate::client::Client;
-use crate::codecs::{Codecs, Offer};
+use crate::codecs::{Codecs, JavaLibraries, Offer};
 use crate::configs::topic_codec;
 use crate::epochs;
 use crate::error::Failure;
@@ -42,10 +42,10 @@ use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::largest_compressed;
 use pilgrimage_core::tasks::bulk;
 use pilgrimage_core::types::{Capability, NodeId, Offset, Partition, TopicId};
-use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::{
     FetchRequest, FetchRequestPartition, FetchResponse, FetchResponseTopic,
 };
+use pilgrimage_kafka_wire::{Chunks, ErrorCode};
 
 /// Clients of earlier versions, such as kafka-go and kafka-python 2.0, rewind or crash on a batch without records.
 const EMPTY_BATCH_VERSION: i16 = 11;
@@ -73,7 +73,7 @@ struct Cursor {
     leader: Option<NodeId>,
     next: Offset,
     max_bytes: usize,
-    batches: Vec<u8>,
+    batches: Chunks,
     records: u64,
     /// The leader epoch that the client knows.
     known_epoch: i32,
@@ -168,7 +168,7 @@ pub(super) async fn fetch(
         FollowerReads::All => true,
         FollowerReads::Off => false,
     };
-    let codecs = Codecs::of(kept.client.library, || java_has_lz4(&call));
+    let codecs = Codecs::of(kept.client.library, || java_libraries(&call));
     let max_bytes = size(request.max_bytes);
     let (mut topics, mut progress) = (Vec::new(), Vec::new());
     if by_id {
@@ -284,14 +284,18 @@ async fn readable_by_id(call: &Call<'_>, id: TopicId) -> Result<LocalTopic, Fail
     Ok(topic)
 }
 
-fn java_has_lz4(call: &Call<'_>) -> bool {
-    let options = &call.session.shared.options;
+/// An upgrade must not send a codec to consumers that have worked without it.
+fn java_libraries(call: &Call<'_>) -> JavaLibraries {
+    let (options, topics) = (&call.session.shared.options, call.topics());
     match options.java_codec {
-        JavaCodec::Auto => {
-            options.fetch_as_stored || call.topics().was_founded_with(Capability::JavaLz4)
-        }
-        JavaCodec::Lz4 => true,
-        JavaCodec::Gzip => false,
+        JavaCodec::Auto => JavaLibraries {
+            has_lz4: options.fetch_as_stored || topics.was_founded_with(Capability::JavaLz4),
+            has_named_zstd: topics.was_founded_with(Capability::JavaZstd),
+        },
+        chosen => JavaLibraries {
+            has_lz4: chosen == JavaCodec::Lz4,
+            has_named_zstd: false,
+        },
     }
 }
 
@@ -398,7 +402,7 @@ impl Cursor {
             leader: None,
             next: Offset(at.fetch_offset.try_into().map_err(negative)?),
             max_bytes: size(at.partition_max_bytes),
-            batches: Vec::new(),
+            batches: Chunks::new(),
             records: 0,
             is_prepared: false,
             had_turn: false,
@@ -470,6 +474,8 @@ impl Cursor {
             max_recompressed_bytes: FETCH_BYTES.saturating_sub(total.recompressed_bytes),
             partition_max_bytes: self.max_bytes,
             response_max_bytes: self.response_max_bytes,
+            // A read from the object store may be a small part of a large buffer.
+            may_share: self.partition.log().log_start() <= from,
             batches: fetched.batches,
             from,
             next,
@@ -483,7 +489,8 @@ impl Cursor {
             timestamp_type: self.partition.topic().entry().settings.timestamp_type,
         };
         let before = self.batches.len();
-        let written = self.write(excerpt, total).await?;
+        let (written, batches) = write(excerpt, total).await?;
+        self.batches.append(batches);
         count_converted("fetch", written.converted);
         (self.next, self.records) = (written.next, self.records + written.records);
         self.had_turn |= from < written.next && self.max_bytes <= before + total_left;
@@ -494,23 +501,19 @@ impl Cursor {
         total.is_full |= FETCH_BYTES <= total.recompressed_bytes;
         Ok(())
     }
+}
 
-    async fn write(&mut self, excerpt: Excerpt, total: &Total<'_>) -> Result<Written, Failure> {
-        let turn = total
-            .decompression
-            .take(excerpt.largest_decompressed())
-            .await;
-        if excerpt.work() <= INLINE_FETCH_BYTES {
-            return excerpt.write(&mut self.batches, total.converted);
-        }
-        let (mut batches, cache) = (std::mem::take(&mut self.batches), total.converted.clone());
-        let write = bulk::spawn(move || {
-            let _turn = turn;
-            (excerpt.write(&mut batches, &cache), batches)
-        });
-        let failed = |error| Failure::new(ErrorCode::REQUEST_TIMED_OUT, error);
-        let (written, batches) = write.await.map_err(failed)?;
-        self.batches = batches;
-        written
+async fn write(excerpt: Excerpt, total: &Total<'_>) -> Result<(Written, Chunks), Failure> {
+    let cost = excerpt.cost();
+    let turn = total.decompression.take(cost.largest_decompressed).await;
+    if cost.work <= INLINE_FETCH_BYTES {
+        return excerpt.write(cost, total.converted);
     }
+    let cache = total.converted.clone();
+    let write = bulk::spawn(move || {
+        let _turn = turn;
+        excerpt.write(cost, &cache)
+    });
+    let failed = |error| Failure::new(ErrorCode::REQUEST_TIMED_OUT, error);
+    write.await.map_err(failed)?
 }

@@ -13,6 +13,7 @@ use super::{Cursor, Rotation, Topic, Total};
 use crate::limits::{FETCH_BYTES, SMALL_FRAME_BYTES};
 use pilgrimage_broker::budget::{Budgets, Share};
 use pilgrimage_core::types::{LeaderEpoch, Offset, Partition, TopicId};
+use pilgrimage_kafka_wire::Chunks;
 
 /// How long records wait for their fetch.
 const LIFETIME: Duration = Duration::from_secs(1);
@@ -94,7 +95,7 @@ impl ReadAhead {
         behind.sort_by_key(|cursor| rotation.rank(cursor));
         let continued = |cursor: &Cursor| Cursor {
             partition: cursor.partition.clone(),
-            batches: Vec::new(),
+            batches: Chunks::new(),
             records: 0,
             is_prepared: false,
             had_turn: false,

@@ -65,7 +65,7 @@ pub(super) fn respond(
                 .count_returned(cursor.records, cursor.batches.len() as u64);
             let offsets = Offsets::of(&cursor);
             FetchResponsePartition {
-                records: Some(cursor.batches.into()),
+                records: Some(cursor.batches),
                 ..at(offsets)
             }
         }
