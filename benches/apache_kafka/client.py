@@ -14,7 +14,8 @@ from harness import TIMEOUT_SECONDS, Figures, percentile, scratch
 
 from .servers import CLIENT_HEAP, Servers, shipped_java
 
-CODECS = ["none", "lz4", "zstd"]
+# With the last, the topic's `compression.type` names the producer's codec too.
+CODECS = ["none", "lz4", "zstd", "zstd-topic"]
 # What an operator sets for throughput. The turns at a fixed rate keep the client's defaults.
 BATCHING = "batch.size=131072 linger.ms=10"
 
@@ -78,7 +79,7 @@ class Client(ExitStack):
     def produce(self, servers: Servers, topic: str, records: int, codec: str, rate: int | None = None) -> Figures:
         """Sends as fast as possible, or `rate` records a second. The latencies leave out the first tenth, which waits for connections."""
         options = f"--payload-file events --throughput {rate or -1} --warmup-records {records // 10} --print-metrics"
-        options += f" --command-property acks=all compression.type={codec} {'' if rate else BATCHING}"
+        options += f" --command-property acks=all compression.type={codec.removesuffix('-topic')} {'' if rate else BATCHING}"
         output, figures = self.tool("produce", servers, topic, records, options.strip())
         metrics = dict(re.findall(r"(?m)^producer-metrics:([\w-]+):.*: (\S+)$", output))
         total = re.search(rf"(?m)^{records} records sent, ([\d.]+) records/sec.* 99th", output)

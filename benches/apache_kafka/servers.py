@@ -6,7 +6,7 @@ import os
 import subprocess
 import sys
 from abc import abstractmethod
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
@@ -115,8 +115,8 @@ class Servers(ExitStack):
         (address,) = (address for address, indexes in self.wait_until_in_sync(topic).items() if 0 in indexes)
         return self.processes[self.addresses.index(address)]
 
-    def create(self, topic: str, partitions: int, settings: dict[str, int]) -> None:
-        configs = [{"Name": name, "Value": str(value)} for name, value in (settings | {"min.insync.replicas": self.size // 2 + 1}).items()]
+    def create(self, topic: str, partitions: int, settings: Mapping[str, object]) -> None:
+        configs = [{"Name": name, "Value": str(value)} for name, value in {**settings, "min.insync.replicas": self.size // 2 + 1}.items()]
         topics = [{"Name": topic, "NumPartitions": partitions, "ReplicationFactor": self.size, "Configs": configs}]
         if code := request(self.addresses[0], "CreateTopics", 4, Topics=topics)["Topics"][0]["ErrorCode"]:
             raise Refused(f"{self.name} did not create {topic}: error {code}")

@@ -49,10 +49,11 @@ def combined(runs: list[Figures]) -> Figures:
 
 
 @contextmanager
-def topics(sides: list[Side], partitions: int) -> Iterator[dict[str, str]]:
+def topics(sides: list[Side], partitions: int, codec: str = "") -> Iterator[dict[str, str]]:
     names = {side.name: uuid.uuid4().hex[:8] for side in sides}
+    compression = {"compression.type": codec.removesuffix("-topic")} if codec.endswith("-topic") else {}
     for side in sides:
-        side.servers.create(names[side.name], partitions, side.topic_settings)
+        side.servers.create(names[side.name], partitions, {**side.topic_settings, **compression})
     yield names
     for side in sides:
         side.servers.delete(names[side.name])
@@ -168,7 +169,7 @@ class Comparison:
         """Each turn has a topic of its own, so that the disk and the page cache hold the records of only one."""
         for number, side in alternating(self.sides if "produce" in self.args.cases else self.clusters, self.args.rounds):
             empty = side.servers.disk_bytes()
-            with topics([side], partitions) as names:
+            with topics([side], partitions, codec) as names:
                 topic = names[side.name]
                 trial = self.client.produce(side.servers, topic, TRIAL_RECORDS, codec)
                 stored = [trial]

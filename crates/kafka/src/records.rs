@@ -461,8 +461,7 @@ mod tests {
                 let (_, chunks) = excerpt.write(cost, &cache).unwrap();
                 let mut pieces = chunks.pieces().iter();
                 let is_shared = pieces.any(|it| stored.contains(&it.as_ptr()));
-                // Our header is longer than the few bytes that gzip leaves.
-                let fills_buffer = limit == usual.limit && codec == wire::Compression::None;
+                let fills_buffer = limit == usual.limit;
                 assert_eq!(is_shared, may_share && fills_buffer, "{codec} {limit}");
                 assert_eq!(wire::Batch::produced(chunks.into()).unwrap(), sent);
             }

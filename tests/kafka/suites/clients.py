@@ -17,7 +17,8 @@ from drivers import (
     redrive,
     requests,
 )
-from harness import Node, equal, main, numbered, run, scram, wait_for
+from harness import Node, Process, equal, main, numbered, run, scram, wait_for
+from wire import Connection
 
 
 def round_trip(client: str, node: Node, topic: str, settings: Settings) -> None:
@@ -133,6 +134,26 @@ def compresses(client: str) -> None:
     equal(node.values("orders"), [codec * 10000 for codec in codecs])
 
 
+def reads_zstd_without_its_library(client: str) -> None:
+    """As in a read-only container. Only a topic whose config names zstd is sent in it."""
+    node, value = Node(), "zstd" * 10000
+    node.create("orders")
+    node.create("stored", compression="zstd")
+    topic = {"Name": "named", "NumPartitions": 1, "ReplicationFactor": 1, "Configs": [{"Name": "compression.type", "Value": "zstd"}]}
+    equal(Connection(node.address).call("CreateTopics", 4, Topics=[topic])["Topics"][0]["ErrorCode"], 0)
+    for name in ("orders", "stored", "named"):
+        run(command(client, "produce", node.address, name, {"compression.type": "zstd"}), value)
+
+    def conversions() -> list[str]:
+        return re.findall(r'(?m)^pilgrimage_kafka_converted_batches_total{on="fetch"} ([1-9]\d*)', node.get("/metrics"))
+
+    prints(consumer(client, node.address, "named", {"group.id": "complete"}), [value])
+    equal(conversions(), [])
+    usual = command(client, "consume", node.address, "orders,stored", {"group.id": "confined"})
+    prints(Process("confined", ["-Djava.io.tmpdir=/dev/null/tmp" if it == "-Djava.io.tmpdir=." else it for it in usual]), [value, value])
+    equal(conversions(), ["2"])
+
+
 def takes_a_configured_version(client: str) -> None:
     node = Node()
     round_trip(client, node, "newest", {"version": "4.3.1"})
@@ -142,6 +163,6 @@ def takes_a_configured_version(client: str) -> None:
 main(
     **for_each(CLIENTS, logs_in_over_tls, shares_partitions, administers, reads_across_gaps),
     **for_each(MODERN, shares_partitions_in_the_consumer_protocol),
-    **for_each(["java"], compresses),
+    **for_each(["java"], compresses, reads_zstd_without_its_library),
     **for_each(["sarama"], takes_a_configured_version),
 )
