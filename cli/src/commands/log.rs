@@ -399,7 +399,7 @@ fn put_batch(
         leader_epoch: header.leader_epoch.0,
         append_time: header.append_time.0,
         codec: match header.codec {
-            _ if header.has_kafka_payload() => "kafka",
+            _ if header.has_kafka_payload() && header.is_compressed() => "kafka",
             Codec::None => "none",
             Codec::Zstd => "zstd",
         },

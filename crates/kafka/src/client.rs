@@ -49,6 +49,11 @@ impl Client {
         }
     }
 
+    /// Whether it takes the time of records from their batch if that has the append time. kafka-go does not.
+    pub(crate) fn reads_append_time(self) -> bool {
+        self.library != Library::Unknown
+    }
+
     /// Whether it returns to the leader when its follower stops, falls behind, loses its replica or has deleted the offset.
     pub(crate) fn returns_from_followers(self) -> bool {
         let since = match self.library {

@@ -38,6 +38,8 @@ pub(crate) struct Excerpt {
     /// The producer whose transaction has the offset before `next`, if the client takes control batches.
     pub(crate) last_producer: Option<u64>,
     pub(crate) offer: Offer,
+    /// See [`Client::reads_append_time`](crate::client::Client::reads_append_time).
+    pub(crate) reads_append_time: bool,
     /// No further batch is compressed once so many uncompressed bytes have been.
     pub(crate) max_recompressed_bytes: usize,
 }
@@ -84,14 +86,16 @@ impl Excerpt {
     /// The batch as its producer has sent it, if the client can take that. It must not get records before `from`,
     /// which may have been deleted.
     fn as_it_came(&self, batch: &Batch, is_last: bool) -> Option<wire::Batch> {
+        let header = &batch.header;
         // Old clients fail on an empty batch, so an uncompressed one is stretched over the gap at the end.
-        let is_stretched = is_last
-            && batch.header.end_offset() < self.next
-            && self.last_producer.is_none()
-            && !batch.header.is_compressed();
+        let is_stretched =
+            is_last && header.end_offset() < self.next && self.last_producer.is_none();
+        let needs_times = header.log_flags & flags::APPEND_TIME != 0 && !self.reads_append_time;
+        if !header.is_compressed() && (is_stretched || needs_times) {
+            return None;
+        }
         to_kafka(batch).filter(|sent| {
-            !is_stretched
-                && self.offer.passes(sent.compression)
+            self.offer.passes(sent.compression)
                 && self.from <= batch.header.base_offset
                 && self.takes(sent)
                 && self.inflates(&batch.header, sent.compression)
@@ -328,6 +332,7 @@ mod tests {
             partition_max_bytes: 1 << 20,
             response_max_bytes: 1 << 20,
             offer: Offer::default(),
+            reads_append_time: false,
             max_recompressed_bytes: usize::MAX,
             timestamp_type: TimestampType::Create,
         }

@@ -217,7 +217,7 @@ pub(crate) async fn patch_topic(
     let warning = Warning::of_cleanup(before, after, &altered.settings);
     let forgotten = app
         .local
-        .forget_kafka_retention(altered.id, &change.settings)
+        .forget_kafka_configs(altered.id, &change.settings)
         .await;
     forgotten.map_err(|error| {
         ApiError::new(error.code(), error.to_string()).with_outcome(Outcome::Unknown)

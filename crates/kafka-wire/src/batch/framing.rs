@@ -1,4 +1,4 @@
-//! The forms of compressed records that every consumer can read. Our decoders accept more than theirs.
+//! The forms of records that every consumer can read. Our decoders accept more than theirs.
 
 use lz4_flex::block::{CompressError, compress_into, get_maximum_output_size};
 
@@ -26,7 +26,8 @@ impl Batch {
     pub fn has_usual_framing(&self, records: &Records) -> bool {
         let payload = &self.payload[..];
         match self.compression {
-            Compression::None => true,
+            // Some consumers misread a record whose unused attributes are set.
+            Compression::None => records.lack_attributes(),
             // Each member ends with its own length.
             Compression::Gzip => payload.ends_with(&(records.bytes().len() as u32).to_le_bytes()),
             Compression::Snappy => match payload.strip_prefix(XERIAL_MAGIC) {

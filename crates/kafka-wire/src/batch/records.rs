@@ -103,6 +103,12 @@ impl Records {
         &self.bytes
     }
 
+    /// Whether no record has any attribute. Kafka has defined none.
+    pub(super) fn lack_attributes(&self) -> bool {
+        let mut rest = &self.bytes[..];
+        std::iter::from_fn(|| required(&mut rest).ok()).all(|fields| fields.first() == Some(&0))
+    }
+
     /// The records, each validated when it is reached. The batch is valid only if none is an error.
     pub fn iter(&self) -> RecordIter<'_> {
         RecordIter {

@@ -17,6 +17,8 @@ use pilgrimage_core::types::{Capability, Compression, Timestamp, TopicConfig, To
 use pilgrimage_kafka_wire::messages::IncrementalAlterConfigsRequestConfig as Operation;
 use pilgrimage_kafka_wire::{Compression as Codec, ErrorCode};
 
+const CODEC: &str = "compression.type";
+
 /// Values by config name. They are stored as a JSON object.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Overrides(BTreeMap<String, String>);
@@ -68,6 +70,10 @@ impl Overrides {
         Ok(())
     }
 
+    fn names_zstd(&self) -> bool {
+        self.0.get(CODEC).is_some_and(|it| it == "zstd")
+    }
+
     fn pairs(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
         self.0
             .iter()
@@ -77,9 +83,8 @@ impl Overrides {
 
 /// The codec of a topic's `compression.type`, as clients see it described. None for `producer`.
 pub(crate) fn topic_codec(setting: Compression, stored: Option<Arc<str>>) -> Option<TopicCodec> {
-    const NAME: &str = "compression.type";
-    let Overrides(set) = Overrides::decode(stored.filter(|it| it.contains(NAME)));
-    let (codec, is_named) = match (setting, set.get(NAME).map(String::as_str)) {
+    let Overrides(set) = Overrides::decode(stored.filter(|it| it.contains(CODEC)));
+    let (codec, is_named) = match (setting, set.get(CODEC).map(String::as_str)) {
         (Compression::Producer, Some("uncompressed")) => (Codec::None, true),
         (Compression::Producer, _) => return None,
         (Compression::Zstd, Some("gzip")) => (Codec::Gzip, true),
@@ -287,11 +292,22 @@ impl TopicConfigs {
             .tier
             .tiered;
         self.patch_local_limits(&new, &mut changes)?;
+        if self.only_implies_zstd(edits) && new.names_zstd() {
+            new.0.remove(CODEC);
+        }
         if self.tiered == Some(false) {
             // The topic stays out of the store without the config. An empty value records that it is no longer set.
             new.0.entry(REMOTE_STORAGE.into()).or_default();
         }
         Ok((changes, new))
+    }
+
+    /// Whether zstd is only the HTTP setting, and these edits at most write it back with all other configs. It must then not
+    /// be stored, because Java consumers would be sent it.
+    fn only_implies_zstd(&self, edits: &[Edit<'_>]) -> bool {
+        let has = |operation| edits.iter().any(|it| (it.0, it.1) == (CODEC, operation));
+        let is_chosen = has(Operation::SET) && !has(Operation::DELETE);
+        self.overrides.names_zstd() && !self.stored.names_zstd() && !is_chosen
     }
 
     /// Adds the limits of the disk that `new` sets or drops. Those that were set in another way stay.

@@ -20,8 +20,9 @@ use crate::write::Writer;
 use pilgrimage_core::record::Producer;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
-    Capability, CleanupSettings, LeaderEpoch, Offset, Partition, PartitionRecord, TierPatch,
-    TierSettings, Timestamp, TopicConfig, TopicId, TopicName, TopicPartition, TopicPatch,
+    Capability, CleanupSettings, Compression, LeaderEpoch, Offset, Partition, PartitionRecord,
+    TierPatch, TierSettings, Timestamp, TopicConfig, TopicId, TopicName, TopicPartition,
+    TopicPatch,
 };
 use pilgrimage_metadata::{Catalog, TopicEntry};
 use pilgrimage_node::node::{
@@ -143,22 +144,25 @@ impl LocalTopics {
         self.node.edit_catalog(&key, decide).await
     }
 
-    /// Forgets the retention that Kafka clients have set, where `patch` replaces it. It would otherwise return when a
-    /// compacted topic deletes again.
+    /// Forgets the configs that Kafka clients have set, where `patch` replaces them. They would otherwise return when a
+    /// compacted topic deletes again, or a topic compresses again.
     #[boxed]
-    pub async fn forget_kafka_retention(
+    pub async fn forget_kafka_configs(
         &self,
         id: TopicId,
         patch: &TopicPatch,
     ) -> Result<(), CatalogError> {
-        let is_replaced = |name: &str| match name {
+        let is_replaced = |name: &str, value: &str| match name {
             "retention.ms" => patch.retention_ms.is_some(),
             "retention.bytes" => patch.retention_bytes.is_some(),
+            "compression.type" => {
+                value == "zstd" && patch.compression == Some(Compression::Producer)
+            }
             _ => false,
         };
         let without = |stored: Option<Arc<str>>| {
             let mut configs: BTreeMap<String, String> = serde_json::from_str(&stored?).ok()?;
-            configs.retain(|name, _| !is_replaced(name));
+            configs.retain(|name, value| !is_replaced(name, value));
             serde_json::to_string(&configs).ok().map(Arc::from)
         };
         let stored = self.kafka_configs(id);

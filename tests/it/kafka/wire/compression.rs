@@ -290,6 +290,39 @@ async fn java_gets_zstd_only_on_a_new_cluster_and_if_kafkas_config_of_the_topic_
 }
 
 #[tokio::test]
+async fn java_gets_no_zstd_through_an_edit_that_does_not_choose_it() {
+    let server = Server::start().await;
+    let set = async |compression: &str| {
+        let patch = server.http.request(Method::PATCH, "/v1/topics/t");
+        let response = patch.json(&json!({"compression": compression})).send();
+        response.await.unwrap().error_for_status().unwrap();
+    };
+    server.http.topic("t", &[]).await;
+    set("zstd").await;
+    let mut java = client(&server, "apache-kafka-java").await;
+    let sent = compressed(Compression::Zstd, batch(None, &events(0)));
+    java.produce("t", sent).await;
+
+    let other = [("retention.ms", 0, Some("86400000"))];
+    // This is what a tool does that writes back all configs with AlterConfigs.
+    let written_back = [
+        ("compression.type", 1, None),
+        ("compression.type", 0, Some("zstd")),
+    ];
+    for edits in [&other[..], &written_back] {
+        let edited = java.call(&edit("t", edits)).await;
+        assert_eq!(edited.responses[0].error_code, ErrorCode::NONE);
+        assert_eq!(codecs(&java.fetch("t", 0).await), [Compression::Lz4]);
+    }
+    java.call(&edit("t", &written_back[1..])).await;
+    java.call(&edit("t", &other)).await;
+    assert_eq!(codecs(&java.fetch("t", 0).await), [Compression::Zstd]);
+    set("producer").await;
+    set("zstd").await;
+    assert_eq!(codecs(&java.fetch("t", 0).await), [Compression::Lz4]);
+}
+
+#[tokio::test]
 async fn a_topic_with_a_codec_is_fetched_with_no_other() {
     let server = Server::start().await;
     server.http.topic("t", &[]).await;

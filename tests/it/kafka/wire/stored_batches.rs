@@ -4,10 +4,11 @@ use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
 use pilgrimage::storage::{StdDisk, inspect};
-use pilgrimage_kafka_wire::{Batch, Batches, ErrorCode};
+use pilgrimage_kafka_wire::{Batch, Batches, ErrorCode, TimestampType};
 use serde_json::json;
 
 use super::Server;
+use super::admin::create;
 use crate::support::kafka::{Message, batch, fetch, fetched, messages, text};
 
 const BATCHES: usize = 60;
@@ -72,6 +73,24 @@ async fn a_trim_inside_a_batch_hides_its_first_records_from_every_reader() {
     let acquire = json!({"topics": ["t"], "max": 1});
     let acquired = http.post("/v1/queues/q/acquire", acquire).await.success();
     assert_eq!(acquired.json()["messages"][0]["offset"], 4);
+}
+
+#[tokio::test]
+async fn an_unknown_client_finds_the_append_time_in_each_record() {
+    let server = Server::start().await;
+    let mut kafka = server.connect().await;
+    let configs = [("message.timestamp.type", "LogAppendTime")];
+    kafka.call(&create("t", 1, &configs)).await;
+    let appended = kafka.produce("t", batch(None, &orders(0))).await;
+    let records = kafka.fetch("t", 0).await.records.unwrap();
+    // As kafka-go reads it.
+    let fetched = Batch {
+        timestamp_type: TimestampType::CreateTime,
+        ..Batch::produced(records.into()).unwrap()
+    };
+    let records = fetched.records(usize::MAX).unwrap();
+    let times = Vec::from_iter(records.iter().map(|it| it.unwrap().timestamp));
+    assert_eq!(times, [Some(appended.log_append_time_ms); PER_BATCH]);
 }
 
 #[tokio::test]

@@ -309,6 +309,24 @@ fn small_uncompressed_batches_and_those_with_a_null_header_are_converted() {
 }
 
 #[test]
+fn an_uncompressed_record_with_attributes_is_converted() {
+    let usual = sent(Compression::None, &[filler()]);
+    let mut bytes = usual.payload.to_vec();
+    // After the two bytes of the record's length.
+    bytes[2] = 0x80;
+    assert!(payload(&usual).is_some());
+    let unusual = wire::Batch {
+        payload: bytes.into(),
+        ..usual
+    };
+    assert!(payload(&unusual).is_none());
+    assert_eq!(
+        read(&kept(&unusual))[0].record.value,
+        filler().2.map(Bytes::from)
+    );
+}
+
+#[test]
 fn a_consumer_notices_a_byte_that_changes_after_the_batch_was_verified() {
     let batch = kept(&sent(Compression::None, &[filler()]));
     let mut bytes = batch.bytes().to_vec();

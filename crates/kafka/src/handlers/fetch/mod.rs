@@ -82,6 +82,7 @@ struct Cursor {
     /// The client's isolation level.
     reads_committed: bool,
     codecs: Codecs,
+    reads_append_time: bool,
     /// See [`Options::fetch_as_stored`](crate::Options::fetch_as_stored).
     as_stored: bool,
     /// The limit that the client has given for the whole response.
@@ -168,7 +169,8 @@ pub(super) async fn fetch(
         FollowerReads::All => true,
         FollowerReads::Off => false,
     };
-    let codecs = Codecs::of(kept.client.library, || java_libraries(&call));
+    let client = kept.client;
+    let codecs = Codecs::of(client.library, || java_libraries(&call));
     let max_bytes = size(request.max_bytes);
     let (mut topics, mut progress) = (Vec::new(), Vec::new());
     if by_id {
@@ -183,7 +185,7 @@ pub(super) async fn fetch(
         };
         let mut parts: Vec<Part> = Vec::with_capacity(wanted.partitions.len());
         for at in wanted.partitions {
-            let open = |it| Cursor::new(&call, it, &at, codecs, max_bytes, reads_committed);
+            let open = |it| Cursor::new(&call, it, &at, client, codecs, max_bytes, reads_committed);
             let cursor = match (call.led(&topic, at.partition).await, &topic) {
                 (Err(failure), Ok(topic))
                     if rack.is_some() && failure.code == ErrorCode::NOT_LEADER_OR_FOLLOWER =>
@@ -381,6 +383,7 @@ impl Cursor {
         call: &Call<'_>,
         partition: LedPartition,
         at: &FetchRequestPartition,
+        client: Client,
         codecs: Codecs,
         response_max_bytes: usize,
         reads_committed: bool,
@@ -395,6 +398,7 @@ impl Cursor {
             takes_empty_batch: EMPTY_BATCH_VERSION <= call.header.version,
             reads_committed,
             codecs,
+            reads_append_time: client.reads_append_time(),
             as_stored: call.session.shared.options.fetch_as_stored,
             response_max_bytes,
             end: partition.known_end(),
@@ -471,6 +475,7 @@ impl Cursor {
         };
         let excerpt = Excerpt {
             offer,
+            reads_append_time: self.reads_append_time,
             max_recompressed_bytes: FETCH_BYTES.saturating_sub(total.recompressed_bytes),
             partition_max_bytes: self.max_bytes,
             response_max_bytes: self.response_max_bytes,
