@@ -31,6 +31,12 @@ def test_jobs_are_listed_by_state_and_key_newest_first(client, name):
         jobs.list(state="finished")
 
 
+@pytest.mark.parametrize("options", [{}, {"state": "all"}])
+def test_a_missing_key_does_not_list_the_jobs_of_all_users(client, name, options):
+    with pytest.raises(TypeError, match="key must be"):
+        client.jobs(name).list(key=None, **options)
+
+
 def test_a_list_goes_on_while_its_pages_are_empty(relay):
     pages = [{"jobs": [], "next_page_token": "a"}, {"jobs": [{"id": "q:0:0:1", "state": "done", "result_expired": True}], "next_page_token": "b"}]
     relay.intercept = lambda _: (200, pages.pop(0))

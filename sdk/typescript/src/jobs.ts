@@ -37,7 +37,8 @@ export type JobFilter = "all" | "waiting" | "delayed" | "running" | "retrying" |
 
 interface ListOptions {
   state?: JobFilter | readonly JobFilter[] | undefined;
-  key?: string | Uint8Array | undefined;
+  /** Leave it out to list the jobs of all keys. `undefined` and `null` are refused. */
+  key?: string | Uint8Array;
   /** Default: 100. */
   limit?: number | undefined;
   /** The `nextPageToken` of a page with the same `state` and `key`. */
@@ -45,7 +46,7 @@ interface ListOptions {
 }
 
 /** At least one of `state` and `key` must have a value. */
-export type ListJobsOptions = ListOptions & ({ state: ListOptions["state"] } | { key: ListOptions["key"] });
+export type ListJobsOptions = ListOptions & ({ state: ListOptions["state"] } | { key: string | Uint8Array });
 
 export interface JobPage {
   jobs: JobInfo[];
@@ -158,8 +159,9 @@ export class Jobs {
     onlyOptions(options, ["state", "key", "limit", "pageToken"]);
     const limit = integer("limit", options.limit ?? 100, 1, Number.MAX_SAFE_INTEGER);
     const [state, key] = [options.state?.toString(), options.key];
-    if (key !== undefined && typeof key !== "string" && !isBytes(key)) throw new TypeError("the key must be a string or a Uint8Array");
-    // The names decide, as in the overloads. A key that is missing by mistake must not list the jobs of all users.
+    // A key that is missing by mistake must not list the jobs of all users.
+    if ("key" in options && typeof key !== "string" && !isBytes(key)) throw new TypeError("the key must be a string or a Uint8Array; leave it out to list the jobs of all keys");
+    // The names decide, as in the overloads.
     const isFiltered = "state" in options || "key" in options || "pageToken" in options;
     if (isFiltered && state === undefined && key === undefined) throw new TypeError('state and key are both undefined; to list every job, pass state: "all"');
     const found: JobInfo[] = [];

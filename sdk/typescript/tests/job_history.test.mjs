@@ -24,6 +24,7 @@ describe("lists, retries and the states of jobs", { concurrency: 4 }, () => {
     assert.deepEqual([await inputs({ key: "a+b &c" }), await inputs({ state: ["cancelled", "delayed"] }), await jobs.list()], [["cancelled"], ["delayed", "cancelled"], []]);
     await assert.rejects(jobs.list({ state: "asleep" }), InvalidError);
     for (const key of [false, undefined]) await assert.rejects(jobs.list({ key }), TypeError);
+    for (const key of [null, undefined]) await assert.rejects(jobs.list({ key, state: "all" }), /^TypeError: the key must be/);
     await assert.rejects(jobs.list({ key, limit: "1" }), /^RangeError: limit .* not a value of the type string$/);
   });
 

@@ -303,11 +303,12 @@ class JobCalls:
         return finish(self._twin.events_url(id, expires_in=expires_in, base_url=base_url))
 
     def list(
-        self, *, state: JobFilter | Iterable[JobFilter] | None = None, key: str | bytes | None = None, limit: int = 100, page_token: str | None = None
+        self, *, state: JobFilter | Iterable[JobFilter] | None = None, key: Key = ..., limit: int = 100, page_token: str | None = None
     ) -> JobPage:
         """Up to `limit` jobs in a `state` or with a `key`, newest first. A page may be short although more follow, but only the last can be empty.
 
         Without either, the first `limit` running and retrying jobs, by topic, partition and offset, without their progress.
+        A `key` of `None` raises `TypeError`, so that a missing user id does not list the jobs of all users.
         """
         return finish(self._twin.list(state=state, key=key, limit=limit, page_token=page_token))
 

@@ -16,7 +16,7 @@ from ._job_worker import GRACE, JobWorker
 from ._records import Draft, RecordOptions
 from ._running_job import RunningJob
 from ._time import Duration, seconds
-from ._tokens import create_token
+from ._tokens import Key, create_token
 from ._transport import Transport, path
 from ._transport import base_url as checked_url
 
@@ -68,16 +68,19 @@ class AsyncJobCalls:
         return f"{origin or self._transport.current_url}{job_route(self._route, id)}{query}"
 
     async def list(
-        self, *, state: JobFilter | Iterable[JobFilter] | None = None, key: str | bytes | None = None, limit: int = 100, page_token: str | None = None
+        self, *, state: JobFilter | Iterable[JobFilter] | None = None, key: Key = ..., limit: int = 100, page_token: str | None = None
     ) -> JobPage:
         """Up to `limit` jobs in a `state` or with a `key`, newest first. A page may be short although more follow, but only the last can be empty.
 
         Without either, the first `limit` running and retrying jobs, by topic, partition and offset, without their progress.
+        A `key` of `None` raises `TypeError`, so that a missing user id does not list the jobs of all users.
         """
-        found, is_filtered = JobPage(), state is not None or key is not None
+        if key is not ... and not isinstance(key, str | bytes):
+            raise TypeError("key must be str or bytes; leave it out to list the jobs of all keys")
+        found, is_filtered = JobPage(), state is not None or key is not ...
         states = state if state is None or isinstance(state, str) else ",".join(state)
         while True:
-            query = {"state": states, "key": key, "limit": min(limit - len(found), _PAGE_MAX), "page_token": page_token or None}
+            query = {"state": states, "key": None if key is ... else key, "limit": min(limit - len(found), _PAGE_MAX), "page_token": page_token or None}
             page: _wire.JobList = await self._transport.json("GET", f"{self._route}/jobs", query=query)
             found.extend(map(decode_job, page["jobs"]))
             page_token = found.next_page_token = page.get("next_page_token")

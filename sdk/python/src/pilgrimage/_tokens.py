@@ -8,7 +8,7 @@ from ._time import Duration, duration_text
 from ._transport import Transport
 
 Key = str | bytes | EllipsisType
-"""The only key that a token reads. `None` is refused, so that an unset variable does not hand out the whole topic."""
+"""The only key that a token or a list reads. `None` is refused, so that an unset variable does not hand out every key."""
 
 
 async def create_token(transport: Transport, topic: str, key: Key, expires_in: Duration) -> _wire.IssuedToken:
