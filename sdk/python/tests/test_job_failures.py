@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import re
 import threading
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
@@ -12,11 +13,11 @@ from opentelemetry import trace
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
-from pilgrimage import Client, Retry
+from pilgrimage import Client, Reject, Retry, Snooze
 from pilgrimage._locks import Locks, acknowledgement
 from pilgrimage._stacks import stack_of
 from sentry_sdk.integrations.logging import LoggingIntegration
-from support import TIMEOUT, running, wait_until
+from support import ROOT, TIMEOUT, running, wait_until
 
 
 @pytest.fixture
@@ -103,6 +104,38 @@ def test_a_failure_has_its_stack_whatever_the_hook_does(client, name, work, capl
         swallowed, broken = (wait_until(lambda id=id: jobs.get(id).stack) for id in ids)
     assert "in handle" in swallowed and swallowed.endswith("the end") and "in hook" in broken
     assert [record.exc_info[0] for record in caplog.records if record.exc_info] == [ValueError, ZeroDivisionError]
+
+
+def test_a_verdict_without_a_reason_has_its_cause_or_its_name_as_the_error(client, name, work):
+    client.queue(name).configure(max_deliveries=1)
+    jobs, down = client.jobs(name), OSError("down")
+    cases = [(Retry(60), down, "OSError: down"), (Retry(reason="busy"), down, "busy"), (Retry(), None, "Retry"), (Reject(), down, "OSError: down"), (Reject(), None, "Reject")]
+
+    def fails_here(job):
+        verdict, cause, _ = cases[job.value]
+        raise verdict from cause
+
+    ids = [jobs.submit(n) for n in range(len(cases))]
+    with running(work, fails_here):
+        assert all("in fails_here" in wait_until(lambda id=id: jobs.get(id).stack) for id in ids)
+    assert [jobs.get(id).last_error for id in ids] == [error for _, _, error in cases]
+
+
+def test_the_hook_of_the_readme_marks_a_failure_but_no_snooze(client, name, work, monkeypatch):
+    client.queue(name).configure(max_deliveries=1)
+    jobs, provider, spans, example = client.jobs(name), TracerProvider(), InMemorySpanExporter(), {}
+    provider.add_span_processor(SimpleSpanProcessor(spans))
+    monkeypatch.setattr(trace, "get_tracer", provider.get_tracer)
+    exec(re.search(r"from contextlib import contextmanager.*?yield\n", (ROOT / "sdk/python/README.md").read_text(), re.DOTALL)[0], example)
+    errors = [ValueError(), Snooze()]
+
+    def handle(job):
+        raise errors.pop()
+
+    id = jobs.submit("job")
+    with running(work, handle, around=example["observed"]):
+        assert jobs.get(id, wait=TIMEOUT).state == "dead"
+    assert [span.status.is_ok for span in spans.get_finished_spans()] == [True, False]
 
 
 @dataclass(frozen=True)

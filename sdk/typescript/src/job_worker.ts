@@ -5,7 +5,7 @@ import { Attempt, type Ending, type RunningJob, STOP_TIMEOUT } from "./job_attem
 import { checkJobs } from "./job_check.js";
 import { wellFormed } from "./job_output.js";
 import { stringify } from "./json.js";
-import { described, isFailure, outcomeOf, Reject, Retry, Snooze } from "./outcomes.js";
+import { described, isFailure, outcomeOf, Reject, Retry, Snooze, withReason } from "./outcomes.js";
 import { stackTrace } from "./stack_trace.js";
 import { after, type Duration, milliseconds } from "./time.js";
 import { inTraceOf } from "./trace.js";
@@ -187,7 +187,7 @@ export class JobWorker<T> extends Worker {
     if (!("error" in outcome)) return thrown || attempt.isInterrupted ? this.#conclude(attempt, ending) : outcome;
     if (!thrown || Object.is(thrown.error, outcome.error) || attempt.isInterrupted) return outcome;
     // A hook may choose the verdict on the handler's error, but a failure of its own must not hide that error.
-    if (!isFailure(thrown.error)) return { ...outcome, result: outcomeOf(thrown.error) };
+    if (!isFailure(thrown.error)) return { ...outcome, result: this.#verdictOn(thrown.error) };
     this.transport.report(thrown.error);
     return outcome;
   }
@@ -202,7 +202,7 @@ export class JobWorker<T> extends Worker {
     if ("error" in ending) {
       if (isFailure(ending.error)) this.transport.report(ending.error);
       if (this.level >= TERMS_LEVEL) held.stack = stackTrace(ending.error);
-      return { error: ending.error, result: outcomeOf(ending.error) };
+      return { error: ending.error, result: this.#verdictOn(ending.error) };
     }
     try {
       return { value: ending.value, result: wellFormed(stringify(ending.value ?? null)) };
@@ -210,6 +210,11 @@ export class JobWorker<T> extends Worker {
       this.transport.report(error);
       return { error, result: new Reject(`the result cannot be stored: ${described(error)}`) };
     }
+  }
+
+  /** A node stores a stack only with a reason. */
+  #verdictOn(thrown: unknown): Retry | Snooze | Reject {
+    return this.level >= TERMS_LEVEL ? withReason(outcomeOf(thrown)) : outcomeOf(thrown);
   }
 
   #timeoutError(): Error {

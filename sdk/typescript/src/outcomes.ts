@@ -29,9 +29,9 @@ export class Retry extends Error {
   /** What the dead letter shows if this was the last delivery. */
   readonly reason?: string | undefined;
 
-  constructor(delay?: Duration | Date, options: { reason?: string | undefined } = {}) {
-    super("deliver the message again");
-    onlyOptions(options, ["reason"]);
+  constructor(delay?: Duration | Date, options: { reason?: string | undefined; cause?: unknown } = {}) {
+    super("deliver the message again", options);
+    onlyOptions(options, ["reason", "cause"]);
     this.reason = options.reason?.toString();
     this.delay = delay === undefined ? undefined : checkedDelay(delay);
   }
@@ -58,7 +58,9 @@ shareClasses({ Reject, Retry, Snooze });
 /** A handler can throw anything, even a value that has no text. */
 export function described(error: unknown): string {
   try {
-    return String(error);
+    const { message, toString } = Object(error) as Partial<Error>;
+    const hasNoText = !toString || String(error) === "[object Object]";
+    return hasNoText && message && typeof message === "string" ? message : String(error);
   } catch {
     return "the handler threw a value that cannot be converted to text";
   }
@@ -82,6 +84,18 @@ const isPostponement = (error: unknown): error is Retry | Snooze => error instan
 
 /** Whether the handler threw anything besides `Retry`, `Snooze` and `Reject`. */
 export const isFailure = (error: unknown): boolean => !leaves(error).every((leaf) => isPostponement(leaf) || leaf instanceof Reject);
+
+/** Gives a `Retry` or `Reject` without a reason that of its cause, or else its name. The thrown error is left as it is. */
+export function withReason(verdict: Retry | Snooze | Reject): Retry | Snooze | Reject {
+  try {
+    if (verdict instanceof Snooze || (verdict instanceof Retry ? verdict.reason : verdict.message)) return verdict;
+    const reason = described(verdict.cause ?? "") || verdict.name;
+    return verdict instanceof Retry ? new Retry(verdict.delay, { reason }) : new Reject(reason);
+  } catch {
+    // A getter has thrown, which must not cost the job its verdict.
+    return verdict;
+  }
+}
 
 /** In an `AggregateError`, a `Reject` wins, and then the longest `Retry` or `Snooze`. */
 export function outcomeOf(error: unknown): Retry | Snooze | Reject {

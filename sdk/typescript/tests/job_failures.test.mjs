@@ -90,8 +90,26 @@ describe("stopped and failed jobs", { concurrency: 8 }, () => {
     assert.deepEqual((await endings()).map(({ state }) => state), thrown.map(() => "dead"));
     const found = await Promise.all(ids.map((id) => jobs.get(id)));
     const stacks = [`${outer.stack}\nCaused by: ${inner.stack}`, `${several.stack}\nCaused by: a\nCaused by: b`, rejected.stack];
-    assert.deepEqual(found.map(({ stack }) => stack), [...stacks, ...Array(5).fill(undefined)]);
+    assert.deepEqual(found.map(({ stack }) => stack), [...stacks, undefined, undefined, thrown[5].stack, thrown[6].stack, undefined]);
     assert.doesNotMatch(JSON.stringify(found), /"stack"/);
+  });
+
+  test("a failure without a reason has its cause, its name or its message as the job's error", async (t) => {
+    const cause = new RangeError("down");
+    const cases = [
+      [new Retry(0, { cause }), "RangeError: down"],
+      [new Retry(0, { cause, reason: "busy" }), "busy"],
+      [new Retry(), "Retry"],
+      [new AggregateError([new Retry(), new Reject("", { cause })]), "RangeError: down"],
+      [new Reject(), "Reject"],
+      [{ message: "plain" }, "plain"],
+      [Object.assign(Object.create(null), { message: "bare" }), "bare"],
+      [{ message: "hidden", toString: () => "own text" }, "own text"],
+    ];
+    const { jobs, ids, endings } = await filled("reasons", range(cases.length));
+    work(t, "reasons", ({ value }) => Promise.reject(cases[value][0]));
+    assert.deepEqual((await endings()).map(({ lastError }) => lastError), cases.map(([, error]) => error));
+    assert.equal((await jobs.get(ids[0])).stack, `${cases[0][0].stack}\nCaused by: ${cause.stack}`);
   });
 
   test("many long stack traces keep their two ends, and fit into requests", async (t) => {

@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { describe, test } from "node:test";
 import { compileFunction } from "node:vm";
-import { Client } from "pilgrimage-client";
+import { Client, Snooze } from "pilgrimage-client";
 import { forever, untilStopped } from "./job_support.mjs";
 import { start, stopClock, stopNodesAfterwards, until } from "./support.mjs";
 
@@ -40,7 +40,7 @@ describe("Sentry and OpenTelemetry", () => {
       return handlers[job.key](job);
     };
     const stop = new AbortController();
-    const given = { Client, Sentry, SpanStatusCode, tracer, url, answer, timeout: 100, signal: stop.signal };
+    const given = { Client, Sentry, Snooze, SpanStatusCode, tracer, url, answer, timeout: 100, signal: stop.signal };
     const [, example] = readFileSync("node_modules/pilgrimage-client/README.md", "utf8").match(/^```javascript\n(.*?)^```/ms);
     const working = compileFunction(`return (async () => { ${example} })()`, Object.keys(given))(...Object.values(given));
     await until("five spans and five errors", () => exporter.getFinishedSpans().length === 5 && events.length >= 5).finally(() => (stop.abort(), working));

@@ -172,7 +172,8 @@ class JobWorker(Worker):
         """Runs in the handler's thread. The job is settled even if the exception's own code, or a logging handler, fails."""
         outcome: Outcome | None = Retry()
         try:
-            outcome = None if error is None else outcome_of(error)
+            # A node stores a stack only with a reason.
+            outcome = None if error is None else outcome_of(error, needs_reason=self._has_details)
             # The failure may have come from the hook or the runner.
             attempt.context.copy().run(log_failure, attempt, error)
             if error is not None and attempt.stopped is None:

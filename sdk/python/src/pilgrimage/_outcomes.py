@@ -79,14 +79,20 @@ def is_failure(error: Exception) -> bool:
     return not all(isinstance(leaf, Outcome) for leaf in _leaves(error))
 
 
-def outcome_of(error: Exception) -> Outcome:
+def _default_reason(verdict: Retry | Reject) -> str:
+    return shortened(type(verdict).__name__ if verdict.__cause__ is None else described(verdict.__cause__))
+
+
+def outcome_of(error: Exception, needs_reason: bool = False) -> Outcome:
     """In a group, a `Reject` wins, and then the longest `Retry` or `Snooze`. The result is a copy, so the worker's threads run no code of the handler's."""
     leaves = list(_leaves(error))
     if rejections := [leaf for leaf in leaves if isinstance(leaf, Reject)]:
-        return Reject(shortened(rejections[0]))
+        reason = shortened(rejections[0])
+        return Reject(_default_reason(rejections[0]) if needs_reason and not reason else reason)
     if retries := [leaf for leaf in leaves if isinstance(leaf, Retry | Snooze)]:
         longest = max(retries, key=lambda retry: retry.delay or 0)
         if isinstance(longest, Snooze):
             return Snooze(longest.delay, whole_key=longest.whole_key)
-        return Retry(longest.delay, reason=None if longest.reason is None else shortened(longest.reason))
+        reason = "" if longest.reason is None else shortened(longest.reason)
+        return Retry(longest.delay, reason=_default_reason(longest) if needs_reason and not reason else reason)
     return Retry(reason=shortened(described(leaves[0])))
