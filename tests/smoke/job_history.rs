@@ -216,3 +216,145 @@ async fn a_stream_tells_each_change_of_a_job_without_progress() {
     stream.receive("\"state\":\"expired\"").await;
     stream.ends().await;
 }
+
+/// A queue with so many partitions that each remembers only 200 times and 200 runs of dead jobs. Its jobs share one.
+async fn start_with_one_busy_key(jobs: u64) -> (Node, Api) {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    api.caller.create("ai", json!({"partitions": 50})).await;
+    api.put(QUEUE, json!({"max_deliveries": 1})).await;
+    let records = (0..jobs).map(|value| json!({"key": "ada", "value": value}));
+    api.post("/v1/topics/ai/records", records.collect()).await;
+    (node, api)
+}
+
+async fn reject(api: &Api, jobs: impl IntoIterator<Item = &Value>) {
+    let rejections = jobs
+        .into_iter()
+        .map(|it| json!({"token": it["token"], "reason": "no"}));
+    api.post(ACKNOWLEDGE, json!({"reject": Vec::from_iter(rejections)}))
+        .await;
+}
+
+async fn await_burials(api: &Api) {
+    eventually("the dead letters", async || {
+        let queue = api.get(QUEUE).await;
+        require(queue["dying"].as_u64().unwrap_or(0) == 0, &queue)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_job_whose_death_is_forgotten_is_retried_by_its_letter() {
+    let (_node, api) = start_with_one_busy_key(420).await;
+    let jobs = take(&api, 420).await;
+    complete(&api.caller, &jobs[1..2]).await;
+    api.post(ACKNOWLEDGE, json!({"accept": [jobs[3]["token"]]}))
+        .await;
+    reject(&api, jobs.iter().step_by(2)).await;
+    api.shows(&path(&jobs[0]), "/state", json!("unknown")).await;
+    let retry = async |job: &Value| {
+        api.caller
+            .post(&format!("{}/retry", path(job)), json!({}))
+            .await
+    };
+    let copy = retry(&jobs[0]).await.ok()["id"].take();
+    assert_eq!(copy, id_of(&take(&api, 1).await[0]));
+    assert_eq!(retry(&jobs[0]).await.ok()["id"], copy);
+    await_burials(&api).await;
+    retry(&jobs[1])
+        .await
+        .failed(409, "neither dead nor cancelled");
+    retry(&jobs[3]).await.failed(409, "no dead letter");
+}
+
+#[tokio::test]
+async fn a_letter_tells_of_a_timeout_that_the_queue_has_forgotten() {
+    let (_node, api) = start_with_one_busy_key(240).await;
+    let acquired = api
+        .post(ACQUIRE, json!({"max": 1, "timeout": "1ms", "wait": "50s"}))
+        .await;
+    let hung = path(&acquired["messages"][0]);
+    api.get(&format!("{hung}?wait=50s")).await;
+    reject(&api, &take(&api, 239).await).await;
+    await_burials(&api).await;
+    let job = api.get(&hung).await;
+    assert_eq!(
+        json!([job["started_at"], job["last_error"]]),
+        json!([
+            null,
+            "the job exceeded its timeout, and its worker did not respond"
+        ])
+    );
+}
+
+#[tokio::test]
+async fn the_jobs_of_a_redrive_that_is_cut_short_name_their_copies() {
+    for key_ordered in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut node = Node::start_in(&dir.path().join("data"), &[]).await;
+        let api = Api::of(&node);
+        for topic in ["ai", "ai.dead-letters"] {
+            api.caller.create(topic, json!({"partitions": 1})).await;
+        }
+        api.put(QUEUE, json!({"key_ordered": key_ordered})).await;
+        let jobs = running(&api, 300).await;
+        reject(&api, &jobs).await;
+        await_burials(&api).await;
+        let redrive = format!("{QUEUE}/redrive");
+        // A redrive stores its progress after each 100 letters.
+        tokio::select! {
+            _ = api.post(&redrive, json!({})) => {}
+            _ = take(&api, 101) => {}
+        }
+        node.kill();
+        let node = Node::start_in(&dir.path().join("data"), &[]).await;
+        let api = Api::of(&node);
+        api.post(&redrive, json!({})).await;
+        for job in jobs.iter().step_by(10) {
+            let job = api.get(&path(job)).await;
+            assert!(job["retried_as"].is_string(), "{job}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_stream_outlasts_its_queue_but_not_its_topic() {
+    let (_node, api) = start(json!({})).await;
+    let jobs = running(&api, 2).await;
+    let mut first = api.caller.events(&path(&jobs[0])).await;
+    let mut second = api.caller.events(&path(&jobs[1])).await;
+    first.receive("event: start").await;
+    second.receive("event: start").await;
+    api.delete(QUEUE).await;
+    // This wait lasts for several polls of the streams.
+    let waiting = api.get(&format!("{}?wait=1s", path(&jobs[0]))).await;
+    assert_eq!(waiting["state"], "not_reached");
+    complete(&api.caller, &take(&api, 2).await[..1]).await;
+    first.receive("\"state\":\"done\"").await;
+
+    api.delete("/v1/topics/ai").await;
+    second.receive("event: problem").await;
+    second.receive("record_not_found").await;
+}
+
+#[tokio::test]
+async fn the_retry_of_one_queue_is_no_job_of_another() {
+    let (_node, api) = start(json!({})).await;
+    api.put("/v1/queues/other", json!({"topics": ["ai"]})).await;
+    let jobs = running(&api, 1).await;
+    reject(&api, &jobs).await;
+    let copy = api
+        .post(&format!("{}/retry", path(&jobs[0])), json!({}))
+        .await;
+    let foreign = format!("/v1/queues/other/jobs/{}", copy["id"].as_str().unwrap());
+    let cancelled = api.post(&format!("{foreign}/cancel"), json!({})).await;
+    assert_eq!(
+        [&api.get(&foreign).await["state"], &cancelled["state"]],
+        ["excluded"; 2]
+    );
+    api.caller
+        .post(&format!("{foreign}/retry"), json!({}))
+        .await
+        .failed(409, "neither dead nor cancelled");
+}

@@ -91,21 +91,23 @@ def retry_job(world: World, queue: str, state: str, which: int, after: str | Non
     world.jobs[queue].check(model, record, job)
     began, copy = time.time(), request_retry(world, model, record)
     is_refused = isinstance(copy, Refused)
-    if job and (job["state"] in RETRIABLE) == is_refused:
+    if job and job["state"] != "unknown" and (job["state"] in RETRIABLE) == is_refused:
         # In between, its last lock may have expired, or the queue may have forgotten how it ended.
         job = look_up(world, model, record)
         world.jobs[queue].check(model, record, job)
     ended = job["state"] if job else None
     letter = latest_letter(world, model, record)
-    letter = letter if ended == "dead" else None
+    letter = letter if ended in ("dead", "unknown") else None
+    # A job whose ending the queue has forgotten is retried by its letter.
+    is_retriable = ended in RETRIABLE or letter is not None
     if is_refused:
-        has_cause = ended not in RETRIABLE or record.removable or model.may_be_replaced(record) or (letter and not letter.is_pending)
+        has_cause = not is_retriable or record.removable or model.may_be_replaced(record) or (letter and not letter.is_pending)
         require(has_cause, "the retry of a job was refused", queue, record, job, copy)
         if letter and model.may_be_replaced(record):
             # Like a redrive, it discards the letter of a replaced message.
             letter.is_pending = False
         return record, ended, copy
-    require(ended in RETRIABLE, "a job was retried that is neither dead nor cancelled", queue, record, job)
+    require(is_retriable, "a job was retried that is neither dead nor cancelled", queue, record, job)
     require(not model.is_replaced(record), "a replaced job was retried", queue, record)
     require(not (letter and letter.is_discarded), "a job was retried although its letter was discarded", queue, record)
     topic, position, _ = parse_id(copy)

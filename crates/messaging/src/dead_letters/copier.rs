@@ -10,7 +10,7 @@ use futures_util::{FutureExt, StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
 use super::DeadLetters;
-use super::copy::Stacks;
+use super::copy::Failures;
 use crate::GroupError;
 use crate::budget::Lanes;
 use crate::queues::{find, keep};
@@ -112,11 +112,11 @@ impl Copier {
     async fn copy_queue(&self, queue: &GroupName) -> Result<(), GroupError> {
         let (mut skipped, mut result, mut can_write) = (BTreeSet::new(), Ok(()), true);
         while can_write
-            && let Some((to, dead, stacks)) = self.next_batch(queue, skipped.clone()).await
+            && let Some((to, dead, failures)) = self.next_batch(queue, skipped.clone()).await
         {
             let mut copies = Vec::new();
             for part in dead.chunk_by(|one, next| source(one) == source(next)) {
-                let copying = self.copy_partition(queue, &to, (part, &stacks));
+                let copying = self.copy_partition(queue, &to, (part, &failures));
                 copies.push(async move { (part.first().map(source), copying.await) });
             }
             let mut copies = stream::iter(copies).buffer_unordered(LANES);
@@ -137,7 +137,7 @@ impl Copier {
         &self,
         queue: &GroupName,
         skipped: BTreeSet<Source>,
-    ) -> Option<(TopicName, Vec<DeadLetter>, Stacks)> {
+    ) -> Option<(TopicName, Vec<DeadLetter>, Failures)> {
         // The lane keeps thousands of queues from filling the coordinator's mailbox.
         let (_lane, queue) = (self.lanes.enter().await, queue.clone());
         let batch = self.coordinator.ask(move |context| {
@@ -147,8 +147,12 @@ impl Copier {
             let stack = |it: &DeadLetter| {
                 Some((it.token, queue.stack_of_letter(it.token)?.to_owned().into()))
             };
-            let stacks = dead.iter().filter_map(stack).collect();
-            (!dead.is_empty()).then_some((to, dead, stacks))
+            let lapse = |it: &DeadLetter| Some((it.token, queue.lapse_of_letter(it.token)?));
+            let failures = Failures {
+                stacks: dead.iter().filter_map(stack).collect(),
+                lapses: dead.iter().filter_map(lapse).collect(),
+            };
+            (!dead.is_empty()).then_some((to, dead, failures))
         });
         batch.await.ok()?
     }
@@ -158,7 +162,7 @@ impl Copier {
         &self,
         queue: &GroupName,
         to: &TopicName,
-        dead: (&[DeadLetter], &Stacks),
+        dead: (&[DeadLetter], &Failures),
     ) -> Result<bool, GroupError> {
         let (mut lane, mut copied) = (self.lanes.enter().await, Vec::new());
         let Some(letters) = self.letters.upgrade() else {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::DeadLetters;
-use super::headers::{CUT, DEAD_LETTER_HEADERS, EVENT, STACK, message_of};
+use super::headers::{CUT, DEAD_LETTER_HEADERS, EVENT, LAPSE, STACK, message_of};
 use crate::read::{RecordCursor, report_corrupt};
 use crate::{FetchError, GroupError, ProduceError};
 use pilgrimage_core::record::{
@@ -30,8 +30,12 @@ const EVERYTHING: &str = "key, headers, value";
 /// A dead message, with its record unless the log has lost that.
 type Original<'a> = (&'a DeadLetter, Option<StoredRecord>);
 
-/// The stack traces of dead messages, by their last deliveries.
-pub(super) type Stacks = BTreeMap<Token, Bytes>;
+/// What letters tell of a failure besides its reason, by the last deliveries of their messages.
+#[derive(Debug, Default)]
+pub struct Failures {
+    pub(super) stacks: BTreeMap<Token, Bytes>,
+    pub(super) lapses: BTreeMap<Token, &'static str>,
+}
 
 /// A letter that is ready to be written.
 struct Letter {
@@ -162,7 +166,7 @@ impl DeadLetters {
         &self,
         queue: &GroupName,
         to: &TopicName,
-        (dead, stacks): (&[DeadLetter], &Stacks),
+        (dead, failures): (&[DeadLetter], &Failures),
         copied: &mut Vec<Token>,
     ) -> Result<(), GroupError> {
         let source = || {
@@ -190,8 +194,17 @@ impl DeadLetters {
         for original in originals {
             let mut letter = Letter::new(queue, &topic, original, level);
             letter.message = letter.message.filter(|_| may_hold_contents);
-            if let Some((message, stack)) = letter.message.as_mut().zip(stacks.get(&letter.token)) {
+            if let Some((message, stack)) = letter
+                .message
+                .as_mut()
+                .zip(failures.stacks.get(&letter.token))
+            {
                 message.headers.push((STACK.into(), stack.clone()));
+            }
+            if let Some(lapse) = failures.lapses.get(&letter.token) {
+                letter
+                    .headers
+                    .insert(0, (LAPSE.into(), Bytes::from(*lapse)));
             }
             records.extend(
                 letter

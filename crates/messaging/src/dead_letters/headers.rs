@@ -20,6 +20,8 @@ pub const DEAD_LETTER_HEADERS: [&str; 7] = [
 pub(super) const CUT: &str = "dead-letter-cut";
 /// The stack trace of a job's last failure, if its worker has sent one. From cluster level 9.
 pub(super) const STACK: &str = "dead-letter-stack";
+/// The job's error if its last lock or its timeout has expired, because the reason is the same for both. From cluster level 9.
+pub(super) const LAPSE: &str = "dead-letter-lapse";
 /// Where a letter stood at first that was put behind others.
 pub(super) const FIRST: &str = "dead-letter-first";
 /// In a subscription's letter, its event and the generation of its last delivery, as `ID/GENERATION`. From cluster level 7.
@@ -28,7 +30,7 @@ pub(super) const EVENT: &str = "dead-letter-event";
 /// Whether a header tells of a death, or of when the message was to be delivered at first.
 fn is_ours_or_due(name: &str) -> bool {
     let told = DEAD_LETTER_HEADERS.contains(&name);
-    told || [CUT, FIRST, EVENT, STACK].contains(&name)
+    told || [CUT, FIRST, EVENT, STACK, LAPSE].contains(&name)
         || RedrivenCopy::is_header(name)
         || says_when(name)
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::DeadLetters;
-use super::headers::{DEAD_LETTER_HEADERS, STACK, header, is_letter_of};
+use super::headers::{DEAD_LETTER_HEADERS, LAPSE, STACK, header, is_letter_of};
 use super::list::LOOKED_AT;
 use crate::GroupError;
 use crate::read::keys::all::SearchBounds;
@@ -34,6 +34,8 @@ pub(crate) struct FoundLetter {
     pub(crate) at: (Partition, Offset),
     pub(crate) deliveries: Option<u32>,
     pub(crate) reason: String,
+    /// The error of a job that has died without a word from its worker.
+    pub(crate) lapse: Option<String>,
     pub(crate) stack: Option<String>,
     pub(crate) written: Timestamp,
     /// Whether it was redriven, discarded or settled.
@@ -77,12 +79,15 @@ impl Search<'_> {
         };
         let [.., deliveries, reason] =
             DEAD_LETTER_HEADERS.map(|name| header(&letter.record, name).unwrap_or_default());
+        let cut =
+            |text: &str| text[..text.floor_char_boundary(limits::QUEUE_REASON_BYTES)].to_owned();
         self.missing.remove(&origin);
         self.found.push(FoundLetter {
             origin,
             at: (partition, letter.offset),
             deliveries: deliveries.parse().ok(),
-            reason: reason[..reason.floor_char_boundary(limits::QUEUE_REASON_BYTES)].to_owned(),
+            reason: cut(reason),
+            lapse: header(&letter.record, LAPSE).map(cut),
             stack: header(&letter.record, STACK).map(shorten_stack),
             written: letter.timestamp,
             is_handled: false,

@@ -180,7 +180,7 @@ impl Jobs {
         let ids = Vec::from_iter(completions.iter().map(|it| &it.id));
         // The read of the job shows that the result gets the key under which callers will look for it.
         let mut memory = self.reader.budget.reserve(0).await;
-        let located = memory.run(self.locate_all(&ids)).await;
+        let located = memory.run(self.locate_all(queue, &ids)).await;
         drop(memory);
         let mut topic = self.node.known_topic(&name).await.map_err(shared)?;
         let mut results = Vec::with_capacity(completions.len());

@@ -1,6 +1,6 @@
 //! Follows many jobs of a queue for one request, and returns each once it has ended.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -154,7 +154,10 @@ impl JobEndings {
     fn followed(&self, index: u32, at: Option<Position>) -> Option<FollowedJob> {
         let (id, key) = self.awaited.get(index as usize)?.clone()?;
         let names = (self.queue.clone(), self.results.clone());
-        let origin = Origin { key, due: None };
+        let origin = Origin {
+            key,
+            ..Origin::default()
+        };
         Some(FollowedJob::new(&self.jobs, names, id, at, origin))
     }
 
@@ -195,13 +198,13 @@ impl JobEndings {
             .iter()
             .filter_map(|it| self.awaited[*it as usize].as_ref());
         let ids = Vec::from_iter(jobs.map(|it| &it.0));
-        let located = self.jobs.locate_all(&ids).await;
+        let located = self.jobs.locate_all(&self.queue, &ids).await;
         let keys = located.iter().filter_map(|it| match it {
             Ok(Located::Job(_, origin)) => origin.key.as_ref(),
             _ => None,
         });
         let charged = self.charge(keys.map(Bytes::len).sum()).map_err(Arc::new);
-        let mut found = Vec::new();
+        let (mut found, mut foreign) = (Vec::new(), BTreeSet::new());
         for (index, located) in indexes.into_iter().zip(located) {
             match (
                 charged.clone().and(located),
@@ -209,6 +212,7 @@ impl JobEndings {
             ) {
                 (Ok(Located::Job(at, origin)), Some((_, key))) => {
                     *key = origin.key;
+                    foreign.extend(origin.is_foreign.then_some(index));
                     found.push((index, at));
                 }
                 (Ok(_), _) => self.tasks.push_back((index, Task::Gone)),
@@ -229,7 +233,14 @@ impl JobEndings {
                 return self.tasks.extend(failed);
             }
         };
-        for ((index, at), reading) in found.into_iter().zip(readings) {
+        for ((index, at), mut reading) in found.into_iter().zip(readings) {
+            if foreign.contains(&index) {
+                let Some(reading) = &mut reading else {
+                    self.tasks.push_back((index, Task::Gone));
+                    continue;
+                };
+                reading.exclude();
+            }
             let status = reading.as_ref().and_then(|it| it.status.as_ref());
             if status.is_none_or(|it| super::state::is_final(it.status)) {
                 let news = Box::new(News::Polled(reading));

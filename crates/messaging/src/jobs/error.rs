@@ -45,7 +45,7 @@ pub enum JobError {
     InvalidPage,
     #[error("job {0} is neither dead nor cancelled, so it cannot be retried")]
     NotRetryable(JobId),
-    #[error("the queue no longer knows how job {0} ended; if it has a dead letter, redrive that")]
+    #[error("the queue no longer knows how job {0} ended, and the job has no dead letter")]
     EndingForgotten(JobId),
     #[error(
         "the dead letter of job {0} was discarded, or was redriven as a job whose id the queue does not remember"

@@ -56,7 +56,7 @@ impl Jobs {
         waits: bool,
     ) -> Result<FollowedJob, JobError> {
         self.require_level("a request for a job").await?;
-        let (at, origin) = match self.locate(&id).await? {
+        let (at, origin) = match self.locate(queue, &id).await? {
             Located::Job(at, origin) => (Some(at), origin),
             Located::Removed(_) | Located::Nothing => (None, Origin::default()),
         };
@@ -89,7 +89,7 @@ impl FollowedJob {
     ) -> Self {
         Self {
             jobs: jobs.clone(),
-            awaits_queue: at.is_some() && id.topic.as_str() == queue.as_str(),
+            awaits_queue: at.is_some() && !origin.is_foreign && id.topic.as_str() == queue.as_str(),
             may_be_uncopied: jobs.node.allows(Capability::QueuedResults),
             may_have_progress: true,
             is_in_doubt: false,
@@ -126,9 +126,10 @@ impl FollowedJob {
 
     pub(super) fn not_found(&self) -> JobError {
         let (queue, id) = (self.queue.clone(), self.id.clone());
-        match self.at {
-            Some(_) => JobError::NotConsumed(queue, id),
-            None => JobError::NotFound(queue, id),
+        let has_topic = |at: Position| self.jobs.node.view().topic_by_id(at.topic).is_some();
+        match self.at.is_some_and(has_topic) && !self.origin.is_foreign {
+            true => JobError::NotConsumed(queue, id),
+            false => JobError::NotFound(queue, id),
         }
     }
 
@@ -148,16 +149,25 @@ impl FollowedJob {
     pub(super) async fn refresh(&mut self) -> Result<(), JobError> {
         let Some(at) = self.at else { return Ok(()) };
         let mut readings = self.jobs.watchers.read(&self.queue, vec![at]).await?;
-        self.on_reading(readings.pop().flatten());
+        let reading = readings.pop().flatten();
+        let has_lost_queue = reading.is_none() && !self.is_final() && self.status.is_some();
+        self.on_reading(reading);
+        // The next worker creates a deleted queue again, which runs the job unless it has ended meanwhile.
+        if has_lost_queue && self.id.topic.as_str() == self.queue.as_str() {
+            self.awaits_queue = self.stored_result().await?.is_none();
+        }
         Ok(())
     }
 
     fn on_reading(&mut self, reading: Option<Reading>) {
-        let Some(reading) = reading else {
+        let Some(mut reading) = reading else {
             self.status = None;
             self.may_be_uncopied = self.jobs.node.allows(Capability::QueuedResults);
             return;
         };
+        if self.origin.is_foreign {
+            reading.exclude();
+        }
         (self.status, self.dead_letter) = (reading.status, reading.dead_letter);
         (self.awaits_queue, self.may_be_uncopied) = (false, reading.has_uncopied_results);
     }

@@ -9,8 +9,8 @@ use super::{JobError, Jobs};
 use crate::read::RecordCursor;
 use crate::{FetchError, GroupError};
 use pilgrimage_api::v1::JobId;
-use pilgrimage_core::record::{StoredRecord, due};
-use pilgrimage_core::types::{Code, Offset, Partition, Timestamp};
+use pilgrimage_core::record::{RedrivenCopy, StoredRecord, due};
+use pilgrimage_core::types::{Code, GroupName, Offset, Partition, Timestamp};
 use pilgrimage_engine::queue::Position;
 
 /// The partitions that are read at once.
@@ -24,6 +24,8 @@ const READ_BYTES: u64 = 64 * 1024;
 pub(super) struct Origin {
     pub(super) key: Option<Bytes>,
     pub(super) due: Option<Timestamp>,
+    /// Whether it is a redriven copy that only another queue delivers.
+    pub(super) is_foreign: bool,
 }
 
 impl Origin {
@@ -35,6 +37,16 @@ impl Origin {
             due: headers
                 .filter_map(|(name, value)| due(name, value, stored.timestamp))
                 .max(),
+            is_foreign: false,
+        }
+    }
+
+    /// The same, as this queue sees the record at that position.
+    pub(super) fn for_queue(queue: &GroupName, at: Position, stored: &StoredRecord) -> Self {
+        let copy = RedrivenCopy::of_record(at.topic, &stored.record);
+        Self {
+            is_foreign: copy.is_some_and(|it| !it.is_for(queue)),
+            ..Self::of(stored)
         }
     }
 }
@@ -50,9 +62,9 @@ pub(super) enum Located {
 }
 
 impl Located {
-    fn of(id: &JobId, at: Position, stored: &StoredRecord) -> Self {
+    fn of(queue: &GroupName, id: &JobId, at: Position, stored: &StoredRecord) -> Self {
         match stored.timestamp.0 == id.timestamp {
-            true => Self::Job(at, Origin::of(stored)),
+            true => Self::Job(at, Origin::for_queue(queue, at, stored)),
             false => Self::Nothing,
         }
     }
@@ -63,7 +75,7 @@ pub(super) type Lookup = Result<Located, Arc<JobError>>;
 
 impl Jobs {
     /// Reads the record of a job.
-    pub(super) async fn locate(&self, id: &JobId) -> Result<Located, JobError> {
+    pub(super) async fn locate(&self, queue: &GroupName, id: &JobId) -> Result<Located, JobError> {
         let topic = self.node.known_topic(&id.topic).await;
         let Some(topic) = (topic.map_err(GroupError::from)?).filter(|_| !id.topic.is_internal())
         else {
@@ -77,7 +89,7 @@ impl Jobs {
         };
         let read = || self.deliveries.record_at(&id.topic, partition, offset);
         match read().await {
-            Ok(Some(stored)) => return Ok(Located::of(id, at, &stored)),
+            Ok(Some(stored)) => return Ok(Located::of(queue, id, at, &stored)),
             Err(error) if error.code() == Code::PartitionNotFound => return Ok(Located::Nothing),
             Ok(None) | Err(FetchError::OutOfRange { .. }) => {}
             Err(error) => return Err(error.into()),
@@ -86,7 +98,7 @@ impl Jobs {
         if offset < visible {
             // It may have become visible since the first read.
             let stored = read().await?;
-            return Ok(stored.map_or(Located::Removed(at), |it| Located::of(id, at, &it)));
+            return Ok(stored.map_or(Located::Removed(at), |it| Located::of(queue, id, at, &it)));
         }
         // An open transaction hides the records behind it.
         let end = self.reader.acknowledged_end(&id.topic, partition).await?;
@@ -97,12 +109,12 @@ impl Jobs {
     }
 
     /// The same for many jobs, in their order. Those that are close in a log share a read.
-    pub(super) async fn locate_all(&self, ids: &[&JobId]) -> Vec<Lookup> {
+    pub(super) async fn locate_all(&self, queue: &GroupName, ids: &[&JobId]) -> Vec<Lookup> {
         let mut sorted = Vec::from_iter(ids.iter().copied().zip(0..));
         sorted.sort_unstable();
         let runs =
             sorted.chunk_by(|(a, _), (b, _)| (&a.topic, a.partition) == (&b.topic, b.partition));
-        let reads = Vec::from_iter(runs.map(|run| self.locate_in_partition(run)));
+        let reads = Vec::from_iter(runs.map(|run| self.locate_in_partition(queue, run)));
         let reads: Vec<_> = stream::iter(reads)
             .buffered(CONCURRENT_READS)
             .collect()
@@ -114,16 +126,20 @@ impl Jobs {
         found
     }
 
-    async fn locate_in_partition(&self, jobs: &[(&JobId, usize)]) -> Vec<Lookup> {
+    async fn locate_in_partition(
+        &self,
+        queue: &GroupName,
+        jobs: &[(&JobId, usize)],
+    ) -> Vec<Lookup> {
         let mut found = Vec::with_capacity(jobs.len());
         while let rest @ [(first, _), ..] = &jobs[found.len()..] {
             let before = found.len();
             if 1 < rest.len() {
-                self.read_together(rest, &mut found).await;
+                self.read_together(queue, rest, &mut found).await;
             }
             // Only the lookup of one job tells why its record is missing.
             if found.len() == before {
-                match self.locate(first).await.map_err(Arc::new) {
+                match self.locate(queue, first).await.map_err(Arc::new) {
                     Err(error) if error.code().retryable() => found.resize(jobs.len(), Err(error)),
                     lookup => found.push(lookup),
                 }
@@ -133,7 +149,12 @@ impl Jobs {
     }
 
     /// Adds the first of these jobs to `found`, as far as one read has their records.
-    async fn read_together(&self, jobs: &[(&JobId, usize)], found: &mut Vec<Lookup>) -> Option<()> {
+    async fn read_together(
+        &self,
+        queue: &GroupName,
+        jobs: &[(&JobId, usize)],
+        found: &mut Vec<Lookup>,
+    ) -> Option<()> {
         let ((first, _), (last, _)) = (jobs.first()?, jobs.last()?);
         let topic = self.node.find_topic(&first.topic);
         let topic = topic.filter(|_| !first.topic.is_internal())?.entry.id;
@@ -158,7 +179,7 @@ impl Jobs {
                         partition,
                         offset,
                     };
-                    found.push(Ok(Located::of(id, at, &record.to_stored())));
+                    found.push(Ok(Located::of(queue, id, at, &record.to_stored())));
                 }
                 ids.peek().filter(|it| offset.0 < it.offset)?;
             }

@@ -68,7 +68,12 @@ impl FollowedJob {
             Some(Status::Ended(Outcome::Cancelled)) => Ok(None),
             Some(Status::Ended(Outcome::Dead)) => self.letter(Depth::All).await,
             Some(Status::Dying(_)) => Err(JobError::LetterUncopied(self.id.clone())),
-            Some(Status::Forgotten) => Err(JobError::EndingForgotten(self.id.clone())),
+            Some(Status::Forgotten) if self.stored_result().await?.is_none() => {
+                let letter = self.letter(Depth::All).await?;
+                letter
+                    .map(Some)
+                    .ok_or_else(|| JobError::EndingForgotten(self.id.clone()))
+            }
             _ => Err(JobError::NotRetryable(self.id.clone())),
         }
     }

@@ -101,8 +101,9 @@ pub(super) fn add_result(job: &mut JobFields, stored: &StoredRecord) {
 pub(super) fn add_letter(job: &mut JobFields, letter: FoundLetter) {
     job.ended_at.get_or_insert(letter.written.0);
     job.attempt = job.attempt.or(letter.deliveries);
-    if !letter.reason.is_empty() {
-        job.last_error.get_or_insert(letter.reason);
+    let error = letter.lapse.unwrap_or(letter.reason);
+    if !error.is_empty() {
+        job.last_error.get_or_insert(error);
     }
     job.stack = letter.stack;
 }

@@ -49,6 +49,20 @@ pub(super) struct Reading {
     pub(super) has_uncopied_results: bool,
 }
 
+impl Reading {
+    /// Corrects it for another queue's copy, which the coordinator recognises only when it reads the record.
+    pub(super) fn exclude(&mut self) {
+        if let Some(job) = &mut self.status
+            && matches!(
+                job.status,
+                Status::Undelivered(_) | Status::Ended(Outcome::Cancelled)
+            )
+        {
+            job.status = Status::Ended(Outcome::Excluded);
+        }
+    }
+}
+
 pub(super) enum News {
     /// The job is done. With the memory of its result.
     Announced(
@@ -363,6 +377,8 @@ impl Watchers {
                     .topic_by_id(topic)
                     .map(|it| it.name.clone())
                 else {
+                    // A deleted topic has lost all its records.
+                    starts.insert((topic, partition), Offset(u64::MAX));
                     continue;
                 };
                 if let Ok(Ok((start, _))) =

@@ -35,7 +35,7 @@ impl Jobs {
         self.require_level("the progress or result of a job")
             .await?;
         let mut memory = self.reader.budget.reserve(0).await;
-        let at = match memory.run(self.locate(id)).await? {
+        let at = match memory.run(self.locate(queue, id)).await? {
             Located::Job(at, _) | Located::Removed(at) => at,
             Located::Nothing => return Err(JobError::NotFound(queue.clone(), id.clone())),
         };

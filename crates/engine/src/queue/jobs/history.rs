@@ -12,6 +12,7 @@ use crate::queue::state::agenda::Agenda;
 use crate::queue::state::partition::SharePartition;
 use crate::queue::{
     Cause, Change, Lapse, MessageId, Moment, Outcome, Position, Queue, Ranges, Status, Step, Token,
+    bounds,
 };
 
 /// The stack traces that wait for their dead letters. Further letters get none, because a queue must fit into one record.
@@ -95,9 +96,14 @@ impl History {
 
     /// Forgets the oldest entries of each list that has more than about `most`.
     pub(crate) fn limit(&mut self, most: usize) {
+        keep_newest(&mut self.retries, most, |it| it.copy.2);
+        self.limit_endings(most);
+    }
+
+    /// The same without the retries, which [`Queue::limit_retries`] bounds for all partitions together.
+    pub(crate) fn limit_endings(&mut self, most: usize) {
         let most_times = most.min(limits::QUEUE_ENDS_PER_PARTITION);
         keep_newest(&mut self.times, most_times, |it| it.ended.or(it.started));
-        keep_newest(&mut self.retries, most, |it| it.copy.2);
         let forgotten = self.completed.iter().rev().nth(most.max(1));
         if let Some(end) = forgotten.map(|it| it.end) {
             self.completed.remove(0..end);
@@ -116,11 +122,22 @@ impl History {
     }
 }
 
+impl Step {
+    pub(crate) fn notes_retry(&self) -> bool {
+        matches!(self, Self::Noted(note) if matches!(**note, Note::Retry(_)))
+    }
+}
+
 impl SharePartition {
     /// The fold of [`Step::Noted`].
     pub(crate) fn add_note(&mut self, offset: u64, note: &Note) {
         match note {
-            Note::Times(times) => _ = self.history.times.insert(offset, *times),
+            Note::Times(times) => {
+                self.history.times.insert(offset, *times);
+                if let Some(dying) = self.dying.get_mut(&offset) {
+                    dying.lapse = times.lapse;
+                }
+            }
             Note::Retry(retry) => _ = self.history.retries.insert(offset, *retry),
             Note::Stack(stack) if self.dying.contains_key(&offset) => {
                 self.history.stacks.insert(offset, stack.clone());
@@ -255,12 +272,38 @@ impl Queue {
         stacks.get(&token.offset).map(String::as_str)
     }
 
-    /// Stores which job retries a dead or cancelled one.
+    /// The error for the letter of a dying message whose lock or timeout has expired.
+    pub fn lapse_of_letter(&self, token: Token) -> Option<&'static str> {
+        let dying = self.share(token.slot)?.dying.get(&token.offset)?;
+        dying.lapse.map(Lapse::error)
+    }
+
+    /// Keeps the newest retries, whatever their partitions are. It lets an eighth more gather, so that it rarely sorts.
+    pub(crate) fn limit_retries(&mut self) {
+        let most = bounds::outcomes();
+        let shares = self.topics.values_mut().flat_map(|topic| &mut topic.shares);
+        let mut lists = Vec::from_iter(shares.map(|it| &mut it.history.retries));
+        if lists.iter().map(|it| it.len()).sum::<usize>() <= most + most / 8 {
+            return;
+        }
+        let mut ages = Vec::new();
+        for (index, list) in lists.iter().enumerate() {
+            ages.extend(list.iter().map(|(offset, it)| (it.copy.2, index, *offset)));
+        }
+        ages.sort_unstable();
+        for (_, index, offset) in ages.iter().rev().skip(most) {
+            lists[*index].remove(offset);
+        }
+    }
+
+    /// Stores which job retries a dead or cancelled one, or one of which only its letter tells that it has died.
     pub fn note_retry(&mut self, at: Position, retry: RetriedAs, now: u64) -> Vec<Change> {
         let job = self.job_status(at, now, self.agenda.wall).filter(|it| {
             matches!(
                 it.status,
-                Status::Dying(_) | Status::Ended(Outcome::Dead | Outcome::Cancelled)
+                Status::Dying(_)
+                    | Status::Ended(Outcome::Dead | Outcome::Cancelled)
+                    | Status::Forgotten
             )
         });
         let mut draft = Draft::default();

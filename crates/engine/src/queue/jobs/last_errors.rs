@@ -30,10 +30,19 @@ pub fn shorten_stack(stack: &str) -> String {
     [&stack[..head], GAP, &stack[tail..]].concat()
 }
 
+#[derive(Debug, Clone, PartialEq)]
+struct LastError {
+    /// It tells the error's age.
+    number: u64,
+    text: Box<str>,
+    had_stack: bool,
+    /// The attempt that has failed or, once the job is cancelled, its last one.
+    attempt: u32,
+}
+
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct LastErrors {
-    /// Each with its number, which tells their age, and whether it came with a stack trace.
-    by_message: BTreeMap<MessageId, (u64, Box<str>, bool)>,
+    by_message: BTreeMap<MessageId, LastError>,
     by_number: BTreeMap<u64, MessageId>,
     bytes: usize,
     /// By the numbers of their errors.
@@ -43,17 +52,35 @@ pub(crate) struct LastErrors {
 
 impl LastErrors {
     pub(super) fn get(&self, id: MessageId) -> Option<&str> {
-        self.by_message.get(&id).map(|(_, text, _)| &**text)
+        self.by_message.get(&id).map(|it| &*it.text)
+    }
+
+    pub(super) fn attempt_of(&self, id: MessageId) -> Option<u32> {
+        self.by_message.get(&id).map(|it| it.attempt)
+    }
+
+    /// An attempt has failed. If it gave no reason, an earlier one's would pass for it.
+    pub(crate) fn forget_earlier(&mut self, id: MessageId, attempt: u32) {
+        if self.attempt_of(id).is_some_and(|it| it < attempt) {
+            self.forget(id);
+        }
+    }
+
+    /// A cancelled job keeps its error, and nothing else remembers its attempt.
+    pub(crate) fn on_cancelled(&mut self, id: MessageId, attempt: u32) {
+        if let Some(error) = self.by_message.get_mut(&id) {
+            error.attempt = attempt;
+        }
     }
 
     /// The stack trace of a message, if its last error is this one.
     pub(super) fn stack_of(&self, id: MessageId, error: &str) -> Option<&str> {
-        let (number, ..) = self.by_message.get(&id).filter(|it| *it.1 == *error)?;
-        self.stacks.get(number).map(|it| &**it)
+        let noted = self.by_message.get(&id).filter(|it| *it.text == *error)?;
+        self.stacks.get(&noted.number).map(|it| &**it)
     }
 
     pub(super) fn had_stack(&self, id: MessageId) -> bool {
-        self.by_message.get(&id).is_some_and(|it| it.2)
+        self.by_message.get(&id).is_some_and(|it| it.had_stack)
     }
 
     fn forget_stack(&mut self, number: u64) {
@@ -62,9 +89,9 @@ impl LastErrors {
 
     /// Adds a stack trace to a new error, and drops the oldest while they take more than `most_bytes`.
     fn insert_stack(&mut self, id: MessageId, stack: &str, most_bytes: usize) {
-        if let Some((number, _, had_stack)) = self.by_message.get_mut(&id) {
-            *had_stack = true;
-            self.stacks.insert(*number, stack.into());
+        if let Some(error) = self.by_message.get_mut(&id) {
+            error.had_stack = true;
+            self.stacks.insert(error.number, stack.into());
             self.stack_bytes += stack.len();
         }
         while most_bytes < self.stack_bytes
@@ -75,7 +102,7 @@ impl LastErrors {
     }
 
     pub(crate) fn forget(&mut self, id: MessageId) {
-        if let Some((number, text, _)) = self.by_message.remove(&id) {
+        if let Some(LastError { number, text, .. }) = self.by_message.remove(&id) {
             self.by_number.remove(&number);
             self.forget_stack(number);
             self.bytes -= ERROR_BYTES + text.len();
@@ -88,14 +115,20 @@ impl LastErrors {
     }
 
     /// Adds an error, and drops the oldest while they take more than `most_bytes`.
-    fn insert(&mut self, id: MessageId, text: &str, most_bytes: usize) {
+    fn insert(&mut self, id: MessageId, attempt: u32, text: &str, most_bytes: usize) {
         self.forget(id);
         let number = self
             .by_number
             .last_key_value()
             .map_or(0, |(last, _)| last + 1);
         self.by_number.insert(number, id);
-        self.by_message.insert(id, (number, text.into(), false));
+        let error = LastError {
+            number,
+            text: text.into(),
+            had_stack: false,
+            attempt,
+        };
+        self.by_message.insert(id, error);
         self.bytes += ERROR_BYTES + text.len();
         while (threshold("last_errors", 1, MAX_ERRORS) < self.by_number.len()
             || most_bytes < self.bytes)
@@ -108,14 +141,16 @@ impl LastErrors {
 
 impl Agenda {
     /// A rejection keeps the stack trace that was noted just before it.
-    pub(crate) fn note_error(&mut self, id: MessageId, reason: &str) {
-        if self.errors.stack_of(id, reason).is_none() {
-            self.note_error_with(id, reason, None);
+    pub(crate) fn note_error(&mut self, id: MessageId, attempt: u32, reason: &str) {
+        if reason.is_empty() {
+            self.errors.forget_earlier(id, attempt);
+        } else if self.errors.stack_of(id, reason).is_none() {
+            self.note_error_with(id, attempt, reason, None);
         }
     }
 
     /// The errors grow only while the node's budget can spare that, so they never keep a message out.
-    fn note_error_with(&mut self, id: MessageId, reason: &str, stack: Option<&str>) {
+    fn note_error_with(&mut self, id: MessageId, attempt: u32, reason: &str, stack: Option<&str>) {
         let Some(claim) = self.claim.as_mut().filter(|_| !reason.is_empty()) else {
             return;
         };
@@ -129,7 +164,7 @@ impl Agenda {
             false => self.errors.bytes,
         };
         let stack_bytes = self.errors.stack_bytes;
-        self.errors.insert(id, reason, most_bytes);
+        self.errors.insert(id, attempt, reason, most_bytes);
         if let Some(stack) = stack {
             let most_bytes = match claim.can_spare(stack.len().div_ceil(MESSAGE_BYTES)) {
                 true => ALL_STACK_BYTES,
@@ -152,7 +187,8 @@ impl Queue {
         wall: Timestamp,
     ) -> bool {
         if let Ok(Some(_)) = self.judge(&token, &Action::Accept, wall) {
-            self.agenda.note_error_with(token.message(), reason, stack);
+            self.agenda
+                .note_error_with(token.message(), token.attempt, reason, stack);
         }
         self.is_last_attempt(token)
     }

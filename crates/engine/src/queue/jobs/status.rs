@@ -81,8 +81,14 @@ impl Queue {
         let attempt = entry.map(|it| it.attempt).or(dying.map(|it| it.attempt));
         let attempt = attempt.or(share.ends.get(&offset).map(|(_, attempt)| *attempt));
         let status = self.status_at(share, offset, now, wall);
+        let attempt = match status {
+            Status::Ended(Outcome::Cancelled) => attempt.max(self.agenda.errors.attempt_of(id)),
+            _ => attempt,
+        };
         let (times, lapse) = match (status.phase(), self.times_of(share, offset)) {
-            (Some(Phase::Running | Phase::Dead | Phase::Cancelled), times) => (times, times.lapse),
+            (Some(Phase::Running | Phase::Dead | Phase::Cancelled), times) => {
+                (times, times.lapse.or(dying.and_then(|it| it.lapse)))
+            }
             _ => (
                 JobTimes::default(),
                 entry.and_then(|it| it.stage.lapse(now)),

@@ -16,7 +16,7 @@ use crate::queue::endings::replay::Replay;
 use crate::queue::filters::stretches::Filtered;
 use crate::queue::jobs::{History, Snoozes};
 use crate::queue::parked::{Notes, Parked, States};
-use crate::queue::{Cause, Key, Moment, Ranges, Step};
+use crate::queue::{Cause, Key, Lapse, Moment, Ranges, Step};
 
 /// One partition as one queue consumes it (KIP-932 calls it a share-partition).
 ///
@@ -247,6 +247,9 @@ pub(crate) struct Dying {
     /// That of the partition when it died: a reset that leaves it behind does not change its token.
     #[serde(rename = "g", default)]
     pub(crate) generation: u64,
+    /// For its letter, because the history may forget the job's times first. From cluster level 9.
+    #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) lapse: Option<Lapse>,
 }
 
 impl SharePartition {

@@ -393,7 +393,7 @@ impl Queue {
             editor
                 .share
                 .history
-                .limit((bounds::outcomes() / partitions).max(1));
+                .limit_endings((bounds::outcomes() / partitions).max(1));
             // With `latest_per_key`, only this tells a scan that an unseen record is cancelled.
             let needed = match editor.latest_per_key {
                 true => editor.share.first_unseen(),
@@ -407,6 +407,13 @@ impl Queue {
                 editor.share.notes = Notes::default();
             }
             editor.settle();
+        }
+        if moves
+            .iter()
+            .flat_map(|it| &it.1)
+            .any(|it| it.0.notes_retry())
+        {
+            self.limit_retries();
         }
         if let Some(claim) = &mut self.agenda.claim {
             claim.track(self.agenda.messages);

@@ -41,6 +41,9 @@ impl PartitionEditor<'_> {
                 self.finish(offsets, Outcome::Accepted);
             }
             Step::Ended(outcome) => {
+                if outcome == Outcome::Cancelled {
+                    self.note_lapses(offsets.clone(), now);
+                }
                 self.share.note_unfinished(outcome, offsets.clone());
                 self.finish(offsets, outcome);
             }
@@ -97,13 +100,25 @@ impl PartitionEditor<'_> {
         self.remove_parked(offsets);
     }
 
-    fn lease(&mut self, offset: u64, lock_ms: u32, now: Moment) {
-        if let Some(earlier) = self.share.open.get(&offset).filter(|it| 0 < it.attempt) {
-            self.agenda.totals.retries += 1;
-            if let Some(lapse) = earlier.stage.lapse(now) {
+    /// Makes expired locks the last errors of their messages, before those leave that stage.
+    fn note_lapses(&mut self, offsets: Range<u64>, now: Moment) {
+        for (offset, entry) in self.share.open.range(offsets) {
+            if let Some(lapse) = entry.stage.lapse(now) {
                 self.agenda
-                    .note_error(self.slot.message(offset), lapse.error());
+                    .note_error(self.slot.message(*offset), entry.attempt, lapse.error());
             }
+        }
+    }
+
+    fn lease(&mut self, offset: u64, lock_ms: u32, now: Moment) {
+        if self
+            .share
+            .open
+            .get(&offset)
+            .is_some_and(|it| 0 < it.attempt)
+        {
+            self.agenda.totals.retries += 1;
+            self.note_lapses(offset..offset + 1, now);
         }
         self.share.history.times.remove(&offset);
         self.put(offset, None, |entry| {
@@ -132,6 +147,11 @@ impl PartitionEditor<'_> {
                 if let (Some(copy), Step::Paused(..)) = (entry.filter(|it| !it.was_leased()), step)
                 {
                     self.agenda.take_key_back(copy.key, self.slot);
+                }
+                if let Some(failed) = entry.filter(|_| !matches!(step, Step::Snoozed(..))) {
+                    self.agenda
+                        .errors
+                        .forget_earlier(self.slot.message(offset), failed.attempt);
                 }
                 self.share.history.times.remove(&offset);
                 self.change(offset, |it| {
@@ -170,7 +190,10 @@ impl PartitionEditor<'_> {
         self.agenda.totals.dead += 1;
         self.agenda.count_run(&entry);
         match cause {
-            Cause::Rejected(reason) => self.agenda.note_error(self.slot.message(offset), reason),
+            Cause::Rejected(reason) => {
+                self.agenda
+                    .note_error(self.slot.message(offset), attempt, reason)
+            }
             // The last failure had no reason, and an earlier one's would pass for it.
             Cause::MaxDeliveries => self.agenda.errors.forget(self.slot.message(offset)),
         }
@@ -182,6 +205,7 @@ impl PartitionEditor<'_> {
             attempt,
             cause: cause.clone(),
             generation: self.share.generation_at(offset),
+            lapse: None,
         };
         self.share.dying.insert(offset, dying);
         self.agenda.messages += 1;
@@ -197,11 +221,14 @@ impl PartitionEditor<'_> {
     }
 
     pub(crate) fn end(&mut self, offset: u64, outcome: Outcome) {
-        self.agenda.errors.forget(self.slot.message(offset));
         if !self.share.interrupted.contains(&offset) {
             self.share.history.times.remove(&offset);
         }
-        let entry = self.remove(offset);
+        let (id, entry) = (self.slot.message(offset), self.remove(offset));
+        match (outcome, entry) {
+            (Outcome::Cancelled, Some(entry)) => self.agenda.errors.on_cancelled(id, entry.attempt),
+            _ => self.agenda.errors.forget(id),
+        }
         // Who never had it has nothing to ask.
         if let Some(entry) = entry.filter(|entry| 0 < entry.attempt) {
             self.share.remember(offset, outcome, entry.attempt);

@@ -212,3 +212,105 @@ fn busy_workers_may_double_within_half_a_minute_of_their_rate() {
     };
     assert_eq!([0, 20, 100].map(|busy| rate.headroom(busy)), [1, 20, 30]);
 }
+
+impl Bed {
+    /// Fails the next job, which is due again at once.
+    fn fail_with_stack(&mut self) -> Lease {
+        let lease = self.take(1)[0];
+        self.queue
+            .note_failure(lease.token, "first", Some("stack"), self.wall);
+        self.say(lease.token, release(Some(0))).unwrap();
+        lease
+    }
+
+    /// A job's attempt, its error, and whether that has a stack trace.
+    fn failure(&self, lease: &Lease) -> (u32, Option<String>, bool) {
+        let job = self.job_status(lease);
+        (job.token.attempt(), job.last_error, job.has_stack)
+    }
+}
+
+#[test]
+fn a_failure_without_a_reason_does_not_show_an_earlier_error() {
+    for verdict in [release(None), release(Some(5)), reject("")] {
+        let mut bed = bed(1);
+        bed.fail_with_stack();
+        let second = bed.take(1)[0];
+        assert_eq!(bed.failure(&second), (2, Some("first".into()), true));
+        bed.say(second.token, verdict).unwrap();
+        assert_eq!(bed.failure(&second), (2, None, false));
+    }
+}
+
+#[test]
+fn a_cancelled_job_keeps_its_attempt_and_its_latest_error() {
+    let mut waiting = bed(1);
+    let first = waiting.fail_with_stack();
+    waiting.cancel_job(&first);
+    assert_eq!(waiting.failure(&first), (1, Some("first".into()), true));
+    assert_eq!(waiting.queue.stack_of(first.token, "first"), Some("stack"));
+
+    let mut running = bed(1);
+    running.fail_with_stack();
+    let second = running.take(1)[0];
+    running.cancel_job(&second);
+    assert_eq!(running.say(second.token, release(None)), Err(LockLost));
+    assert_eq!(running.failure(&second), (2, Some("first".into()), true));
+
+    let mut lapsed = bed(1);
+    lapsed.fail_with_stack();
+    let second = lapsed.take(1)[0];
+    lapsed.run_for(100_000);
+    lapsed.cancel_job(&second);
+    assert_eq!(
+        lapsed.failure(&second),
+        (2, Some(Lapse::Lock.error().into()), false)
+    );
+}
+
+#[test]
+fn a_dying_job_keeps_its_expired_lock_for_its_letter_although_its_times_are_forgotten() {
+    shrink([("queue_ends", 20)]);
+    let mut bed = bed(4);
+    let mut leases = Vec::new();
+    for _ in 0..3 {
+        leases = bed.take(4);
+        bed.run_for(100_000);
+    }
+    bed.fail_over();
+    let (job, error) = (bed.job_status(&leases[0]), Some(Lapse::Lock.error()));
+    assert_eq!(
+        (
+            job.times.ended,
+            job.last_error.as_deref(),
+            bed.queue.lapse_of_letter(job.token)
+        ),
+        (None, error, error)
+    );
+}
+
+#[test]
+fn one_partition_may_have_all_the_retries_that_a_queue_remembers() {
+    shrink([("queue_ends", 100)]);
+    let mut bed = bed(12);
+    let leases = bed.take(12);
+    let changes = bed.queue.follow(&shapes(TOPIC, 5), &[], bed.now);
+    bed.write(changes);
+    for (lease, time) in leases.iter().zip(0..) {
+        bed.say(lease.token, reject("no")).unwrap();
+        let retry = RetriedAs {
+            original: NOON,
+            copy: (P0, Offset(100), Timestamp(time)),
+        };
+        let changes = bed.queue.note_retry(at(lease), retry, bed.now);
+        bed.write(changes);
+    }
+    bed.fail_over();
+    let linked = leases
+        .iter()
+        .filter(|it| bed.job_status(it).retried_as.is_some());
+    assert_eq!(
+        Vec::from_iter(linked.map(|it| it.offset.0)),
+        Vec::from_iter(2..12)
+    );
+}

@@ -61,6 +61,7 @@ pub(super) struct Redrive<'a> {
 #[derive(Default)]
 struct Progress {
     sent: usize,
+    /// Those that are not stored yet.
     retries: Retries,
     /// Why the last letter that was passed over stays pending.
     refusal: Option<GroupError>,
@@ -133,11 +134,6 @@ impl<'a> Redrive<'a> {
             };
             failure = failure.or(sent.err());
         }
-        // The letters are sent either way.
-        let _ = self
-            .letters
-            .note_retries(self.queue, progress.retries)
-            .await;
         metrics::counter!(QUEUE_REDRIVEN).increment(progress.sent as u64);
         match failure.or(progress.refusal) {
             Some(error) if progress.sent == 0 => Err(error),
@@ -179,18 +175,26 @@ impl<'a> Redrive<'a> {
             at = next.min(end);
             if commit_interval().max(pending.len() as u64 + 1) <= at.0 - committed.0 {
                 tuning::report(RarePath::RedriveCheckpoint, || at < end);
+                self.note_retries(progress).await?;
                 self.commit(partition, at, std::mem::take(&mut pending))
                     .await?;
                 committed = at;
                 handled = self.handled().await?;
             }
         }
+        self.note_retries(progress).await?;
         // If only pending letters are left, they stay where they are.
         if (pending.len() as u64) < at.0 - committed.0 || (pending.len() == PENDING_MAX && at < end)
         {
             self.commit(partition, at, pending).await?;
         }
         outcome
+    }
+
+    /// Lets the sent jobs name their copies. It must precede a commit, after which no redrive returns to their letters.
+    async fn note_retries(&self, progress: &mut Progress) -> Result<(), GroupError> {
+        let retries = std::mem::take(&mut progress.retries);
+        self.letters.note_retries(self.queue, retries).await
     }
 
     /// Stores that the letters below `offset` are handled, after writing the `pending` ones again behind it.

@@ -76,12 +76,12 @@ impl Redrive<'_> {
             }
             if commit_interval() <= pass.unstored.len() as u64 {
                 tuning::report(RarePath::RedriveCheckpoint, || at < end);
-                self.store(&mut pass, at).await?;
+                self.store(&mut pass, at, progress).await?;
                 handled = self.handled().await?;
                 may_pass = self.may_pass(&mut handled, &pass);
             }
         }
-        self.store(&mut pass, at).await?;
+        self.store(&mut pass, at, progress).await?;
         outcome
     }
 
@@ -141,7 +141,13 @@ impl Redrive<'_> {
     }
 
     /// Stores that the letters below `at` are handled, except for the pending ones.
-    async fn store(&self, pass: &mut Pass, at: Offset) -> Result<(), GroupError> {
+    async fn store(
+        &self,
+        pass: &mut Pass,
+        at: Offset,
+        progress: &mut Progress,
+    ) -> Result<(), GroupError> {
+        self.note_retries(progress).await?;
         let (partition, open) = (pass.partition, pass.first_pending.unwrap_or(at));
         let ahead = pass.unstored.drain(..).filter(|it| open < *it);
         let ahead = Vec::from_iter(ahead.map(|it| (partition, it)));

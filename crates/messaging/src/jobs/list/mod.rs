@@ -21,7 +21,6 @@ use super::{FollowedJob, JobError, Jobs, Origin, results_topic, state};
 use crate::GroupError;
 use crate::dead_letters::of_key::Depth;
 use pilgrimage_api::v1::{JobFields, JobFilter, JobId, JobList, JobListFields, MessageState};
-use pilgrimage_core::record::RedrivenCopy;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Offset, TopicName};
 use pilgrimage_engine::queue::{Phase, Position, Settings};
@@ -214,10 +213,13 @@ impl Listing<'_> {
             .deliveries
             .record_at(topic, at.partition, at.offset)
             .await?;
-        let own = stored.filter(|it| {
-            RedrivenCopy::of_record(at.topic, &it.record).is_none_or(|copy| copy.is_for(self.queue))
-        });
-        let Some(stored) = own else { return Ok(None) };
+        let Some(stored) = stored else {
+            return Ok(None);
+        };
+        let origin = Origin::for_queue(self.queue, at, &stored);
+        if origin.is_foreign {
+            return Ok(None);
+        }
         let id = JobId::new(
             topic.clone(),
             at.partition.0,
@@ -228,7 +230,7 @@ impl Listing<'_> {
             self.queue.clone(),
             results_topic(self.queue).map_err(GroupError::from)?,
         );
-        let mut followed = FollowedJob::new(self.jobs, names, id, Some(at), Origin::of(&stored));
+        let mut followed = FollowedJob::new(self.jobs, names, id, Some(at), origin);
         followed.on_news(News::Polled(reading));
         let mut job = followed.with_result().await?;
         if !is_listed(&self.query.states, phase, &job, self.jobs.node.now()) {
