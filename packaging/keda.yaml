@@ -44,7 +44,8 @@ metadata:
 spec:
   scaleTargetRef:
     name: mailer
-  minReplicaCount: 0
+  # Workers that keep up can have nothing runnable at every poll, so 0 would stop them while jobs keep coming.
+  minReplicaCount: 1
   maxReplicaCount: 50
   triggers:
     - type: metrics-api

@@ -116,3 +116,14 @@ tests:
         eval_time: 6m
         exp_samples:
           - { labels: '{alertname="QueueHasNoWorker"}', value: 1 }
+
+  - name: a scrape without the series of queues does not restart the alert for dead letters
+    interval: 30s
+    input_series:
+      - { series: 'up{job="pilgrimage",instance="a"}', values: 1x20 }
+      - { series: 'pilgrimage_queue_pending_dead_letters{job="pilgrimage",queue="mails"}', values: 1x5 stale 1x10 }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="QueueHasDeadLetters"}', value: 1 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::support::api::Api;
-use crate::support::jobs::{ACKNOWLEDGE, ACQUIRE, QUEUE, running};
+use crate::support::jobs::{ACKNOWLEDGE, ACQUIRE, QUEUE, running, take};
 use crate::support::{Node, eventually, require};
 
 /// Waits until a queue's cause, due messages, busy and idle workers and runnable messages are these.
@@ -122,4 +122,87 @@ async fn only_due_messages_have_an_age_and_call_for_workers() {
     api.post(ACQUIRE, json!({"wait": "50s", "lock": "1h"}))
         .await;
     reports(&api, QUEUE, json!([null, 0, 1, 0, 1])).await;
+}
+
+/// Waits until the series that start with this have that sum.
+async fn measures(api: &Api, series: &str, expected: f64) {
+    eventually(series, async || {
+        let found = api.metric(series).await;
+        require(found == Some(expected), &json!(found))
+    })
+    .await;
+}
+
+/// Writes so many jobs of one key.
+async fn write_for_one_key(api: &Api, count: usize) {
+    let records = (0..count).map(|it| json!({"key": "ada", "value": it}));
+    api.post("/v1/topics/ai/records", records.collect()).await;
+}
+
+#[tokio::test]
+async fn jobs_behind_a_busy_key_call_for_no_further_workers() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    api.put(QUEUE, json!({"key_ordered": true})).await;
+    write_for_one_key(&api, 100).await;
+    take(&api, 1).await;
+    reports(&api, QUEUE, json!(["key_order", 99, 1, 0, 1])).await;
+}
+
+#[tokio::test]
+async fn new_jobs_of_a_snoozed_key_are_not_runnable() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    api.put(QUEUE, json!({"fair": true})).await;
+    write_for_one_key(&api, 1).await;
+    let token = &take(&api, 1).await[0]["token"];
+    let snooze = json!({"token": token, "delay": "1h", "whole_key": true});
+    api.post(ACKNOWLEDGE, json!({"snooze": [snooze]})).await;
+    write_for_one_key(&api, 100).await;
+    reports(&api, QUEUE, json!(["key_snooze", 100, 0, 0, 0])).await;
+}
+
+#[tokio::test]
+async fn a_queue_of_dead_letters_has_no_series_for_its_missing_worker() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    api.put("/v1/queues/letters", json!({})).await;
+    api.put(QUEUE, json!({"dead_letter": "letters"})).await;
+    api.post("/v1/topics/letters/records", json!([{"value": 1}]))
+        .await;
+    write_for_one_key(&api, 1).await;
+    measures(&api, "queue_runnable_messages", 2.0).await;
+    let causes = [
+        api.metric(r#"queue_held_back{queue="ai",cause="no_worker""#)
+            .await,
+        api.metric(r#"queue_held_back{queue="letters""#).await,
+    ];
+    assert_eq!(causes, [Some(1.0), None]);
+}
+
+#[tokio::test]
+async fn deleted_jobs_are_counted_without_a_worker() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    api.caller.create("ai", json!({"partitions": 1})).await;
+    api.put(QUEUE, json!({})).await;
+    write_for_one_key(&api, 10).await;
+    api.delete("/v1/topics/ai/partitions/0/records?before=10")
+        .await;
+    let series = r#"queue_finished_total{queue="ai",outcome="expired""#;
+    measures(&api, series, 10.0).await;
+}
+
+#[tokio::test]
+async fn a_wait_begins_with_the_append_and_not_with_the_producers_timestamp() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    api.put(QUEUE, json!({})).await;
+    let first = running(&api, 1).await[0]["timestamp"].as_u64().unwrap();
+    let record = json!({"value": 1, "timestamp": first - 1_800_000});
+    api.post("/v1/topics/ai/records", json!([record])).await;
+    take(&api, 1).await;
+    measures(&api, "queue_wait_seconds_count", 2.0).await;
+    let waited = api.metric("queue_wait_seconds_sum").await.unwrap();
+    assert!(waited < 600.0, "{waited}");
 }

@@ -249,6 +249,7 @@ carried!(
     crate::jobs::requests::SetTimeouts,
     crate::dead_letters::retry::NoteRetries,
     queues::job_terms::TakeJobs,
+    queues::report::ListLetterTopics,
     queues::report::ReadDemand,
     consumers::messages::Cancel,
     consumers::messages::FindDelayed,

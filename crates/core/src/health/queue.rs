@@ -52,4 +52,6 @@ pub struct QueueMetrics {
     pub pending_dead_letters: Option<u64>,
     /// Its counters.
     pub totals: QueueTotals,
+    /// Whether it has no worker and consumes only dead-letter topics, as an SQS dead-letter queue does by design.
+    pub has_only_letters: bool,
 }

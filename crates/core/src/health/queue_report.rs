@@ -124,6 +124,8 @@ pub struct Demand {
     pub silent_ms: u64,
     /// Whether a worker has a message, or has sent a request lately.
     pub has_worker: bool,
+    /// Whether a worker has sent a request within 30 seconds, and so may only be between two polls.
+    pub expects_worker: bool,
     /// Its pause, or the limit that keeps workers from the due messages.
     pub limit: Option<Holdup>,
 }
@@ -164,11 +166,12 @@ impl Demand {
     /// The report of the queue of this name.
     pub fn report(&self, queue: &str, oldest_due_ms: Option<u64>) -> QueueReport {
         let is_late = oldest_due_ms.is_none_or(|ms| SHORT_WAIT_MS <= ms);
+        let has_worker = self.has_worker || self.expects_worker;
         let held_by = match self.limit {
             Some(Holdup::Paused) => self.limit,
             _ if self.due == 0 => None,
             // An autoscaler rightly stops the workers of a queue that has nothing for them.
-            _ if !self.has_worker && (self.takeable != 0 || self.limit.is_none()) => {
+            _ if !has_worker && (self.takeable != 0 || self.limit.is_none()) => {
                 Some(Holdup::NoWorker)
             }
             Some(limit) => Some(limit),

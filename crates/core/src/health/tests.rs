@@ -202,6 +202,7 @@ fn slow_queue(finished: u64, due: u64, oldest_due_ms: u64, limit: Option<Holdup>
         report: Some(demand.report("q", Some(oldest_due_ms))),
         pending_dead_letters: None,
         totals: QueueTotals::default(),
+        has_only_letters: false,
     };
     Sample {
         processing_ms: 600_000,
@@ -272,6 +273,7 @@ fn with_workers(has_worker: bool, takeable: u64, retries: u64) -> Sample {
         report: Some(demand.report("q", None)),
         pending_dead_letters: None,
         totals,
+        has_only_letters: false,
     };
     let mut sample = Sample {
         queue: Some(metrics.into()),

@@ -97,9 +97,9 @@ declare! {
         RECORDS_IN: counter "pilgrimage_messages_total";
         /// Bytes appended.
         BYTES_IN: counter "pilgrimage_bytes_in_total";
-        /// Records returned to readers.
+        /// Records fetched from logs in whole batches, which can be more than consumers get.
         RECORDS_OUT: counter "pilgrimage_messages_received_total";
-        /// Bytes returned to readers.
+        /// Bytes fetched from logs in whole batches.
         BYTES_OUT: counter "pilgrimage_bytes_out_total";
         /// Refused lines stored as dead letters.
         DEAD_LETTERED_LINES: counter "pilgrimage_dead_lettered_lines_total", "Refused lines" => "producing.md#keeping-refused-lines";

@@ -305,13 +305,18 @@ impl Consumers {
                 let sample = self
                     .sample_queue(&queue.name, &queue.partitions, None)
                     .await;
-                (ConsumerKind::Queue, queue.name, sample)
+                (queue, sample)
             });
         }
-        let mut samples: Vec<_> = stream::iter(queues)
+        let mut sampled: Vec<_> = stream::iter(queues)
             .buffer_unordered(AT_ONCE)
             .collect()
             .await;
+        self.mark_letter_queues(&mut sampled).await;
+        let mut samples: Vec<_> = sampled
+            .into_iter()
+            .map(|(queue, sample)| (ConsumerKind::Queue, queue.name, sample))
+            .collect();
         let (mut groups, names, bounds) = self.groups_here().await;
         groups
             .retain(|(name, group)| !name.as_str().ends_with(REDRIVE) || !group.members.is_empty());

@@ -1,9 +1,11 @@
 //! Samples a queue for the health monitor.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
-use super::Consumers;
+use super::{Consumers, ListedQueue};
 use crate::GroupError;
 use crate::coordinators::coordinator_request;
 use crate::queues::{QueuePartition, find};
@@ -104,6 +106,23 @@ impl Consumers {
             .await
     }
 
+    /// Marks the queues without a worker that consume only dead-letter topics. One listing serves them all.
+    pub(super) async fn mark_letter_queues(&self, sampled: &mut [(ListedQueue, Sample)]) {
+        let mut unserved = Vec::from_iter(sampled.iter_mut().filter_map(|(queue, sample)| {
+            let metrics = sample.queue.as_mut()?;
+            let cause = metrics.report.as_ref()?.held_by;
+            (cause == Some(Holdup::NoWorker)).then_some((&queue.partitions, metrics))
+        }));
+        if unserved.is_empty() {
+            return;
+        }
+        let topics = self.queues.letter_topics().await;
+        for (partitions, metrics) in &mut unserved {
+            Arc::make_mut(metrics).has_only_letters =
+                partitions.iter().all(|at| topics.contains(&at.topic));
+        }
+    }
+
     /// With its `settings`, an empty queue costs no request.
     #[boxed]
     pub async fn sample_queue(
@@ -150,6 +169,12 @@ impl Consumers {
                     Some(Holdup::Rate | Holdup::KeyRate | Holdup::KeySnooze) => {
                         sample.is_limited = is_waiting
                     }
+                    // The next sample knows if the unread messages only wait for their keys.
+                    Some(Holdup::NoWorker | Holdup::TooFewWorkers)
+                        if partitions.iter().any(|at| at.unseen() != 0) =>
+                    {
+                        Box::pin(self.queues.learn_held_keys(queue)).await
+                    }
                     _ => {}
                 }
                 lane.has_consumer = due.demand.has_worker;
@@ -158,6 +183,7 @@ impl Consumers {
                     report,
                     pending_dead_letters: None,
                     totals,
+                    has_only_letters: false,
                 });
                 // Not for a subscription, which also renews the locks of records that it cannot send.
                 sample.oldest_lock_ms = self.oldest_lock(queue, partitions).await?;

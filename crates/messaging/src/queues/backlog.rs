@@ -40,8 +40,8 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// The part of it in which missing summaries are made, divided among the partitions.
 const SUMMARY_TIME: Duration = Duration::from_millis(600);
 
-/// Describes a queue as if it had found the messages below these offsets to be deleted. The delayed ones
-/// expire now; the samples for health cause this every few seconds.
+/// Describes a queue as if it had found the messages below these offsets to be deleted. The delayed and the
+/// unread ones expire now; the samples for health cause this every few seconds.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct DescribeRetained {
     queue: GroupName,
@@ -55,7 +55,11 @@ coordinator_request!(
     |asked, context| {
         let (now, wall) = (context.now, context.wall);
         let queue = find(context, &asked.queue)?;
-        let changes = queue.expire_deleted(&asked.log_starts, now);
+        let mut changes = queue.expire_deleted(&asked.log_starts, now);
+        // A subscription's filter may exclude unread records, which are then no loss.
+        if asked.queue.subscription().is_none() {
+            changes.extend(queue.expire_unread(&asked.log_starts, now));
+        }
         let standings = queue.describe_retained(&asked.log_starts, now, wall);
         if !changes.is_empty() {
             keep(context, asked.queue, changes, true);

@@ -51,6 +51,9 @@ pub struct State {
     pub(crate) is_limited: bool,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) urgent: BTreeSet<TopicName>,
+    /// Whether unread messages may wait for a snoozed or an unfinished key. From cluster level 9.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_held_keys: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -58,6 +61,7 @@ pub(crate) struct ReadState(GroupName);
 
 coordinator_request!(ReadState, "/queue/state", State, |asked, context| {
     let (now, wall) = (context.now, context.wall);
+    let has_reports = Capability::QueueReports.level() <= context.level;
     let queue = find(context, &asked.0)?;
     Ok(State {
         latest_per_key: queue.is_latest_per_key(),
@@ -69,6 +73,7 @@ coordinator_request!(ReadState, "/queue/state", State, |asked, context| {
         is_paused: queue.is_paused(),
         is_limited: !queue.fairness().is_off() && queue.is_limited(now, wall),
         urgent: queue.urgent().clone(),
+        has_held_keys: has_reports && queue.has_held_keys(),
     })
 });
 

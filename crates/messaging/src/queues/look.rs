@@ -32,6 +32,8 @@ struct RunFound {
     /// The offset from which no record was lost.
     retained_from: Offset,
     records: Vec<StoredRecord>,
+    /// The first offset and the append time of their batches.
+    append_times: Vec<(Offset, Timestamp)>,
     /// For a scan, the second halves of its key hashes, and whether hidden records follow it.
     key_tails: Vec<u64>,
     has_hidden: bool,
@@ -123,6 +125,9 @@ impl MessageReader {
             if !look.key_tails.is_empty() {
                 take.key_tails.resize(found.len(), Vec::new());
                 take.key_tails.push(look.key_tails);
+            }
+            for (start, appended) in look.append_times {
+                records.add_batch((run[0].topic, run[0].partition, start), appended);
             }
             records.add(run[0].topic, run[0].partition, look.records);
             match run {
@@ -244,7 +249,7 @@ impl MessageReader {
         let (read, is_sparse) = (&run[0], 1 < run.len());
         let (mut left, mut retained_from) = (u64::from(read.max_messages()), read.from);
         let (mut messages, mut records) = (Vec::new(), Vec::new());
-        let mut replacements = Vec::new();
+        let (mut replacements, mut append_times) = (Vec::new(), Vec::new());
         let (mut at, mut bytes) = (read.from, 0);
         let mut end = read.from;
         // Decoded headers can take many times the bytes of their batch.
@@ -295,6 +300,9 @@ impl MessageReader {
                 }
                 if !is_sparse {
                     bytes += batch.weight();
+                }
+                if !read.is_scan() {
+                    append_times.push((batch.header.base_offset, batch.header.append_time));
                 }
                 let unpacked = batch.decompress().map_err(corrupt)?;
                 let mut rest = unpacked.records();
@@ -363,6 +371,7 @@ impl MessageReader {
             found,
             retained_from,
             records,
+            append_times,
             key_tails: Vec::new(),
             has_hidden: false,
         })

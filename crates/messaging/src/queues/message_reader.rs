@@ -12,6 +12,7 @@ use super::job_terms::{JobTerms, TakeJobs};
 use super::read_cache::ReadCache;
 use super::read_failures::ReadFailures;
 use super::reminder_topics::ReminderTopics;
+use super::wait_times::due_since;
 use super::{Message, Take, UnreadableDelays, WaitTimes};
 use crate::GroupError;
 use crate::budget::{READ_COPIES, Share};
@@ -117,20 +118,26 @@ impl MessageReader {
             taken => taken?,
         };
         let view = self.node.view();
+        let (is_measured, mut due_times) = (queue.subscription().is_none(), Vec::new());
         let messages = leases.into_iter().filter_map(|lease| {
             let place = (lease.topic, lease.partition, lease.offset);
+            let topic = view.topic_by_id(lease.topic)?.name.clone();
+            let record = records.remove(&place)?;
+            if is_measured && lease.attempt == 1 {
+                due_times.push(due_since(&record, records.append_time(&place)));
+            }
             Some(Message {
-                topic: view.topic_by_id(lease.topic)?.name.clone(),
+                topic,
                 partition: lease.partition,
-                record: records.remove(&place)?,
+                record,
                 token: lease.token,
                 attempt: lease.attempt,
                 lock: Duration::from_millis(lease.until),
             })
         });
         let messages = Vec::from_iter(messages);
-        if !messages.is_empty() && queue.subscription().is_none() {
-            self.wait_times.observe(queue, &messages, self.node.now());
+        if !messages.is_empty() && is_measured {
+            self.wait_times.observe(queue, &due_times, self.node.now());
         }
         Ok((messages, share))
     }

@@ -231,6 +231,9 @@ impl Reserve {
         let reserved = match (self.uncounted, has_runs) {
             // An urgent message may have come since the queue last heard where its logs end.
             _ if lacks_ends && queue.fairness().has_urgent => None,
+            (true, _) if self.max == 0 && queue.fairness().is_off() => {
+                queue.reserve_held(now, wall)
+            }
             (true, _) => queue.reserve_uncounted(self.max, now, wall),
             (false, true) => queue.reserve_runs(self.max, now, wall),
             (false, false) => queue.reserve(self.max, now, wall),

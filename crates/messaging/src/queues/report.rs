@@ -1,22 +1,26 @@
 //! Gathers the one report from which a queue's health, its description and its metrics derive.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use super::latest::State;
 use super::message_reader::AT_ONCE;
 use super::{QueuePartition, Queues, find};
 use crate::GroupError;
 use crate::coordinators::coordinator_request;
 use pilgrimage_core::health::{QueueReport, QueueTotals};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName, Partition, TopicId};
+use pilgrimage_core::types::{Capability, GroupName, Partition, TopicId, TopicName};
 use pilgrimage_engine::queue::DueMessages;
 
 /// How long a report reads the logs, for ages and for keys each. KEDA waits for three seconds.
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a node that does not respond may delay the samples for health.
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// With the due messages of each partition that the queue has not read. Other nodes send it from cluster level 9.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -36,14 +40,44 @@ coordinator_request!(
     }
 );
 
+/// Lists the dead-letter topic of each queue that has one. From cluster level 9.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ListLetterTopics {}
+
+coordinator_request!(
+    ListLetterTopics,
+    "/queue/letter-topics",
+    Vec<(GroupName, TopicName)>,
+    |_request, context| {
+        let topics = context.queues().filter_map(|(name, queue)| {
+            Some((name.clone(), queue.settings().dead_letter.clone()?))
+        });
+        Ok(topics.collect())
+    }
+);
+
 impl Queues {
-    /// Lets a queue with limits for each key read the keys of its backlog for a moment, as its workers would.
+    /// Lets a queue whose keys may have to wait read the keys of its backlog for a moment, as its workers would.
     #[boxed]
     pub async fn learn_keys(&self, queue: &GroupName) {
+        self.learn_keys_if(queue, |state| {
+            let limits = state.fairness;
+            state.has_held_keys || limits.key_concurrency.is_some() || limits.key_rate.is_some()
+        })
+        .await;
+    }
+
+    /// The same, but only while a key is snoozed or has an unfinished message in order.
+    pub(crate) async fn learn_held_keys(&self, queue: &GroupName) {
+        self.learn_keys_if(queue, |state| state.has_held_keys).await;
+    }
+
+    async fn learn_keys_if(&self, queue: &GroupName, is_needed: fn(&State) -> bool) {
         let reading = async {
-            let limits = self.message_reader.state(queue).await?.fairness;
-            match limits.key_concurrency.is_some() || limits.key_rate.is_some() {
-                true => self.message_reader.read_ahead(queue).await,
+            let state = self.message_reader.state(queue).await?;
+            let is_fair = !state.fairness.is_off();
+            match is_needed(&state) {
+                true => self.message_reader.read_to_ends(queue, is_fair).await,
                 false => Ok(()),
             }
         };
@@ -51,6 +85,16 @@ impl Queues {
             // The messages that it has not read count as runnable.
             let _ = timeout(READ_TIMEOUT, reading).await;
         }
+    }
+
+    /// The topics that receive dead letters, as far as the coordinators respond.
+    pub(crate) async fn letter_topics(&self) -> BTreeSet<TopicName> {
+        if !self.node.allows(Capability::QueueReports) {
+            return BTreeSet::new();
+        }
+        let listing = self.coordinators.request_all(ListLetterTopics {});
+        let listed = timeout(LIST_TIMEOUT, listing).await.into_iter();
+        listed.flat_map(|it| it.all).map(|it| it.1).collect()
     }
 
     /// Whether this node can ask the queue's coordinator for its demand.

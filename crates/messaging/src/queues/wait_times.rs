@@ -4,15 +4,21 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::Message;
 use pilgrimage_core::health::Durations;
-use pilgrimage_core::record::due;
+use pilgrimage_core::record::{StoredRecord, due};
 use pilgrimage_core::types::{GroupName, Timestamp};
 
 /// When there are more, the half that has been unused for the longest is dropped.
 const MAX_QUEUES: usize = 2_000;
 /// A queue is dropped after this time without a delivery, because another node may have deleted it.
 const UNUSED_MS: i64 = 24 * 3_600_000;
+
+/// When a message fell due. Its own timestamp is the producer's choice, so it counts only without an append time.
+pub(super) fn due_since(stored: &StoredRecord, appended: Option<Timestamp>) -> Timestamp {
+    let headers = stored.record.headers.iter();
+    let delays = headers.filter_map(|(name, value)| due(name, value, stored.timestamp));
+    delays.fold(appended.unwrap_or(stored.timestamp), Timestamp::max)
+}
 
 /// The waits of each queue, and when it last had one.
 #[derive(Default)]
@@ -23,21 +29,11 @@ impl WaitTimes {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn observe(&self, queue: GroupName, messages: &[Message], now: Timestamp) {
+    pub(super) fn observe(&self, queue: GroupName, due_times: &[Timestamp], now: Timestamp) {
         let mut queues = self.queues();
         let (waits, used_at) = queues.entry(queue).or_default();
         *used_at = now;
-        for stored in messages
-            .iter()
-            .filter(|it| it.attempt == 1)
-            .map(|it| &it.record)
-        {
-            let delays = stored
-                .record
-                .headers
-                .iter()
-                .filter_map(|(name, value)| due(name, value, stored.timestamp));
-            let since = delays.fold(stored.timestamp, Timestamp::max);
+        for since in due_times {
             waits.observe(now.0.saturating_sub(since.0).try_into().unwrap_or(0));
         }
         if MAX_QUEUES < queues.len() {

@@ -221,7 +221,7 @@ groups:
           summary: "Workers take jobs from the queue {{ $labels.queue }}, but do not finish them."
           runbook_url: src/docs/troubleshooting.md#jobs-start-but-do-not-finish
       - alert: QueueHasDeadLetters
-        expr: max by (job, queue) (pilgrimage_queue_pending_dead_letters{job="pilgrimage"}) > 0
+        expr: max by (job, queue) (max_over_time(pilgrimage_queue_pending_dead_letters{job="pilgrimage"}[1m])) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

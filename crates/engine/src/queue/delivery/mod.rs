@@ -2,6 +2,8 @@
 
 pub(super) mod acknowledge;
 pub(super) mod acquire;
+pub(super) mod deleted;
+pub(super) mod held_keys;
 pub(super) mod new_messages;
 pub(super) mod overdue;
 pub(super) mod read;

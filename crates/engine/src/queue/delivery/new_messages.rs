@@ -158,7 +158,7 @@ impl Sorter<'_> {
         let (ahead, parked) = (threshold("read_ahead", 1, AHEAD), self.choice.parker.len());
         let waiting = 2 * (self.kept + parked) as u32;
         match self.passed {
-            _ if self.room <= self.choice.taken.len() => 0,
+            _ if self.room <= self.choice.taken.len() && self.acquiring.reserved.max != 0 => 0,
             _ if 0 < parked => waiting.min(threshold("read_ahead_parking", 1, AHEAD_PARKING)),
             Some(_) => ahead,
             None => waiting.min(ahead),

@@ -1,6 +1,6 @@
 //! Tells how many messages are due, how many of them workers could take, and which limit holds back the rest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pilgrimage_core::health::{Demand, Holdup, QueueTotals};
 use pilgrimage_core::types::{Partition, Timestamp, TopicId};
@@ -83,12 +83,21 @@ impl Queue {
 
     fn tally(&self, share: &SharePartition, now: Moment, wall: Timestamp) -> Tally {
         let mut tally = Tally::default();
+        // What waits behind a delayed message of its key is not late, and so has no age.
+        let (is_ordered, mut delayed) = (self.settings.key_ordered, BTreeSet::new());
         for (&offset, entry) in share.open.iter().chain(share.states.entries()) {
             let due = transition::due(entry, &self.settings, &self.agenda);
             match entry.stage {
-                Stage::Kept { at } if wall < at => continue,
+                Stage::Kept { at } if wall < at => {
+                    if is_ordered && entry.key.is_some() && share.open.contains_key(&offset) {
+                        delayed.insert(entry.key);
+                    }
+                    continue;
+                }
+                Stage::Kept { .. } if delayed.contains(&entry.key) => {}
                 Stage::Kept { at } => tally.on_undelivered(offset, at),
                 _ if now < due => continue,
+                _ if delayed.contains(&entry.key) => {}
                 // It was due before this coordinator took over.
                 Stage::Paused { at, .. } if Some(due) <= self.agenda.resumed_at => {
                     let waited = wall.0.saturating_sub(at.0).try_into().unwrap_or(0);
@@ -105,7 +114,9 @@ impl Queue {
         for (message, is_blocked) in share.parked.index.past_due_or_blocked(0, wall) {
             tally.due += 1;
             tally.unblocked += u64::from(!is_blocked);
-            if !share.states.entries().contains_key(&message.offset) {
+            let is_behind_delay = is_ordered
+                && (delayed.contains(&message.key) || share.has_parked_delay(message.key, wall));
+            if !is_behind_delay && !share.states.entries().contains_key(&message.offset) {
                 tally.on_undelivered(message.offset, message.due);
             }
         }
@@ -162,6 +173,7 @@ impl Queue {
             has_spare_workers,
             silent_ms: Moment(now).since(self.agenda.wanted),
             has_worker: busy + idle != 0 || self.has_heard_from_worker(now),
+            expects_worker: self.expects_worker(now),
             limit: limit.filter(|it| due != 0 || *it == Holdup::Paused),
         };
         found
@@ -190,6 +202,8 @@ impl Queue {
         let limit = match turns.queue_limit() {
             reached @ Some(KeyLimit::QueueConcurrency) => reached,
             _ if messages <= held => key_limit,
+            // Between two polls, no worker is busy or idle.
+            reached @ Some(_) if busy == 0 => reached,
             // Each delivery spends a rate for a moment, which costs nothing unless a worker waits meanwhile.
             _ if !has_idle_workers => None,
             // Between two deliveries, no limit may be reached although workers wait for one.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pilgrimage_core::types::Timestamp;
 
-use crate::queue::state::partition::Stage;
+use crate::queue::state::partition::{SharePartition, Stage};
 use crate::queue::{Key, Moment, Queue};
 
 /// Deliveries from which a message counts as failing again and again.
@@ -21,6 +21,14 @@ impl Stage {
             Self::Leased { since, .. } => Some(since),
             _ => None,
         }
+    }
+}
+
+impl SharePartition {
+    /// Whether the first parked message of this key is not due yet, and is no retry.
+    pub(super) fn has_parked_delay(&self, key: Key, wall: Timestamp) -> bool {
+        let first = self.parked.index.first_of(key).filter(|it| wall < it.due);
+        first.is_some_and(|first| self.entry(first.offset).is_none_or(|it| it.attempt == 0))
     }
 }
 
@@ -79,9 +87,7 @@ impl Queue {
                 }
             }
             for (key, messages) in parked {
-                let first = index.first_of(key).filter(|it| wall < it.due);
-                let is_retry = |offset| share.entry(offset).is_some_and(|it| 0 < it.attempt);
-                if delayed.contains(&key) || first.is_some_and(|it| !is_retry(it.offset)) {
+                if delayed.contains(&key) || share.has_parked_delay(key, wall) {
                     count += messages;
                 }
             }

@@ -7,6 +7,8 @@ use crate::queue::{Moment, Queue};
 
 /// A consumer that has asked within this many milliseconds is still there.
 const POLLED_MS: u64 = 5_000;
+/// A report waits longer before it says that there is no worker, because that pages, and some workers poll rarely.
+const ABSENT_MS: u64 = 30_000;
 
 impl Queue {
     /// Whether a consumer has asked for messages lately, even if it got none.
@@ -17,7 +19,13 @@ impl Queue {
 
     /// The same, but the start of this coordinator counts as no request.
     pub(super) fn has_heard_from_worker(&self, now: u64) -> bool {
-        self.is_polled(now) && self.agenda.wanted != self.agenda.resumed_at.unwrap_or(Moment::ZERO)
+        self.is_polled(now) && self.expects_worker(now)
+    }
+
+    /// Whether a worker's last request is so recent that it may only be between two polls.
+    pub(super) fn expects_worker(&self, now: u64) -> bool {
+        let wanted = self.agenda.wanted;
+        Moment(now) < wanted + ABSENT_MS && wanted != self.agenda.resumed_at.unwrap_or(Moment::ZERO)
     }
 
     /// Takes in for how many messages the acquires on a node are waiting.

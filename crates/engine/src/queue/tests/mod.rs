@@ -23,6 +23,7 @@ mod parking;
 mod preparing;
 mod rebuild;
 mod replay;
+mod reports;
 mod router;
 mod runs;
 mod sim;

@@ -120,7 +120,9 @@ pub(super) fn put(scrape: &mut Scrape, app: &AdmittedApp, caller: &Caller, queue
 
 fn put_reports(scrape: &mut Scrape, rows: &[Row]) {
     let known = rows.iter().filter(|it| it.has_all_ends);
-    let reports = known.filter_map(|it| Some((it.name, it.sample?.report.as_ref()?)));
+    let reports = known
+        .clone()
+        .filter_map(|it| Some((it.name, it.sample?.report.as_ref()?)));
     let each = || reports.clone();
     let ages = each().filter_map(|(name, it)| Some(([name], seconds(it.oldest_due_ms?))));
     scrape.put(QUEUE_OLDEST_DUE, ages);
@@ -135,7 +137,11 @@ fn put_reports(scrape: &mut Scrape, rows: &[Row]) {
         ]
     });
     scrape.put(QUEUE_WORKERS, workers);
-    let causes = each().filter_map(|(name, it)| Some(([name, it.held_by.as_ref()?.as_str()], 1)));
+    let causes = known.filter_map(|row| {
+        // Dead letters have their own alert.
+        let sample = row.sample.filter(|it| !it.has_only_letters)?;
+        Some(([row.name, sample.report.as_ref()?.held_by?.as_str()], 1))
+    });
     scrape.put(QUEUE_HELD_BACK, causes);
 }
 

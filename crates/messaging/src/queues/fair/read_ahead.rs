@@ -1,5 +1,6 @@
-//! Has a fair queue read its backlog apart from an acquire, so that reports need no consumer.
+//! Has a queue read its backlog apart from an acquire, so that reports need no consumer.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
@@ -20,14 +21,19 @@ impl MessageReader {
         if self.state(queue).await?.fairness.is_off() {
             return Ok(());
         }
-        timeout(TIMEOUT, self.read_to_ends(queue))
+        timeout(TIMEOUT, self.read_to_ends(queue, true))
             .await
             .unwrap_or(Ok(()))
     }
 
-    /// Safe to cancel.
-    async fn read_to_ends(&self, queue: &GroupName) -> Result<(), GroupError> {
+    /// A queue that is not fair reads only past the messages that wait for their keys. Safe to cancel.
+    pub(in crate::queues) async fn read_to_ends(
+        &self,
+        queue: &GroupName,
+        is_fair: bool,
+    ) -> Result<(), GroupError> {
         let (mut ends, mut has_ends) = (Vec::new(), false);
+        let mut starts = BTreeSet::new();
         loop {
             let request = Reserve {
                 queue: queue.clone(),
@@ -43,6 +49,13 @@ impl MessageReader {
             let reserving = reserving.await?;
             match reserving.response {
                 Ok(reservation) => {
+                    if !is_fair {
+                        let (before, reads) = (starts.len(), reservation.reads.iter());
+                        starts.extend(reads.map(|it| (it.topic, it.partition, it.from)));
+                        if starts.len() == before {
+                            return Ok(());
+                        }
+                    }
                     self.take(Take::new(queue, reservation), false, None)
                         .await?;
                     reserving.give_back.dismiss();
