@@ -173,6 +173,6 @@ async fn a_kafka_consumer_gets_a_marker_at_the_end_after_compaction_has_removed_
         .await;
     let mut kafka = Connection::open(&kafka_address(&node.caller).await).await;
     let records = kafka.fetch("t", 1).await.records.unwrap();
-    let batch = Batches::new(records).next().unwrap().unwrap();
+    let batch = Batches::new(records.into()).next().unwrap().unwrap();
     assert_eq!((batch.is_control, batch.last_offset()), (true, 3));
 }

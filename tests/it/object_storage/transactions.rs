@@ -107,6 +107,7 @@ async fn every_reader_gets(node: &Api, topic: &str, name: &str, expected: &str) 
         .fetch(topic, from)
         .await
         .records
+        .map(bytes::Bytes::from)
         .filter(|it| !it.is_empty())
     {
         fetched += &seen(&String::from_utf8_lossy(&records));

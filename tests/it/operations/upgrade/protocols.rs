@@ -136,7 +136,7 @@ async fn kafka_values(http: &Caller) -> Vec<String> {
         if batches.is_empty() {
             return values;
         }
-        for batch in Batches::new(batches).map(Result::unwrap) {
+        for batch in Batches::new(batches.into()).map(Result::unwrap) {
             next = batch.last_offset() + 1;
             if batch.is_control {
                 continue;
