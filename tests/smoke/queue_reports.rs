@@ -128,7 +128,7 @@ async fn only_due_messages_have_an_age_and_call_for_workers() {
 async fn measures(api: &Api, series: &str, expected: f64) {
     eventually(series, async || {
         let found = api.metric(series).await;
-        require(found == Some(expected), &json!(found))
+        require(found == Some(expected), json!(found))
     })
     .await;
 }
