@@ -16,7 +16,17 @@ from contextlib import contextmanager
 from apache_kafka.client import events
 from apache_kafka.servers import request, wire
 from counts import VALGRIND
-from harness import HOST, Figures, Node, Parser, compare, each_build, each_variant, free_port, scratch
+from harness import (
+    HOST,
+    Figures,
+    Node,
+    Parser,
+    compare,
+    each_build,
+    each_variant,
+    free_port,
+    scratch,
+)
 from sockets import Workers
 
 MOST_INSTRUCTIONS = 450
