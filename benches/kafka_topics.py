@@ -1,5 +1,5 @@
 #!/usr/bin/env -S python3 -B
-"""Measures the readers of uncompressed JSON events of 500 B that a Kafka client has written in batches of 16 kB.
+"""Measures the readers of uncompressed JSON events of 500 B that a Kafka client has written in batches of 60 kB.
 
 `readers` compares HTTP readers and workers with those of a topic that has the same records from HTTP. `fetch` counts the
 instructions of the whole process for a record that a Kafka consumer fetches, and exits with 1 above the limit. It needs Valgrind
@@ -12,6 +12,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from unittest.mock import patch
 
 from apache_kafka.client import events
 from apache_kafka.servers import request, wire
@@ -30,7 +31,8 @@ from harness import (
 from sockets import Workers
 
 MOST_INSTRUCTIONS = 450
-RECORD_BYTES, BATCH_RECORDS, BATCHES = 500, 32, 2000
+RECORD_BYTES, BATCH_RECORDS, BATCHES = 500, 120, 500
+PAGE_RECORDS = 10 * BATCH_RECORDS
 RECORDS = BATCH_RECORDS * BATCHES
 FETCH_BYTES = 1 << 20
 COUNTED_PASSES = 10
@@ -65,7 +67,9 @@ def fetch_all(address: str, passes: int) -> None:
         offset = 0
         while offset < RECORDS:
             topics = [{"Topic": TOPIC, "Partitions": [{"Partition": 0, "FetchOffset": offset, "PartitionMaxBytes": FETCH_BYTES}]}]
-            response = connection.call("Fetch", 12, MaxBytes=50 * FETCH_BYTES, MinBytes=1, Topics=topics)
+            # Decoding every record in Python would take minutes.
+            with patch.object(wire(), "read_records", bytes):
+                response = connection.call("Fetch", 12, MaxBytes=50 * FETCH_BYTES, MinBytes=1, Topics=topics)
             if not (batches := response["Responses"][0]["Partitions"][0]["Records"]):
                 raise SystemExit(f"a fetch at {offset} returned no records")
             position = 0
@@ -90,13 +94,13 @@ def fetch(build: str) -> Figures:
 def read_all(node: Node, media_type: str) -> None:
     buffer, offset = bytearray(FETCH_BYTES), 0
     while offset < RECORDS:
-        path = f"/v1/topics/{TOPIC}/partitions/0/records?from={offset}&limit={50 * BATCH_RECORDS}&max_bytes={FETCH_BYTES}"
+        path = f"/v1/topics/{TOPIC}/partitions/0/records?from={offset}&limit={PAGE_RECORDS}&max_bytes={FETCH_BYTES}"
         node.api.connection.request("GET", path, headers={"accept": media_type})
         response = node.api.connection.getresponse()
         size = sum(iter(lambda response=response: response.readinto(buffer), 0))
-        if response.status != 200 or size < 50 * BATCH_RECORDS * RECORD_BYTES:
+        if response.status != 200 or size < PAGE_RECORDS * RECORD_BYTES:
             raise SystemExit(f"a read from {offset} had status {response.status} and {size} bytes")
-        offset += 50 * BATCH_RECORDS
+        offset += PAGE_RECORDS
 
 
 def readers(build: str, writer: str, seconds: int) -> Figures:
