@@ -1,0 +1,25 @@
+//! A small client of Apache Kafka 2.1 and later, for mirroring. This crate is internal to `pilgrimage`.
+//!
+//! [`Settings`] reads a `client.properties`, a [`Connection`] sends requests to one broker, and [`Admin`] describes a
+//! cluster. Nothing here waits to retry: the caller does, if [`Error::is_retryable`].
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
+
+mod address;
+mod admin;
+mod connection;
+mod der;
+mod error;
+mod groups;
+mod link;
+mod sasl;
+mod settings;
+mod store;
+mod transport;
+mod verify;
+
+pub use address::Address;
+pub use admin::{Admin, Config, Leader, Metadata, Topic, Which};
+pub use connection::Connection;
+pub use error::{Error, describe, is_retryable};
+pub use groups::{Committed, Group};
+pub use settings::{Settings, SettingsError};

@@ -1,0 +1,230 @@
+//! The `ssl.*` settings.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustls::ClientConfig;
+use rustls::crypto::ring;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+
+use super::{Setting, SettingsError, Source, read_file};
+use crate::store::{Store, StoreError};
+use crate::verify::{Parts, Verifier};
+
+const NAME_CHECK: &str = "ssl.endpoint.identification.algorithm";
+const KEYSTORE_PASSWORD: &str = "ssl.keystore.password";
+const KEY_PASSWORD: &str = "ssl.key.password";
+const CONVERSION: &str = "convert a store with `keytool -importkeystore -srckeystore OLD -destkeystore new.p12 -deststoretype PKCS12`, \
+    a key with `openssl pkey -in OLD -out key.pem`, or a certificate with `openssl x509 -inform DER -in OLD -out certificate.pem`";
+
+pub(super) fn read(source: &mut Source<'_>) -> Result<Arc<ClientConfig>, SettingsError> {
+    source.refuse_classes(&["ssl.engine.factory.class"])?;
+    // The contents show the type.
+    source.left.remove("ssl.truststore.type");
+    source.left.remove("ssl.keystore.type");
+    let checks_name = match source
+        .left
+        .remove(NAME_CHECK)
+        .map(|it| it.value.to_ascii_lowercase())
+        .as_deref()
+    {
+        None | Some("https") => true,
+        Some("" | "none") => false,
+        _ => {
+            return Err(source.error(
+                NAME_CHECK,
+                "must be https, or empty to skip the check of the host name",
+            ));
+        }
+    };
+    let verifier = match truststore(source)? {
+        Some(roots) => Verifier::new(roots, true, checks_name),
+        None => {
+            let problem = "is missing, and the system has no CA certificates; set it";
+            let roots = pilgrimage_tls::system_roots()
+                .map_err(|_| source.error("ssl.truststore.location", problem))?;
+            Verifier::new(roots, false, checks_name)
+        }
+    };
+    let builder = ClientConfig::builder_with_provider(ring::default_provider().into())
+        .with_safe_default_protocol_versions()
+        .map_err(|cause| source.error("security.protocol", format!("needs TLS: {cause}")))?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    Ok(Arc::new(match identity(source)? {
+        Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
+        None => builder.with_no_client_auth(),
+    }))
+}
+
+fn truststore(
+    source: &mut Source<'_>,
+) -> Result<Option<Vec<CertificateDer<'static>>>, SettingsError> {
+    let names = [
+        "ssl.truststore.certificates",
+        "ssl.truststore.location",
+        "ssl.ca.pem",
+        "ssl.ca.location",
+    ];
+    // With `probe`, librdkafka looks for the system's certificates.
+    let Some(setting) = source.take(&names)?.filter(|it| it.value != "probe") else {
+        return Ok(None);
+    };
+    let password = source
+        .take(&["ssl.truststore.password"])?
+        .map(|it| it.value);
+    let certificates = match std::fs::read_dir(locate(source, &setting)) {
+        Ok(entries) => {
+            let files = entries
+                .flatten()
+                .map(|it| it.path())
+                .filter(|it| it.is_file());
+            let stores = files.filter_map(|it| Store::parse(&read_file(&it).ok()?, None).ok());
+            stores.flat_map(|it| it.certificates).collect()
+        }
+        Err(_) => {
+            load(
+                source,
+                &setting,
+                "ssl.truststore.password",
+                password.as_deref(),
+            )?
+            .certificates
+        }
+    };
+    match certificates.iter().any(|it| Parts::parse(it).is_some()) {
+        true => Ok(Some(certificates)),
+        false => Err(source.error(
+            setting.name,
+            "has no certificate; add that of the brokers' CA",
+        )),
+    }
+}
+
+fn identity(source: &mut Source<'_>) -> Result<Option<CertifiedKey>, SettingsError> {
+    let keys = [
+        "ssl.keystore.key",
+        "ssl.keystore.location",
+        "ssl.key.pem",
+        "ssl.key.location",
+    ];
+    let chains = [
+        "ssl.keystore.certificate.chain",
+        "ssl.certificate.pem",
+        "ssl.certificate.location",
+    ];
+    let (setting, chain) = match (source.take(&keys)?, source.take(&chains)?) {
+        (Some(setting), chain) => (setting, chain),
+        (None, None) => return Ok(None),
+        (None, Some(chain)) => {
+            return Err(source.error(
+                chain.name,
+                "needs its private key; set ssl.keystore.key or ssl.key.location",
+            ));
+        }
+    };
+    let store_password = source.take(&[KEYSTORE_PASSWORD])?.map(|it| it.value);
+    let key_password = source.take(&[KEY_PASSWORD])?.map(|it| it.value);
+    let mut store = load(
+        source,
+        &setting,
+        KEYSTORE_PASSWORD,
+        store_password.as_deref(),
+    )?;
+    if let Some(chain) = chain {
+        (store.certificates).extend(load(source, &chain, KEYSTORE_PASSWORD, None)?.certificates);
+    }
+    let Some(key) = store.keys.first() else {
+        return Err(source.error(
+            setting.name,
+            "has no private key; remove the setting if the brokers need no client certificate",
+        ));
+    };
+    // keytool ignores the key's own password when it writes PKCS12.
+    let key = (key.decrypt(&key_password.unwrap_or_default()))
+        .or_else(|_| key.decrypt(&store_password.unwrap_or_default()))
+        .map_err(|cause| unreadable(source, &setting, KEY_PASSWORD, cause))?;
+    let certified = certify(store.certificates, key);
+    certified
+        .map(Some)
+        .map_err(|problem| source.error(setting.name, problem))
+}
+
+/// The key with its own certificate first. Unlike rustls, this accepts X.509 version 1.
+fn certify(
+    mut chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+) -> Result<CertifiedKey, &'static str> {
+    let key = ring::sign::any_supported_type(&key).map_err(|_| {
+        "has a key of an unsupported type; use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519"
+    })?;
+    let public_key = key.public_key();
+    let is_own = |it: &CertificateDer<'_>| {
+        Parts::parse(it).map(|it| it.public_key.whole) == public_key.as_deref()
+    };
+    let own = chain.iter().position(is_own).ok_or(
+        "has a key without its certificate; add it, or set ssl.keystore.certificate.chain or ssl.certificate.location",
+    )?;
+    let mut ordered = vec![chain.remove(own)];
+    // A keystore also holds unrelated certificates, and Java refuses a chain with those.
+    while let Some(next) =
+        (ordered.last()).and_then(|last| chain.iter().position(|it| Parts::is_issuer(it, last)))
+    {
+        ordered.push(chain.remove(next));
+    }
+    Ok(CertifiedKey::new(ordered, key))
+}
+
+/// Java resolves a relative path from the working directory. If nothing is there, it may be beside the file.
+fn locate(source: &Source<'_>, setting: &Setting) -> PathBuf {
+    let path = Path::new(&setting.value);
+    let beside = source.path.parent().map(|it| it.join(path));
+    beside
+        .filter(|it| !path.exists() && it.exists())
+        .unwrap_or_else(|| path.into())
+}
+
+/// Reads the store that the setting names or contains.
+fn load(
+    source: &Source<'_>,
+    setting: &Setting,
+    password_name: &'static str,
+    password: Option<&str>,
+) -> Result<Store, SettingsError> {
+    // PEM text in place of a path must not appear in an error.
+    let bytes = if setting.name.ends_with(".location") && !setting.value.contains("-----") {
+        let path = locate(source, setting);
+        read_file(&path).map_err(|cause| {
+            source.error(
+                setting.name,
+                format!("names {}, which cannot be read: {cause}", path.display()),
+            )
+        })?
+    } else {
+        setting.value.clone().into_bytes()
+    };
+    Store::parse(&bytes, password)
+        .map_err(|cause| unreadable(source, setting, password_name, cause))
+}
+
+fn unreadable(
+    source: &Source<'_>,
+    store: &Setting,
+    password_name: &'static str,
+    cause: StoreError,
+) -> SettingsError {
+    match cause {
+        StoreError::Password => source.error(
+            password_name,
+            format!(
+                "is missing or wrong; set it to the password for {}",
+                store.name
+            ),
+        ),
+        StoreError::Format => source.error(
+            store.name,
+            format!("is not JKS, PKCS12 or PEM with a supported encryption; {CONVERSION}"),
+        ),
+    }
+}

@@ -1,0 +1,66 @@
+//! Java's own keystore format.
+
+use bytes::Buf;
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY as SHA1, SHA1_OUTPUT_LEN};
+
+use super::pbe::{hash, utf16};
+use super::{Key, Store, StoreError, need};
+
+const PRIVATE_KEY: u32 = 1;
+const TRUSTED_CERTIFICATE: u32 = 2;
+
+pub(super) fn parse(bytes: &[u8], password: Option<&str>) -> Result<Store, StoreError> {
+    let (body, checksum) = need(bytes.split_last_chunk::<SHA1_OUTPUT_LEN>())?;
+    let store = need(entries(body))?;
+    let expected = |password| hash(&SHA1, &[&utf16(password), b"Mighty Aphrodite", body]);
+    match password.is_none_or(|password| expected(password) == checksum) {
+        true => Ok(store),
+        false => Err(StoreError::Password),
+    }
+}
+
+fn entries(mut rest: &[u8]) -> Option<Store> {
+    let mut store = Store::default();
+    let rest = &mut rest;
+    let (_magic, version) = (rest.try_get_u32().ok()?, rest.try_get_u32().ok()?);
+    for _ in 0..rest.try_get_u32().ok()? {
+        let kind = rest.try_get_u32().ok()?;
+        let (_alias, _created) = (field(rest, 2)?, rest.try_get_u64().ok()?);
+        let certificates = match kind {
+            PRIVATE_KEY => {
+                store.keys.push(Key::Encrypted(field(rest, 4)?));
+                rest.try_get_u32().ok()?
+            }
+            TRUSTED_CERTIFICATE => 1,
+            _ => return None,
+        };
+        for _ in 0..certificates {
+            if 1 < version {
+                let _format = field(rest, 2)?;
+            }
+            store.certificates.push(field(rest, 4)?.into());
+        }
+    }
+    Some(store)
+}
+
+/// Takes the bytes that follow a length of `width` bytes.
+fn field(rest: &mut &[u8], width: usize) -> Option<Vec<u8>> {
+    let length = rest.try_get_uint(width).ok()?;
+    rest.split_off(..length as usize).map(<[u8]>::to_vec)
+}
+
+/// Decrypts a key: a salt, the key under a stream of chained hashes, and a checksum.
+pub(super) fn decrypt(data: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
+    let (salt, rest) = need(data.split_first_chunk::<SHA1_OUTPUT_LEN>())?;
+    let (encrypted, checksum) = need(rest.split_last_chunk::<SHA1_OUTPUT_LEN>())?;
+    let (password, mut stream, mut key) = (utf16(password), salt.to_vec(), Vec::new());
+    for block in encrypted.chunks(SHA1_OUTPUT_LEN) {
+        stream = hash(&SHA1, &[&password, &stream]);
+        key.extend(block.iter().zip(&stream).map(|(a, b)| a ^ b));
+    }
+    match hash(&SHA1, &[&password, &key]) == checksum {
+        true => Ok(key),
+        false => Err(StoreError::Password),
+    }
+}
