@@ -43,6 +43,10 @@ impl Connection {
             Err(Error::Lost { .. }) if settings.0.tls.is_some() && is_plaintext(settings, address).await => {
                 Err(address.tls_failed("this port does not use TLS; use the port that does, or set security.protocol to PLAINTEXT or SASL_PLAINTEXT"))
             }
+            // Not every server that requires TLS responds with an alert.
+            Err(Error::Lost { cause, .. }) if settings.0.tls.is_none() => Err(address.lost(format!(
+                "{cause}; if this port requires TLS, set security.protocol to SSL or SASL_SSL"
+            ))),
             opened => opened,
         }
     }

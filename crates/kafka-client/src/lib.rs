@@ -14,6 +14,8 @@ mod link;
 mod sasl;
 mod settings;
 mod store;
+#[cfg(test)]
+mod tests;
 mod transport;
 mod verify;
 

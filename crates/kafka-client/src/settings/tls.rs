@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use rustls::ClientConfig;
 use rustls::crypto::ring;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::{Setting, SettingsError, Source, read_file};
-use crate::store::{Store, StoreError};
+use crate::store::{Store, StoreError, certify};
 use crate::verify::{Parts, Verifier};
 
 const NAME_CHECK: &str = "ssl.endpoint.identification.algorithm";
@@ -145,35 +145,10 @@ fn identity(source: &mut Source<'_>) -> Result<Option<CertifiedKey>, SettingsErr
     let key = (key.decrypt(&key_password.unwrap_or_default()))
         .or_else(|_| key.decrypt(&store_password.unwrap_or_default()))
         .map_err(|cause| unreadable(source, &setting, KEY_PASSWORD, cause))?;
-    let certified = certify(store.certificates, key);
+    let certified = certify(store.certificates, &key);
     certified
         .map(Some)
         .map_err(|problem| source.error(setting.name, problem))
-}
-
-/// The key with its own certificate first. Unlike rustls, this accepts X.509 version 1.
-fn certify(
-    mut chain: Vec<CertificateDer<'static>>,
-    key: PrivateKeyDer<'static>,
-) -> Result<CertifiedKey, &'static str> {
-    let key = ring::sign::any_supported_type(&key).map_err(|_| {
-        "has a key of an unsupported type; use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519"
-    })?;
-    let public_key = key.public_key();
-    let is_own = |it: &CertificateDer<'_>| {
-        Parts::parse(it).map(|it| it.public_key.whole) == public_key.as_deref()
-    };
-    let own = chain.iter().position(is_own).ok_or(
-        "has a key without its certificate; add it, or set ssl.keystore.certificate.chain or ssl.certificate.location",
-    )?;
-    let mut ordered = vec![chain.remove(own)];
-    // A keystore also holds unrelated certificates, and Java refuses a chain with those.
-    while let Some(next) =
-        (ordered.last()).and_then(|last| chain.iter().position(|it| Parts::is_issuer(it, last)))
-    {
-        ordered.push(chain.remove(next));
-    }
-    Ok(CertifiedKey::new(ordered, key))
 }
 
 /// Java resolves a relative path from the working directory. If nothing is there, it may be beside the file.

@@ -2,6 +2,7 @@
 //!
 //! The libraries for these formats would turn on features of the ciphers that encrypt records.
 
+mod identity;
 mod jks;
 mod pbe;
 mod pkcs12;
@@ -11,6 +12,7 @@ use pilgrimage_core::text_file;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::der::{Der, SEQUENCE};
+pub(crate) use identity::certify;
 
 /// Why a store cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
