@@ -454,9 +454,6 @@ impl PartitionLog {
 fn check_form(bytes: &[u8]) -> Result<Option<Mark>, BatchError> {
     let header = Header::parse(bytes)?;
     let want = header.batch_len as usize;
-    if header.record_count == 0 {
-        return Err(BatchError::Malformed);
-    }
     if header.is_too_long() {
         return Err(BatchError::TooLarge);
     }

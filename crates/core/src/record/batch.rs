@@ -8,6 +8,7 @@ use super::builder::{BatchBuilder, Producer};
 use super::header::{BODY_AT, Codec, HEADER_LEN, Header, HeaderError, flags};
 use super::mark::{Extension, Key, Sent};
 use super::payload::{RecordRef, Records};
+use super::rewrite::REWRITTEN;
 use super::{
     Format, InvalidRecord, REPLACEMENT_ESCAPE, RecordShape, TransactionTag, check_due,
     check_due_on_append, check_record, kafka, replace_half_surrogates,
@@ -567,6 +568,11 @@ pub fn assign(bytes: &mut BytesMut, to: &Assignment) -> Result<Header, HeaderErr
         ..parsed
     };
     write_assigned(&mut header, bytes);
+    // A mirror's batch with gaps is stored as if it had been appended and then compacted.
+    if parsed.is_rewritten() && header.record_count <= header.last_offset_delta {
+        (header.durable_at_append, header.prev_crc) = (REWRITTEN, header.header_crc);
+        write_assigned(&mut header, bytes);
+    }
     Ok(header)
 }
 

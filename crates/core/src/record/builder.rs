@@ -8,6 +8,7 @@ use super::batch::{Batch, seal_body_before};
 use super::header::{Codec, HEADER_LEN, Header};
 use super::mark::Extension;
 use super::payload::put_record;
+use super::rewrite::REWRITTEN;
 use super::{Record, TransactionTag, lookalike};
 use crate::types::{LeaderEpoch, Offset, Partition, Timestamp, TopicId};
 use pilgrimage_kafka_wire::PayloadCrc;
@@ -79,19 +80,24 @@ impl BatchBuilder {
 
     /// Adds a record, which must have passed [`Record::check`]. `now` is its time if it has none.
     pub fn push(&mut self, record: &Record, now: Timestamp) {
+        self.push_at(self.count, record, now);
+    }
+
+    #[inline]
+    pub(super) fn push_at(&mut self, offset_delta: u32, record: &Record, now: Timestamp) {
         let names = record.headers.iter().map(|(name, _)| name.as_str());
         let is_lookalike = lookalike::needs_mark(record.headers.len(), names);
-        self.put(record, now, is_lookalike);
+        self.put(offset_delta, record, now, is_lookalike);
     }
 
     /// As [`push`](Self::push), for a record that may be a real dead letter.
     #[doc(hidden)]
     pub fn push_from_queue(&mut self, record: &Record, now: Timestamp) {
-        self.put(record, now, false);
+        self.put(self.count, record, now, false);
     }
 
     #[inline]
-    fn put(&mut self, record: &Record, now: Timestamp, is_lookalike: bool) {
+    fn put(&mut self, offset_delta: u32, record: &Record, now: Timestamp, is_lookalike: bool) {
         let timestamp = record.timestamp.unwrap_or(now).0;
         if self.count == 0 {
             self.base_timestamp = timestamp;
@@ -101,7 +107,7 @@ impl BatchBuilder {
         put_record(
             &mut self.bytes,
             &mut self.scratch,
-            self.count,
+            offset_delta,
             delta,
             record,
             is_lookalike,
@@ -192,15 +198,31 @@ impl BatchBuilder {
         self.count = outline.count;
         self.base_timestamp = outline.base_timestamp;
         self.max_timestamp = outline.max_timestamp;
-        self.seal(unpacked_len, Codec::None, log_flags, Some(crc), producer)
+        let span = self.count;
+        self.seal(
+            span,
+            unpacked_len,
+            Codec::None,
+            log_flags,
+            Some(crc),
+            producer,
+        )
     }
 
-    pub(super) fn build_at(
-        mut self,
-        codec: Codec,
-        level: i32,
-        producer: Producer,
-    ) -> Option<Batch> {
+    pub(super) fn build_at(self, codec: Codec, level: i32, producer: Producer) -> Option<Batch> {
+        let span = self.count;
+        self.finish(span, codec, level, producer)
+    }
+
+    /// A batch of `span` offsets, which may be more than it has records.
+    pub(super) fn build_spanning(mut self, span: u32, codec: Codec, level: i32) -> Option<Batch> {
+        if self.is_empty() {
+            self.max_timestamp = 0;
+        }
+        self.finish(span, codec, level, Producer::default())
+    }
+
+    fn finish(mut self, span: u32, codec: Codec, level: i32, producer: Producer) -> Option<Batch> {
         let records = &self.bytes[self.start..];
         let packed = match codec {
             Codec::None => None,
@@ -211,24 +233,23 @@ impl BatchBuilder {
         };
         let unpacked_len = records.len();
         let Some(packed) = packed else {
-            return self.seal(unpacked_len, Codec::None, 0, None, producer);
+            return self.seal(span, unpacked_len, Codec::None, 0, None, producer);
         };
         self.bytes = [&self.bytes[..self.start], &packed].concat();
-        self.seal(unpacked_len, Codec::Zstd, 0, None, producer)
+        self.seal(span, unpacked_len, Codec::Zstd, 0, None, producer)
     }
 
     /// Writes the header in front of the finished payload.
     fn seal(
         self,
+        span: u32,
         unpacked_len: usize,
         codec: Codec,
         log_flags: u32,
         known: Option<PayloadCrc>,
         producer: Producer,
     ) -> Option<Batch> {
-        if self.count == 0 {
-            return None;
-        }
+        let last_offset_delta = span.checked_sub(1)?;
         let mut bytes = BytesMut::from(Bytes::from(self.bytes));
         let mut header = Header {
             batch_len: bytes.len() as u32,
@@ -238,13 +259,16 @@ impl BatchBuilder {
             partition: Partition(0),
             leader_epoch: LeaderEpoch(0),
             base_offset: Offset::ZERO,
-            durable_at_append: Offset::ZERO,
+            durable_at_append: match self.count < span {
+                true => REWRITTEN,
+                false => Offset::ZERO,
+            },
             append_time: Timestamp(0),
             log_flags,
             body_crc: 0,
             codec,
             record_count: self.count,
-            last_offset_delta: self.count - 1,
+            last_offset_delta,
             unpacked_len: unpacked_len as u32,
             base_timestamp: Timestamp(self.base_timestamp),
             max_timestamp: Timestamp(self.max_timestamp),

@@ -1,9 +1,11 @@
 //! Kafka's records as ours, and batches that keep them as a Kafka producer has sent them. Layout:
 //! `docs/internals/log_format.md`, "Kafka payload".
 
+mod mirrored;
 mod produced;
 mod uncompressed;
 
+pub use mirrored::{Conversion, Converted, Unstorable, mirrored_checksum, mirrored_timestamp};
 pub use produced::{Payload, ProducedBatch};
 pub(super) use uncompressed::{Formats, put_own_records, split_uncompressed};
 

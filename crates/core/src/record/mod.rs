@@ -21,6 +21,7 @@ mod redriven;
 mod rewrite;
 pub mod seal;
 mod seamless;
+mod sparse;
 #[cfg(test)]
 mod tests;
 mod trace;
@@ -49,6 +50,7 @@ pub use payload::{RecordRef, Records};
 pub use redriven::{DEAD_LETTER_QUEUE, RedrivenCopy, without_redriven};
 pub use rewrite::Span;
 pub use seamless::{cut_at, seamless};
+pub use sparse::SparseBuilder;
 pub use trace::{TRACEPARENT, TRACESTATE, TraceContext};
 pub use transaction_tag::{Decision, TransactionKey, TransactionTag};
 

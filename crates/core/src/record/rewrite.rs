@@ -1,4 +1,4 @@
-//! Rewritten batches, which compaction and recompression make. Layout: `docs/internals/log_format.md`, "Rewritten batch".
+//! Rewritten batches, which compaction, recompression and mirrors make. Layout: `docs/internals/log_format.md`, "Rewritten batch".
 
 use bytes::{Bytes, BytesMut};
 
@@ -11,12 +11,12 @@ use super::payload::RecordRef;
 use crate::types::{Offset, Timestamp};
 
 /// The `durable_at_append` of a rewritten batch. A flag bit would make released clients refuse the batch.
-const REWRITTEN: Offset = Offset(u64::MAX);
+pub(super) const REWRITTEN: Offset = Offset(u64::MAX);
 /// The length from which a batch's span no longer fits its header.
 const SPAN_LIMIT: u64 = 1 << 32;
 
 impl Header {
-    /// Whether compaction or recompression wrote the batch. It may then have fewer records than offsets, or none.
+    /// Whether compaction, recompression or a mirror wrote the batch. It may then have fewer records than offsets, or none.
     pub fn is_rewritten(&self) -> bool {
         self.durable_at_append == REWRITTEN
     }

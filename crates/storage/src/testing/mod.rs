@@ -9,7 +9,9 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use super::{Disk, FileCache, LogOptions, LogReader, PartitionLog, Recovery};
-use pilgrimage_core::record::{BatchBuilder, Codec, Producer, Record, split_batches};
+use pilgrimage_core::record::{
+    BatchBuilder, Codec, Producer, Record, SparseBuilder, split_batches,
+};
 use pilgrimage_core::types::{Compression, LeaderEpoch, Offset, Partition, Timestamp, TopicId};
 
 pub const TOPIC: TopicId = TopicId(uuid::Uuid::from_u128(
@@ -48,6 +50,21 @@ pub fn batch_at(values: &[impl AsRef<[u8]>], time: i64) -> BytesMut {
     }
     let batch = builder.build(Codec::None, Producer::default()).unwrap();
     BytesMut::from(batch.bytes().as_ref())
+}
+
+/// A batch as a mirror appends it, with a gap wherever there is no value.
+pub fn sparse_batch_at(values: &[Option<impl AsRef<[u8]>>], time: i64) -> BytesMut {
+    let mut builder = SparseBuilder::default();
+    for value in values {
+        match value {
+            Some(value) => builder.push(&Record {
+                timestamp: Some(Timestamp(time)),
+                ..Record::binary(Bytes::copy_from_slice(value.as_ref()))
+            }),
+            None => assert_eq!(builder.skip(1), 1),
+        }
+    }
+    BytesMut::from(builder.build(Codec::None).unwrap().bytes().as_ref())
 }
 
 pub fn batch(values: &[impl AsRef<[u8]>]) -> BytesMut {

@@ -11,6 +11,8 @@ use super::*;
 enum Step {
     /// So many batches of one to three records of up to so many bytes.
     Append(u64, u64),
+    /// The same as a mirror does it: half of the offsets are gaps.
+    Mirror(u64, u64),
     /// Sync and publish.
     Sync,
     /// Let time pass.
@@ -29,8 +31,8 @@ use Step::*;
 /// What may be expected of the log.
 #[derive(Debug, Default, Clone)]
 struct Expected {
-    /// Every record that was ever handed to `append`, by offset.
-    records: Vec<Bytes>,
+    /// Every record that was ever handed to `append`, by offset; none for a gap.
+    records: Vec<Option<Bytes>>,
     /// Records that must be there.
     synced: u64,
     /// Where the log may begin.
@@ -79,17 +81,19 @@ fn run(disk: &SimDisk, steps: &[Step], seed: u64) -> Expected {
     };
     for step in steps {
         let done = match *step {
-            Append(batches, max) => {
+            Append(batches, max) | Mirror(batches, max) => {
                 let mut group = Vec::new();
                 for _ in 0..batches {
-                    let values: Vec<Vec<u8>> = (0..1 + rng.below(3))
+                    let values: Vec<Option<Vec<u8>>> = (0..1 + rng.below(3))
                         .map(|_| {
                             let value = value(&mut rng, expected.records.len(), max);
-                            expected.records.push(value.clone().into());
+                            let is_gap = matches!(step, Mirror(..)) && rng.below(2) == 0;
+                            let value = (!is_gap).then_some(value);
+                            expected.records.push(value.clone().map(Bytes::from));
                             value
                         })
                         .collect();
-                    group.push(batch_at(&values, now));
+                    group.push(sparse_batch_at(&values, now));
                 }
                 log.append(group, EPOCH, Timestamp(now)).is_ok()
             }
@@ -177,7 +181,7 @@ fn check(disk: &SimDisk, expected: &Expected, context: &str) {
     );
     let want = |end: u64| {
         (start..end)
-            .map(|o| (o, expected.records[o as usize].clone()))
+            .filter_map(|o| Some((o, expected.records[o as usize].clone()?)))
             .collect::<Vec<_>>()
     };
     let trimmed = |found: Vec<(u64, Bytes)>| {
@@ -368,6 +372,28 @@ fn what_was_synced_survives_recompression() {
 }
 
 #[test]
+fn what_was_synced_survives_with_its_gaps() {
+    let steps = [
+        Mirror(3, 50),
+        Sync,
+        Mirror(6, 1500),
+        Kill,
+        Mirror(4, 900),
+        Sync,
+        Trim(40),
+        Mirror(9, 1500),
+        Sync,
+        Recompress,
+        Restart,
+        Append(2, 300),
+        Sync,
+        Retain,
+        Mirror(2, 10),
+    ];
+    crash_everywhere("mirror", &steps, 5);
+}
+
+#[test]
 fn what_was_synced_survives_anything_in_any_order() {
     let seeds = std::env::var("PILGRIMAGE_CRASH_SEEDS")
         .ok()
@@ -376,7 +402,7 @@ fn what_was_synced_survives_anything_in_any_order() {
     for seed in 100..100 + seeds {
         let mut rng = Rng(seed);
         let steps: Vec<Step> = (0..14)
-            .map(|_| match rng.below(13) {
+            .map(|_| match rng.below(15) {
                 0..=3 => Append(1 + rng.below(4), 1 + rng.below(1800)),
                 4..=6 => Sync,
                 7 => Wait(rng.below(9_000) as i64),
@@ -384,7 +410,8 @@ fn what_was_synced_survives_anything_in_any_order() {
                 9 => Retain,
                 10 => Recompress,
                 11 => Restart,
-                _ => Kill,
+                12 => Kill,
+                _ => Mirror(1 + rng.below(4), 1 + rng.below(1800)),
             })
             .collect();
         crash_everywhere("random", &steps, seed);

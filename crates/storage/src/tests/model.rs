@@ -11,6 +11,8 @@ use crate::{ReadError, StdDisk};
 #[derive(Debug, Clone)]
 enum Op {
     Append(Vec<Vec<u8>>, bool),
+    /// Batches of a mirror, with a gap wherever there is no value.
+    Mirror(Vec<Vec<Option<Vec<u8>>>>),
     Read(u64, usize),
     Trim(u64),
     Retain,
@@ -26,6 +28,7 @@ fn op() -> impl Strategy<Value = Op> {
         Just(vec![b'y'; 30_000])
     ];
     prop_oneof![
+        3 => vec(vec(proptest::option::of(value.clone()), 1..4), 1..3).prop_map(Op::Mirror),
         6 => (vec(value, 1..5), any::<bool>()).prop_map(|(values, one)| Op::Append(values, one)),
         4 => (any::<u64>(), 0..6_000usize).prop_map(|(at, max)| Op::Read(at, max)),
         1 => any::<u64>().prop_map(Op::Trim),
@@ -61,7 +64,7 @@ proptest! {
         };
         let open = || open_on(Arc::new(StdDisk), &path, options.clone());
         let mut log = open().0;
-        let mut model: Vec<(Vec<u8>, i64)> = Vec::new();
+        let mut model: Vec<(Option<Vec<u8>>, i64)> = Vec::new();
         let mut start = 0;
         let mut now = 0;
         for op in ops {
@@ -75,7 +78,14 @@ proptest! {
                     };
                     let headers = log.append(batches, EPOCH, Timestamp(now)).unwrap();
                     prop_assert_eq!(headers[0].base_offset.0, model.len() as u64);
-                    model.extend(values.into_iter().map(|value| (value, now)));
+                    model.extend(values.into_iter().map(|value| (Some(value), now)));
+                    prop_assert_eq!(log.sync().unwrap().0, model.len() as u64);
+                    log.publish(log.log_end());
+                }
+                Op::Mirror(batches) => {
+                    let built = batches.iter().map(|values| sparse_batch_at(values, now));
+                    log.append(built.collect(), EPOCH, Timestamp(now)).unwrap();
+                    model.extend(batches.into_iter().flatten().map(|value| (value, now)));
                     prop_assert_eq!(log.sync().unwrap().0, model.len() as u64);
                     log.publish(log.log_end());
                 }
@@ -91,7 +101,7 @@ proptest! {
                                 for record in batch.unpack().unwrap().records() {
                                     let record = record.unwrap();
                                     let (value, time) = &model[record.offset.0 as usize];
-                                    prop_assert_eq!(record.value.unwrap(), &value[..]);
+                                    prop_assert_eq!(record.value, value.as_deref());
                                     prop_assert_eq!(record.timestamp.0, *time);
                                 }
                             }
@@ -141,7 +151,8 @@ proptest! {
                     log = next;
                 }
                 Op::FindTime(time) => {
-                    let want = (start as usize..model.len()).find(|at| time <= model[*at].1);
+                    let want = (start as usize..model.len())
+                        .find(|at| model[*at].0.is_some() && time <= model[*at].1);
                     let want = want.map(|at| (Offset(at as u64), Timestamp(model[at].1)));
                     let found = log.reader().offset_for_timestamp(Timestamp(time)).unwrap();
                     prop_assert_eq!(found, want);
@@ -153,9 +164,10 @@ proptest! {
         let all: Vec<_> = read_all(&log.reader())
             .into_iter()
             .filter(|(offset, _)| start <= *offset)
-            .map(|(_, value)| value.to_vec())
+            .map(|(offset, value)| (offset, value.to_vec()))
             .collect();
-        let want: Vec<_> = model[start as usize..].iter().map(|(value, _)| value.clone()).collect();
+        let want = (start..).zip(&model[start as usize..]);
+        let want: Vec<_> = want.filter_map(|(at, (value, _))| Some((at, value.clone()?))).collect();
         prop_assert_eq!(all, want);
     }
 }

@@ -92,8 +92,9 @@ proptest! {
                         .into_iter()
                         .map(|sizes| {
                             made += 1;
-                            let values: Vec<_> = sizes.iter().map(|n| vec![made as u8; *n]).collect();
-                            batch(&values)
+                            // A quarter of the offsets are gaps, as in a mirror.
+                            let value = |n: &usize| (n % 4 != 1).then(|| vec![made as u8; *n]);
+                            sparse_batch_at(&Vec::from_iter(sizes.iter().map(value)), 1_000)
                         })
                         .collect();
                     let headers = log.append(group.clone(), LeaderEpoch(epoch), Timestamp(made)).unwrap();
