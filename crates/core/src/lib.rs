@@ -13,6 +13,8 @@ pub mod replication;
 pub mod scaling;
 pub mod tasks;
 pub mod telemetry;
+#[doc(hidden)]
+pub mod testing;
 pub mod text_file;
 pub mod tier;
 pub mod transaction;

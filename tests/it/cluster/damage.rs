@@ -10,7 +10,7 @@ use pilgrimage::storage::{StdDisk, inspect};
 use pilgrimage::types::{Acks, Code, Offset, Partition, TopicName, TopicPatch, UncleanElection};
 
 use super::PARTITIONS;
-use super::history::Dice;
+use crate::support::Rng;
 use super::run::Run;
 use crate::support::cluster::{Cluster, NODES, loopback, rounds};
 use crate::support::drill_topic::read_all;
@@ -39,7 +39,7 @@ type Changed = Vec<(usize, u32, Offset)>;
 
 /// Changes a bit of one in eight batches, each on one node at most, and only on those in `nodes`. In a long log it
 /// changes fewer, so that the repairs of a round do not grow with the rounds before it.
-fn rot(cluster: &Cluster, topic: &str, nodes: &[usize], dice: &mut Dice) -> Changed {
+fn rot(cluster: &Cluster, topic: &str, nodes: &[usize], rng: &mut Rng) -> Changed {
     let mut changed = Vec::new();
     for partition in 0..PARTITIONS {
         let mut victims: BTreeMap<u64, usize> = BTreeMap::new();
@@ -60,7 +60,7 @@ fn rot(cluster: &Cluster, topic: &str, nodes: &[usize], dice: &mut Dice) -> Chan
             let last = found.len().saturating_sub(3);
             let one_in = (found.len() / 25).max(8);
             for (n, (path, position, base, len)) in found.into_iter().enumerate() {
-                let victim = *victims.entry(base).or_insert_with(|| dice.roll(one_in));
+                let victim = *victims.entry(base).or_insert_with(|| rng.index(one_in));
                 if victim != node || !nodes.contains(&node) {
                     continue;
                 }
@@ -68,7 +68,7 @@ fn rot(cluster: &Cluster, topic: &str, nodes: &[usize], dice: &mut Dice) -> Chan
                 let spared = if n < last { 0 } else { 128 };
                 flip(
                     &path,
-                    position + spared + dice.roll(len - spared as usize) as u64,
+                    position + spared + rng.index(len - spared as usize) as u64,
                 );
                 changed.push((node, partition, Offset(base)));
             }
@@ -114,7 +114,7 @@ fn flip(path: &Path, at: u64) {
 async fn bits_that_change_on_disks_at_work_are_put_right_by_the_other_copies() {
     let mut run = Run::start("bits that change under load", careful().await).await;
     let id = run.cluster.clients()[0].topic(&run.topic).await.unwrap().id;
-    let mut dice = Dice::new(1);
+    let mut rng = Rng(1);
     for round in 0..rounds(2) {
         // One node's, then all of them.
         let nodes: Vec<usize> = match round % 2 {
@@ -122,7 +122,7 @@ async fn bits_that_change_on_disks_at_work_are_put_right_by_the_other_copies() {
             _ => vec![round / 2 % NODES],
         };
         let mut changed = Changed::new();
-        run.strike([], |cluster| changed = rot(cluster, &id, &nodes, &mut dice));
+        run.strike([], |cluster| changed = rot(cluster, &id, &nodes, &mut rng));
         assert_ne!(changed, []);
         run.progress(20).await;
         mended(&run.cluster, &id, &changed).await;
@@ -136,12 +136,12 @@ async fn bits_that_change_on_disks_at_work_are_put_right_by_the_other_copies() {
 async fn bits_that_changed_after_a_kill_are_put_right_at_the_next_start() {
     let mut run = Run::start("kill -9 of all, then bits that change", careful().await).await;
     let id = run.cluster.clients()[0].topic(&run.topic).await.unwrap().id;
-    let (all, mut dice) = ([0, 1, 2], Dice::new(2));
+    let (all, mut rng) = ([0, 1, 2], Rng(2));
     for _ in 0..rounds(2) {
         let mut changed = Changed::new();
         run.strike([], |cluster| {
             cluster.kill(&all);
-            changed = rot(cluster, &id, &all, &mut dice);
+            changed = rot(cluster, &id, &all, &mut rng);
         });
         assert_ne!(changed, []);
         run.cluster.run(&all).await;
@@ -201,8 +201,8 @@ async fn damage_of_nodes_at_rest_is_undone_to_the_last_byte_and_what_is_lost_is_
         assert!(cluster.terminate(node).await.success());
     }
     let whole = segments(&cluster, &ids[0]);
-    let (all, mut dice) = ([0, 1, 2], Dice::new(3));
-    let changed = rot(&cluster, &ids[0], &all, &mut dice);
+    let (all, mut rng) = ([0, 1, 2], Rng(3));
+    let changed = rot(&cluster, &ids[0], &all, &mut rng);
     for path in whole.keys().step_by(5) {
         // The segment's own header.
         flip(path, 40);

@@ -2,6 +2,7 @@
 //! log does not keep.
 
 use std::collections::BTreeMap;
+use crate::support::Rng;
 
 /// What became of one send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -165,25 +166,6 @@ fn misread(history: &History, log: &Log, broken: &mut Vec<String>) {
     }
 }
 
-/// Draws numbers, the same ones for the same seed (xorshift64*).
-#[derive(Debug, Clone)]
-pub(crate) struct Dice(u64);
-
-impl Dice {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
-    }
-
-    /// One of `0..sides`.
-    pub(crate) fn roll(&mut self, sides: usize) -> usize {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        let drawn = self.0.wrapping_mul(0x2545_F491_4F6C_DD1D) >> 33;
-        drawn as usize % sides
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -191,7 +173,7 @@ mod tests {
     /// What may happen to a log that keeps its promises: producers take turns in any order, some
     /// sends are refused, and some of those that nobody knows of come about, at once or later.
     fn good(seed: u64) -> (History, Log) {
-        let mut dice = Dice::new(seed);
+        let mut rng = Rng(seed);
         let mut log: Log = (0..2).map(|partition| (partition, Vec::new())).collect();
         let mut history = History::default();
         let mut late: Vec<(u32, String)> = Vec::new();
@@ -199,7 +181,7 @@ mod tests {
         let mut next = [0_u64; 4];
         for step in 1..=60_u64 {
             let now = step * 100;
-            let producer = dice.roll(free.len());
+            let producer = rng.index(free.len());
             if now <= free[producer] {
                 continue;
             }
@@ -207,7 +189,7 @@ mod tests {
             next[producer] += 1;
             let text = value(producer, sequence);
             let values = log.get_mut(&partition).unwrap();
-            let outcome = match dice.roll(8) {
+            let outcome = match rng.index(8) {
                 0 => Outcome::Refused,
                 1 => Outcome::Unknown,
                 2 => {
@@ -223,8 +205,8 @@ mod tests {
                     Outcome::Acknowledged(values.len() as u64 - 1)
                 }
             };
-            let from = (now - dice.roll(100) as u64).max(free[producer] + 1);
-            let to = now + dice.roll(250) as u64;
+            let from = (now - rng.index(100) as u64).max(free[producer] + 1);
+            let to = now + rng.index(250) as u64;
             free[producer] = to;
             history.sent.push(Sent {
                 producer,
@@ -234,13 +216,13 @@ mod tests {
                 to,
                 outcome,
             });
-            if dice.roll(6) == 0 && !late.is_empty() {
+            if rng.index(6) == 0 && !late.is_empty() {
                 let (partition, text) = late.swap_remove(0);
                 log.get_mut(&partition).unwrap().push(text);
             }
         }
         for (partition, values) in &log {
-            let from = dice.roll(values.len() + 1);
+            let from = rng.index(values.len() + 1);
             history.seen.push(Seen {
                 partition: *partition,
                 from: from as u64,
@@ -251,7 +233,7 @@ mod tests {
     }
 
     /// Any acknowledged send but the first of its partition, so that there is one in front of it.
-    fn acknowledged(history: &History, dice: &mut Dice) -> (usize, u32, usize) {
+    fn acknowledged(history: &History, rng: &mut Rng) -> (usize, u32, usize) {
         let found = history.sent.iter().enumerate();
         let found = found.filter_map(|(index, sent)| match sent.outcome {
             Outcome::Acknowledged(offset) if 0 < offset => {
@@ -260,45 +242,45 @@ mod tests {
             _ => None,
         });
         let found: Vec<_> = found.collect();
-        found[dice.roll(found.len())]
+        found[rng.index(found.len())]
     }
 
-    type Harm = fn(&mut History, &mut Log, &mut Dice) -> bool;
+    type Harm = fn(&mut History, &mut Log, &mut Rng) -> bool;
 
     /// Ways to break a promise. Each says whether it found something to break.
     const HARMS: &[(&str, Harm)] = &[
-        ("lost from the middle", |history, log, dice| {
-            let (_, partition, offset) = acknowledged(history, dice);
+        ("lost from the middle", |history, log, rng| {
+            let (_, partition, offset) = acknowledged(history, rng);
             history.seen.clear();
             log.get_mut(&partition).unwrap().remove(offset);
             true
         }),
-        ("lost at the end", |history, log, dice| {
-            let (_, partition, offset) = acknowledged(history, dice);
+        ("lost at the end", |history, log, rng| {
+            let (_, partition, offset) = acknowledged(history, rng);
             history.seen.clear();
             log.get_mut(&partition).unwrap().truncate(offset);
             true
         }),
-        ("there twice", |history, log, dice| {
-            let (_, partition, offset) = acknowledged(history, dice);
+        ("there twice", |history, log, rng| {
+            let (_, partition, offset) = acknowledged(history, rng);
             let values = log.get_mut(&partition).unwrap();
             values.push(values[offset].clone());
             true
         }),
-        ("two places exchanged", |history, log, dice| {
-            let (_, partition, offset) = acknowledged(history, dice);
+        ("two places exchanged", |history, log, rng| {
+            let (_, partition, offset) = acknowledged(history, rng);
             history.seen.clear();
             log.get_mut(&partition).unwrap().swap(offset, offset - 1);
             true
         }),
-        ("other bytes", |history, log, dice| {
-            let (_, partition, offset) = acknowledged(history, dice);
+        ("other bytes", |history, log, rng| {
+            let (_, partition, offset) = acknowledged(history, rng);
             history.seen.clear();
             log.get_mut(&partition).unwrap()[offset].push('.');
             true
         }),
-        ("in the other partition, too", |history, log, dice| {
-            let (_, partition, offset) = acknowledged(history, dice);
+        ("in the other partition, too", |history, log, rng| {
+            let (_, partition, offset) = acknowledged(history, rng);
             let text = log[&partition][offset].clone();
             log.get_mut(&(1 - partition)).unwrap().push(text);
             true
@@ -326,15 +308,15 @@ mod tests {
             values.extend([text.clone(), text]);
             true
         }),
-        ("acknowledged at another offset", |history, _, dice| {
-            let (index, _, offset) = acknowledged(history, dice);
+        ("acknowledged at another offset", |history, _, rng| {
+            let (index, _, offset) = acknowledged(history, rng);
             history.sent[index].outcome = Outcome::Acknowledged(offset as u64 + 1);
             true
         }),
         (
             "sent long after what stands behind it was acknowledged",
-            |history, _, dice| {
-                let (_, partition, offset) = acknowledged(history, dice);
+            |history, _, rng| {
+                let (_, partition, offset) = acknowledged(history, rng);
                 // Whoever stands in front of it, whatever is known of that one.
                 history.sent.iter_mut().any(|sent| {
                     let front = sent.outcome == Outcome::Acknowledged(offset as u64 - 1);
@@ -345,8 +327,8 @@ mod tests {
                 })
             },
         ),
-        ("a producer's sends exchanged", |history, log, dice| {
-            let (index, partition, _) = acknowledged(history, dice);
+        ("a producer's sends exchanged", |history, log, rng| {
+            let (index, partition, _) = acknowledged(history, rng);
             let producer = history.sent[index].producer;
             let mut own = history.sent.iter_mut().filter(|sent| {
                 sent.producer == producer && matches!(sent.outcome, Outcome::Acknowledged(_))
@@ -399,7 +381,7 @@ mod tests {
             assert_eq!(broken_promises(&history, &log), Vec::<String>::new());
             for (name, harm) in HARMS {
                 let (mut history, mut log) = (history.clone(), log.clone());
-                if harm(&mut history, &mut log, &mut Dice::new(seed)) {
+                if harm(&mut history, &mut log, &mut Rng(seed)) {
                     *harmed.entry(name).or_default() += 1;
                     let broken = broken_promises(&history, &log);
                     assert!(!broken.is_empty(), "seed {seed}: {name} was not seen");

@@ -1,7 +1,7 @@
 //! SIGKILL: a process that is gone from one instruction to the next.
 
 use super::PARTITIONS;
-use super::history::Dice;
+use crate::support::Rng;
 use super::run::Run;
 use crate::support::cluster::{Cluster, NODES, rounds};
 
@@ -24,7 +24,7 @@ async fn a_leader_that_is_killed_is_replaced_and_nothing_it_acknowledged_is_lost
 async fn followers_controllers_and_all_nodes_at_once_may_be_killed_and_nothing_is_lost() {
     let what = "kill -9 of followers, controllers, two nodes, all";
     let mut run = Run::start(what, Cluster::start().await).await;
-    let mut dice = Dice::new(rounds(4) as u64);
+    let mut rng = Rng(rounds(4) as u64);
     for round in 0..rounds(4) {
         let controller = run.cluster.controller().await;
         let victims = match round % 4 {
@@ -32,7 +32,7 @@ async fn followers_controllers_and_all_nodes_at_once_may_be_killed_and_nothing_i
             1 => vec![controller],
             2 => (0..NODES).collect(),
             _ => {
-                let spared = dice.roll(NODES);
+                let spared = rng.index(NODES);
                 (0..NODES).filter(|node| *node != spared).collect()
             }
         };

@@ -49,7 +49,6 @@ use crate::support::cluster::Cluster;
 pub(crate) use crate::support::drill_topic::PARTITIONS;
 use crate::support::drill_topic::read_all;
 use crate::support::{Node, command, wait_until};
-pub(crate) use history::Dice;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_written_through_one_node_is_read_through_every_other_at_once() {

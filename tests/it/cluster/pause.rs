@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::PARTITIONS;
-use super::history::Dice;
+use crate::support::Rng;
 use super::run::Run;
 use crate::support::cluster::{Cluster, NODES, Seat, rounds};
 
@@ -42,17 +42,17 @@ async fn a_node_that_stops_while_another_is_killed_has_everything_that_was_ackno
     let what = "SIGSTOP of one node, kill -9 of another";
     let cluster = Cluster::adjusted(Seat::detect_failures_quickly).await;
     let mut run = Run::start(what, cluster).await;
-    let mut dice = Dice::new(rounds(2) as u64);
+    let mut rng = Rng(rounds(2) as u64);
     for round in 0..rounds(2) {
-        let paused = dice.roll(NODES);
-        let killed = (paused + 1 + dice.roll(2)) % NODES;
+        let paused = rng.index(NODES);
+        let killed = (paused + 1 + rng.index(2)) % NODES;
         run.strike([], |cluster| cluster.pause(paused));
         // Long enough, in every second round, for the others to go on without it.
         if round % 2 == 0 {
             run.progress(20).await;
         }
         run.strike([], |cluster| cluster.kill(&[killed]));
-        run.lasting(Duration::from_millis(dice.roll(1_500) as u64))
+        run.lasting(Duration::from_millis(rng.index(1_500) as u64))
             .await;
         run.cluster.resume(paused);
         run.cluster.run(&[killed]).await;

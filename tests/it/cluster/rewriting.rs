@@ -11,7 +11,7 @@ use pilgrimage::types::{Partition, TopicName};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::history::Dice;
+use crate::support::Rng;
 use crate::support::cluster::{Cluster, NAMES, NODES, loopback, rounds};
 use crate::support::{command, http, wait_for, wait_until};
 
@@ -176,7 +176,7 @@ async fn retry(request: impl Fn() -> reqwest::RequestBuilder) -> Value {
 
 /// Random writes and deletions of 30 keys, and the table that they leave.
 struct Writer {
-    dice: Dice,
+    rng: Rng,
     table: Table,
     end: u64,
 }
@@ -184,7 +184,7 @@ struct Writer {
 impl Writer {
     fn new() -> Self {
         Self {
-            dice: Dice::new(7),
+            rng: Rng(7),
             table: Table::new(),
             end: 0,
         }
@@ -205,11 +205,11 @@ impl Writer {
     async fn churn(&mut self, site: &Site, node: usize, requests: usize) {
         for _ in 0..requests {
             let mut record = |n| {
-                let value = match self.dice.roll(5) {
+                let value = match self.rng.index(5) {
                     0 => Value::Null,
                     _ => json!(format!("{} {n} {}", self.end, "text ".repeat(20))),
                 };
-                (format!("key-{}", self.dice.roll(30)), value)
+                (format!("key-{}", self.rng.index(30)), value)
             };
             let records: Vec<_> = (0..8).map(&mut record).collect();
             self.apply(site, node, &records).await;
@@ -322,7 +322,7 @@ async fn kill_while_compacting(rounds: usize) {
         writer.churn(&site, node, 12).await;
         let compaction = tokio::spawn(site.request(node, Method::POST, "/compact").send());
         // The kill comes at some step of the compaction.
-        let requests = writer.dice.roll(6);
+        let requests = writer.rng.index(6);
         writer.churn(&site, node, requests).await;
         let victims = match round % 5 {
             4 => vec![0, 1, 2],

@@ -11,6 +11,9 @@ pub mod kafka;
 pub mod kafka_transactional;
 pub mod receiver;
 pub mod released;
+#[path = "../../../crates/core/src/testing.rs"]
+#[allow(dead_code, reason = "other crates use the rest")]
+mod rng;
 pub mod server;
 pub mod shell;
 pub mod tls_site;
@@ -25,6 +28,7 @@ use pilgrimage::client::Client;
 use rustix::process::{Pid, Signal, kill_process};
 
 pub use addresses::{own_address, own_port};
+pub use rng::Rng;
 
 /// The binary under test.
 pub const BINARY: &str = env!("CARGO_BIN_EXE_pilgrimage");

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::state::YOUNG_KEYS_MS;
 use super::*;
 use crate::record::{Key, Mark, Producer};
+use crate::testing::Rng;
 use crate::types::{Offset, Timestamp, limits};
 
 fn mark(id: u64, epoch: u16, base_sequence: u32, count: u32) -> Mark {
@@ -291,22 +292,6 @@ fn bytes_give_the_state_back_and_damaged_ones_do_not_panic() {
             damaged[at] = rng.below(256) as u8;
         }
         let _ = Producers::from_bytes(&damaged);
-    }
-}
-
-/// SplitMix64.
-struct Rng(u64);
-
-impl Rng {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-    fn below(&mut self, n: u64) -> u64 {
-        self.next() % n
     }
 }
 

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use crate::{Disk, DiskDir, DiskFile, OpenMode};
+pub use pilgrimage_core::testing::Rng;
 
 /// Which pending operations survive a crash.
 #[derive(Debug, Clone, Copy)]
@@ -96,28 +97,6 @@ struct SimFile {
     state: Arc<Mutex<State>>,
     inode: usize,
     writable: bool,
-}
-
-pub struct Rng(pub u64);
-
-impl Rng {
-    /// SplitMix64.
-    #[allow(clippy::should_implement_trait)]
-    pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    pub fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound.max(1)
-    }
-
-    fn coin(&mut self) -> bool {
-        self.next() & 1 == 1
-    }
 }
 
 fn eio() -> io::Error {

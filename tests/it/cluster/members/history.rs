@@ -210,7 +210,7 @@ fn late(history: &History, partition: u32, broken: &mut Vec<String>) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::history::Dice;
+    use crate::support::Rng;
     use super::*;
 
     type Ends = BTreeMap<u32, u64>;
@@ -222,17 +222,17 @@ mod tests {
     /// What may happen to a group that keeps its promises: answers are lost, partitions change hands,
     /// and who had one before commits too late.
     fn good(seed: u64) -> (History, Ends) {
-        let mut dice = Dice::new(seed);
+        let mut rng = Rng(seed);
         let mut history = History::default();
         let (mut generation, mut owners) = (1, [0, 1]);
         let (mut finished, mut given) = ([0; 2], [0; 2]);
         let mut left = Vec::new();
         for time in (1..=200).map(|step| step * 100) {
-            let partition = dice.roll(2);
+            let partition = rng.index(2);
             let (member, place) = (owners[partition], partition as u32);
             let (from, to) = (
-                time - dice.roll(100) as u64,
-                time + 1 + dice.roll(99) as u64,
+                time - rng.index(100) as u64,
+                time + 1 + rng.index(99) as u64,
             );
             let mut commit = |member, generation, offset, outcome| {
                 history.commits.push(Commit {
@@ -244,11 +244,11 @@ mod tests {
                     to,
                 });
             };
-            match dice.roll(8) {
+            match rng.index(8) {
                 0 => {
                     left.push((member, generation, partition, given[partition]));
                     generation += 1;
-                    owners[partition] = (member + 1 + dice.roll(3)) % 4;
+                    owners[partition] = (member + 1 + rng.index(3)) % 4;
                     given[partition] = finished[partition];
                     continue;
                 }
@@ -285,7 +285,7 @@ mod tests {
                     finished[partition] = given[partition];
                 }
             }
-            let records = finished[partition]..finished[partition] + 1 + dice.roll(5) as u64;
+            let records = finished[partition]..finished[partition] + 1 + rng.index(5) as u64;
             given[partition] = records.end;
             history.polls.push(Polled {
                 member: name(member),
@@ -307,12 +307,12 @@ mod tests {
 
     const LATER: u64 = 1 << 40;
 
-    type Harm = fn(&mut History, &mut Ends, &mut Dice) -> bool;
+    type Harm = fn(&mut History, &mut Ends, &mut Rng) -> bool;
 
     /// How to harm a good history; false where there is nothing to harm. With the words that tell of it.
     const HARMS: &[(&str, Harm)] = &[
-        ("both have partition", |history, _, dice| {
-            let which = dice.roll(history.polls.len());
+        ("both have partition", |history, _, rng| {
+            let which = rng.index(history.polls.len());
             let mut polled = history.polls[which].clone();
             polled.member = name(9);
             polled.records.clear();
@@ -338,8 +338,8 @@ mod tests {
             });
             true
         }),
-        ("was finished", |history, _, dice| {
-            let which = dice.roll(history.polls.len());
+        ("was finished", |history, _, rng| {
+            let which = rng.index(history.polls.len());
             let again = history.polls[which].clone();
             let (partition, records) = again.records.first_key_value().unwrap();
             let commits = history.commits.iter();
@@ -364,8 +364,8 @@ mod tests {
             });
             true
         }),
-        ("given to nobody", |_, ends, dice| {
-            *ends.get_mut(&(dice.roll(2) as u32)).unwrap() += 1;
+        ("given to nobody", |_, ends, rng| {
+            *ends.get_mut(&(rng.index(2) as u32)).unwrap() += 1;
             true
         }),
         ("had the partition", |history, ends, _| {
@@ -398,7 +398,7 @@ mod tests {
             assert_eq!(broken_promises(&history, &ends), [""; 0], "seed {seed}");
             for (words, harm) in HARMS {
                 let (mut history, mut ends) = (history.clone(), ends.clone());
-                if harm(&mut history, &mut ends, &mut Dice::new(seed)) {
+                if harm(&mut history, &mut ends, &mut Rng(seed)) {
                     *harmed.entry(words).or_default() += 1;
                     let broken = broken_promises(&history, &ends);
                     let found = broken.iter().any(|broken| broken.contains(words));

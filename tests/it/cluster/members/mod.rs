@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use super::PARTITIONS;
-use super::history::Dice;
+use crate::support::Rng;
 use crate::consumers::pipeline::{RECORDS, fill, may_pass};
 use crate::support::cluster::{Cluster, NODES, rounds};
 use crate::support::{wait_for, wait_until};
@@ -155,15 +155,15 @@ impl Speaker {
             wait: Some(format!("{}ms", WAIT.as_millis())),
             ..PollRequest::default()
         };
-        let (mut request, mut dice) = (first.clone(), Dice::new(name as u64));
+        let (mut request, mut rng) = (first.clone(), Rng(name as u64));
         let (mut node, mut pace) = (name, tokio::time::interval(PACE));
         loop {
             pace.tick().await;
             let _ = held.wait_for(|held| !held).await;
-            if dice.roll(4) == 0 {
-                node = dice.roll(NODES);
+            if rng.index(4) == 0 {
+                node = rng.index(NODES);
             }
-            if dice.roll(16) == 0 {
+            if rng.index(16) == 0 {
                 let (late, request) = (self.clone(), request.clone());
                 tokio::spawn(late.repeat(node, request));
             }
@@ -184,9 +184,9 @@ impl Speaker {
                     }
                 },
             }
-            if dice.roll(4) == 0 && !request.commit.is_empty() {
+            if rng.index(4) == 0 && !request.commit.is_empty() {
                 let commit = commit_of(&request);
-                if self.commit(dice.roll(NODES), &commit).await.is_ok() {
+                if self.commit(rng.index(NODES), &commit).await.is_ok() {
                     request.commit.clear();
                 }
             }

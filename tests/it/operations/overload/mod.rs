@@ -10,7 +10,7 @@ use std::cell::Cell;
 use futures_util::future::join_all;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-use crate::cluster::Dice;
+use crate::support::Rng;
 use crate::support::server::Server;
 use cgroup::Cgroup;
 use greedy::{Greedy, Load};
@@ -73,8 +73,8 @@ impl Trial {
         self.greedy.disconnect().await;
     }
 
-    async fn push_at_random(&self, dice: &mut Dice, loads: &[Load]) {
-        self.push(&[(); 3].map(|()| loads[dice.roll(loads.len())]))
+    async fn push_at_random(&self, rng: &mut Rng, loads: &[Load]) {
+        self.push(&[(); 3].map(|()| loads[rng.index(loads.len())]))
             .await;
     }
 }
@@ -92,7 +92,7 @@ async fn one_user_cannot_take_a_node_from_another() {
         trial.push(&[load]).await;
     }
     let loads = [Load::OBJECTS, Load::REQUESTS].concat();
-    trial.push_at_random(&mut Dice::new(1), &loads).await;
+    trial.push_at_random(&mut Rng(1), &loads).await;
 }
 
 #[tokio::test]
@@ -106,9 +106,9 @@ async fn no_mix_of_loads_takes_a_node_from_another_user() {
     }
     let seed = jiff::Timestamp::now().as_second().unsigned_abs();
     println!("Seed {seed}");
-    let mut dice = Dice::new(seed);
+    let mut rng = Rng(seed);
     for _ in 0..20 {
-        trial.push_at_random(&mut dice, &loads).await;
-        trial.greedy.delete(dice.roll(500)).await;
+        trial.push_at_random(&mut rng, &loads).await;
+        trial.greedy.delete(rng.index(500)).await;
     }
 }

@@ -169,14 +169,14 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::cluster::Dice;
+    use crate::support::Rng;
 
     const SENT: usize = 10;
 
     /// What may happen to a queue that keeps its promises: answers are lost in both directions, locks
     /// end, and who lost them comes back.
     fn good(seed: u64) -> (Vec<Seen>, Vec<Letter>) {
-        let mut dice = Dice::new(seed);
+        let mut rng = Rng(seed);
         let start = Instant::now();
         let (mut seen, mut letters) = (Vec::new(), Vec::new());
         for value in (0..SENT).map(|n| n.to_string()) {
@@ -195,7 +195,7 @@ mod tests {
                 }
                 from += std::mem::replace(&mut pause, LOCK) + Duration::from_millis(10);
                 let [to, at] = [3, 6].map(|ms| from + Duration::from_millis(ms));
-                if dice.roll(5) == 0 {
+                if rng.index(5) == 0 {
                     seen.push(Seen::Unanswered(from));
                     continue;
                 }
@@ -206,7 +206,7 @@ mod tests {
                     from,
                     to,
                 });
-                match dice.roll(8) {
+                match rng.index(8) {
                     6 | 7 => {
                         seen.push(Seen::Released { value, attempt });
                         pause = Duration::ZERO;

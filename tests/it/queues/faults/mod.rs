@@ -17,7 +17,7 @@ use serde_json::value::RawValue;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::cluster::Dice;
+use crate::support::Rng;
 use crate::consumers::pipeline::{Nodes, RECORDS, audited, clients, fill, may_pass, node};
 use crate::support::cluster::rounds;
 use crate::support::drill_topic::PARTITIONS;
@@ -63,9 +63,9 @@ impl Consumer {
             ..AcquireRequest::default()
         };
         let mut late: Vec<(Instant, String, String)> = Vec::new();
-        let mut dice = Dice::new(turn as u64);
+        let mut rng = Rng(turn as u64);
         while !*self.stop.borrow() {
-            turn += usize::from(dice.roll(4) == 0);
+            turn += usize::from(rng.index(4) == 0);
             let client = node(&self.nodes, turn);
             let from = Instant::now();
             let wait = Duration::from_millis(200);

@@ -21,6 +21,7 @@ mod history;
 mod node;
 mod world;
 
+use crate::testing::Rng;
 use controller::Founding;
 use history::Seen;
 use world::World;
@@ -83,32 +84,6 @@ const MUTANTS: [Mutant; 14] = [
     Mutant::ContinuationAtAnyOffset,
     Mutant::ContinuationOfAnyEpoch,
 ];
-
-/// Random numbers from a seed (SplitMix64).
-#[derive(Debug, Clone)]
-struct Rng(u64);
-
-impl Rng {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    fn below(&mut self, n: u64) -> u64 {
-        self.next() % n
-    }
-
-    fn between(&mut self, from: u64, to: u64) -> u64 {
-        from + self.below(to - from)
-    }
-
-    fn percent(&mut self, chance: u64) -> bool {
-        self.below(100) < chance
-    }
-}
 
 fn run(seed: u64, mutant: Option<Mutant>) -> Result<Seen, String> {
     World::new(seed, mutant, None).run()

@@ -17,6 +17,7 @@ mod process;
 mod world;
 
 use checks::Seen;
+pub(in crate::group) use pilgrimage_core::testing::Rng;
 use world::World;
 
 /// A rule that is taken away.
@@ -56,32 +57,6 @@ const MUTANTS: [Mutant; 10] = [
     Mutant::ResetUnheard,
     Mutant::NeverFresh,
 ];
-
-/// Random numbers from a seed (SplitMix64).
-#[derive(Debug, Clone)]
-pub(in crate::group) struct Rng(pub(in crate::group) u64);
-
-impl Rng {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    pub(in crate::group) fn below(&mut self, n: u64) -> u64 {
-        self.next() % n
-    }
-
-    fn between(&mut self, from: u64, to: u64) -> u64 {
-        from + self.below(to - from)
-    }
-
-    pub(in crate::group) fn percent(&mut self, chance: u64) -> bool {
-        self.below(100) < chance
-    }
-}
 
 fn run(seed: u64, mutant: Option<Mutant>) -> Result<Seen, String> {
     World::new(seed, mutant).run()

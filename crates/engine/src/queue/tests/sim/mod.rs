@@ -16,6 +16,7 @@ mod world;
 use super::*;
 use history::{Event, History};
 use limits::Limits;
+pub(super) use pilgrimage_core::testing::Rng;
 use world::World;
 
 /// A rule that is taken away.
@@ -121,34 +122,6 @@ const JOB_PATHS: [&str; 4] = [
     "snoozed",
     "snoozed too often",
 ];
-
-/// Random numbers from a seed (SplitMix64).
-#[derive(Debug, Clone)]
-pub(super) struct Rng(pub(super) u64);
-
-impl Rng {
-    pub(super) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    pub(super) fn below(&mut self, n: u64) -> u64 {
-        self.next() % n
-    }
-
-    pub(super) fn percent(&mut self, chance: u64) -> bool {
-        self.below(100) < chance
-    }
-
-    /// One of them, taken out.
-    fn draw<T>(&mut self, from: &mut Vec<T>) -> Option<T> {
-        let count = from.len() as u64;
-        (0 < count).then(|| from.swap_remove(self.below(count) as usize))
-    }
-}
 
 fn run(seed: u64, mutant: Option<Mutant>) -> Result<BTreeMap<&'static str, u64>, String> {
     let run = std::panic::catch_unwind(|| World::new(seed, mutant).run());

@@ -81,10 +81,10 @@ impl Worker {
         );
         let (result, now) = self.sim.with(|world| {
             let length = match world.fault(20) {
-                true => world.rng.below(6_000),
-                false => world.rng.below(100),
+                true => world.rng.index(6_000),
+                false => world.rng.index(100),
             };
-            let value = format!("\"{:x<length$}\"", world.rng.below(1 << 30));
+            let value = format!("\"{:x<length$}\"", world.rng.index(1 << 30));
             let job = world.ledger.job(&id);
             let result = NewResult {
                 id: job.id.clone(),
@@ -200,7 +200,7 @@ impl Worker {
         let (sim, Workload { queue, topic, .. }) = (&self.sim, &self.workload);
         let reserve = sim.with(|it| Reserve {
             queue: queue.clone(),
-            max: 1 + it.rng.below(3),
+            max: 1 + it.rng.index(3),
             ends: vec![(*topic, Partition(0), it.end_of(queue))],
             runs: false,
             idle: None,
@@ -249,7 +249,7 @@ impl Worker {
 }
 
 fn any_job(world: &mut World) -> Option<Job> {
-    let index = world.rng.below(world.ledger.jobs.len().max(1));
+    let index = world.rng.index(world.ledger.jobs.len().max(1));
     world.ledger.jobs.values().nth(index).cloned()
 }
 

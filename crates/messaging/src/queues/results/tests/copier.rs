@@ -103,7 +103,7 @@ async fn append(sim: &Sim, place: Place, batches: Vec<Bytes>) -> Option<()> {
     }
     if sim.fault(10) {
         sim.with(|it| {
-            let count = it.rng.below(batches.len() + 1);
+            let count = it.rng.index(batches.len() + 1);
             store(it, place, &batches[..count]);
         });
         return None;

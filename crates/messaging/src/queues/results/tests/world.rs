@@ -18,6 +18,7 @@ use crate::queues::results::Destination;
 use crate::queues::results::records::result_key;
 use pilgrimage_api::v1::JobId;
 use pilgrimage_core::record::partition_for_key;
+use pilgrimage_core::testing::Rng;
 use pilgrimage_core::types::{
     Capability, GroupName, Offset, Partition, Shape, Timestamp, TopicId, TopicName,
 };
@@ -34,26 +35,6 @@ pub(super) const LOCK_MS: u32 = 400;
 
 /// How often each path was taken.
 pub(super) type Seen = BTreeMap<&'static str, u64>;
-
-/// Random numbers from a seed (SplitMix64).
-pub(super) struct Rng(u64);
-
-impl Rng {
-    pub(super) fn below(&mut self, n: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((z ^ (z >> 31)) % n as u64) as usize
-    }
-
-    pub(super) fn percent(&mut self, chance: usize) -> bool {
-        self.below(100) < chance
-    }
-
-    pub(super) fn pick<T: Clone>(&mut self, from: &[T]) -> T {
-        from[self.below(from.len())].clone()
-    }
-}
 
 /// A queue, which consumes one partition of the topic with its name.
 #[derive(Clone)]
@@ -129,17 +110,17 @@ impl Sim {
         self.with(|it| it.saw(path));
     }
 
-    pub(super) fn percent(&self, chance: usize) -> bool {
+    pub(super) fn percent(&self, chance: u64) -> bool {
         self.with(|it| it.rng.percent(chance))
     }
 
-    pub(super) fn fault(&self, chance: usize) -> bool {
+    pub(super) fn fault(&self, chance: u64) -> bool {
         self.with(|it| it.fault(chance))
     }
 
     /// Waits for up to so many milliseconds of simulated time.
     pub(super) async fn let_pass(&self, most: usize) {
-        let until = self.with(|it| it.time + it.rng.below(most) as u64);
+        let until = self.with(|it| it.time + it.rng.index(most) as u64);
         pause().await;
         while self.with(|it| it.time < until) {
             pause().await;
@@ -205,7 +186,7 @@ impl World {
         let workload = Workload {
             queue: name.parse().unwrap(),
             topic: TopicId(Uuid::from_u128(jobs)),
-            partitions: 1 + self.rng.below(3) as u32,
+            partitions: 1 + self.rng.index(3) as u32,
             to: Destination {
                 topic: TopicId(Uuid::from_u128(results)),
                 compresses: self.rng.percent(20),
@@ -237,7 +218,7 @@ impl World {
         *self.seen.entry(path).or_default() += 1;
     }
 
-    pub(super) fn fault(&mut self, chance: usize) -> bool {
+    pub(super) fn fault(&mut self, chance: u64) -> bool {
         self.has_faults && self.rng.percent(chance)
     }
 
@@ -267,7 +248,7 @@ impl World {
 
     fn submit(&mut self) {
         let workload = self.rng.pick(&self.workloads);
-        for _ in 0..=self.rng.below(4) {
+        for _ in 0..=self.rng.index(4) {
             let offset = self.end_of(&workload.queue);
             let id = Self::id_of(&workload.queue, offset);
             let partition = partition_for_key(&result_key(&id), workload.partitions);
@@ -331,22 +312,22 @@ impl World {
                 .then_some("failed over after a copy"),
         };
         path.into_iter().for_each(|it| self.saw(it));
-        self.coordinator.now = self.rng.below(1_000_000) as u64;
-        self.coordinator.wall.0 += self.rng.below(2_000) as i64 - 1_000;
+        self.coordinator.now = self.rng.index(1_000_000) as u64;
+        self.coordinator.wall.0 += self.rng.index(2_000) as i64 - 1_000;
         let keeps_inflight = self.rng.percent(50);
         match self.coordinator.fail_over(keeps_inflight) {
             true if keeps_inflight => self.saw("kept without a response"),
             true => self.saw("lost with the coordinator"),
             false => {}
         }
-        (self.leader, self.epoch) = (self.rng.below(NODES), self.epoch + 1);
+        (self.leader, self.epoch) = (self.rng.index(NODES), self.epoch + 1);
         self.signals[self.leader].took_over = true;
         self.check_committed();
         self.skip_announcements();
     }
 
     fn change_availability(&mut self) {
-        let index = self.rng.below(self.ledger.logs.len());
+        let index = self.rng.index(self.ledger.logs.len());
         let log = self.ledger.logs.values_mut().nth(index).unwrap();
         log.is_unavailable = !log.is_unavailable && self.rng.percent(60);
     }
@@ -366,12 +347,12 @@ impl Run {
     fn step(&mut self) {
         let (sim, context) = (&self.sim, &mut task::Context::from_waker(Waker::noop()));
         sim.with(|it| self.tasks.append(&mut it.spawned));
-        let first = sim.with(|it| it.rng.below(self.tasks.len()));
+        let first = sim.with(|it| it.rng.index(self.tasks.len()));
         self.tasks.rotate_left(first);
         (self.tasks)
             .retain_mut(|it| sim.percent(30) || it.future.as_mut().poll(context).is_pending());
         let mut world = self.world();
-        let ms = world.rng.below(10);
+        let ms = world.rng.index(10);
         world.pass(ms);
         if world.rng.percent(10) {
             world.coordinator.tick();
@@ -386,12 +367,12 @@ impl Run {
 
     fn disturb(&mut self) {
         let sim = self.sim.clone();
-        match sim.with(|it| it.rng.below(200)) {
+        match sim.with(|it| it.rng.index(200)) {
             0..8 => self.world().submit(),
             8..12 => actors::spawn_canceller(&sim),
             12..18 => actors::spawn_any_reader(&sim),
             18..23 => self.world().change_availability(),
-            23..25 => sim.with(|it| it.coordinator.compact(1 + it.rng.below(8))),
+            23..25 => sim.with(|it| it.coordinator.compact(1 + it.rng.index(8))),
             25 => self.world().pass(LOCK_MS as usize),
             26..29 => self.world().fail_over(),
             29 => self.crash(),
@@ -415,7 +396,7 @@ pub(super) fn run(seed: u64) -> Seen {
     let sim = Sim(Rc::new(RefCell::new(World::new(seed))));
     (0..NODES).for_each(|node| copier::spawn(&sim, node));
     for workload in sim.with(|it| it.workloads.clone()) {
-        for _ in 0..=sim.with(|it| it.rng.below(3)) {
+        for _ in 0..=sim.with(|it| it.rng.index(3)) {
             actors::spawn_worker(&sim, workload.clone());
         }
     }
