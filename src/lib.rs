@@ -230,3 +230,12 @@ pub mod telemetry {
         TOPIC_RECORDS, TOPIC_REMOTE_BYTES, UNCLEAN_ELECTIONS, UNDER_MIN_IN_SYNC, UNDER_REPLICATED,
     };
 }
+
+/// For the command line: copies Kafka's topics and groups.
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub mod mirror {
+    pub use pilgrimage_mirror::{
+        Check, Copier, Error, Event, Handover, Moved, Patterns, Progress, Sides, Status,
+    };
+}

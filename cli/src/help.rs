@@ -17,7 +17,7 @@ const GROUPS: [(&str, &str); 4] = [
     ),
     (
         "Cluster commands",
-        "start stop status cluster node apply diff export backup restore autoscaler",
+        "start stop status cluster node apply diff export backup restore mirror autoscaler",
     ),
     (
         "Security commands",

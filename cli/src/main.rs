@@ -22,8 +22,9 @@ use clap::{CommandFactory, Parser, Subcommand};
 
 use commands::{
     acls, api_keys, autoscaler, backup, bench, brokers, cluster, completions, consume, context,
-    definitions, get, groups, jobs, keys, log, login, node, produce, queues, schedules, schemas,
-    sources, start, subscriptions, tls, tokens, topics, trace, transactions, users, variables,
+    definitions, get, groups, jobs, keys, log, login, mirror, node, produce, queues, schedules,
+    schemas, sources, start, subscriptions, tls, tokens, topics, trace, transactions, users,
+    variables,
 };
 use connection::target::Target;
 use failure::{EXIT_CODES, Exit, Failure};
@@ -87,6 +88,7 @@ enum Command {
     Autoscaler(autoscaler::AutoscalerArgs),
     Backup(backup::BackupArgs),
     Restore(backup::RestoreArgs),
+    Mirror(mirror::MirrorArgs),
     Context(context::ContextArgs),
     Login(login::LoginArgs),
     /// Revoke the stored session and remove the login from this machine.
@@ -148,6 +150,7 @@ impl Cli {
                 target.warn_if_named("this command writes the directory of --storage");
                 backup::restore(args, output).await
             }
+            Command::Mirror(args) => mirror::run(args, &target, output).await,
             Command::Context(args) => context::run(args, &target.tls, output),
             Command::Login(args) => login::login(args, &target, output).await,
             Command::Logout => login::logout(&target, output).await,
@@ -287,6 +290,9 @@ mod tests {
             "topic alter orders --tiered false --local-retention none",
             "topic offload orders",
             "start --object-store s3://b/p --restore --upload-interval 10s",
+            "mirror run shop.* --until-caught-up --from client.properties",
+            "mirror move --group billing --topic shop.invoices --timeout 2m --force",
+            "mirror status",
             "backup monday",
             "restore monday --storage data --master-key-file key",
             "topic describe orders",
@@ -386,6 +392,8 @@ mod tests {
             "topic recover orders",
             "topic alter orders --tiered maybe",
             "backup",
+            "mirror run",
+            "mirror move --force",
             "produce orders --acks some",
             "produce orders --key k --key-separator :",
             "--output xml node",

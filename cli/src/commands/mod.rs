@@ -21,6 +21,7 @@ pub(crate) mod local_cluster;
 pub(crate) mod log;
 pub(crate) mod login;
 pub(crate) mod messages;
+pub(crate) mod mirror;
 pub(crate) mod moving;
 pub(crate) mod node;
 pub(crate) mod object_storage;

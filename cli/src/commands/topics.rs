@@ -291,6 +291,7 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
             let encryption = keys::of_topic(&client, &name).await?;
             let max_partitions = topic_growth::get(&client, &name).await?;
             let damage = node::damage(&nodes, |range| range.topic == name.as_str());
+            let mirror = super::mirror::describe(&client, &name).await;
             output.one(
                 &Described {
                     topic: &topic,
@@ -303,7 +304,7 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
                         + &object_storage::describe(&topic, &partitions)
                         + &topic_growth::describe(max_partitions)
                         + &keys::describe(encryption.as_ref(), topic.topic.partitions);
-                    format!("{}\n\n{partitions}{damage}", describe(&topic))
+                    format!("{}\n\n{partitions}{mirror}{damage}", describe(&topic))
                 },
             )
         }

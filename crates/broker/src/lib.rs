@@ -41,13 +41,14 @@ pub use pilgrimage_messaging::{
     DelayedPage, Elsewhere, Fate, FetchError, Fetched, FinishedMessages, FinishedOffsets, From,
     GroupDescription, GroupError, KafkaGroupError, KafkaGroups, KafkaTransactionError,
     KafkaTransactions, KeyWait, Lags, LedPartition, Listed, ListedGroup, ListedQueue, LocalReplica,
-    LocalTopic, LocalTopics, Logins, LookupError, Message, MessageError, MoveStatus, MoveTask,
-    MoveTasks, NextRead, OffsetReset, Once, OrderedAppend, OrderedBatch, Page, PartitionOffset,
-    PartitionStatus, Passed, PassedAnswer, PassedRequest, Place, Placed, Poll, Polled, Portion,
-    Produce, ProduceError, Produced, QueueDescription, QueueMessages, QueuePartition, Receiver,
-    RecordList, RecordRefusal, ResetOffsets, SESSION, Schemas, ScramLogin, Settled, SingleSignOn,
-    Skipped, Source, SqsEntry, SqsStore, Staged, TopicDescription, TopicSchemaError, Transacted,
-    TransactionRequest, budget, connections, gate, kafka_group_id, kafka_group_name,
+    LocalTopic, LocalTopics, Logins, LookupError, Message, MessageError, MirrorError, MoveStatus,
+    MoveTask, MoveTasks, NextRead, OffsetReset, Once, OrderedAppend, OrderedBatch, Page,
+    PartitionOffset, PartitionStatus, Passed, PassedAnswer, PassedRequest, Place, Placed, Poll,
+    Polled, Portion, Produce, ProduceError, Produced, QueueDescription, QueueMessages,
+    QueuePartition, Receiver, RecordList, RecordRefusal, ResetOffsets, SESSION, Schemas,
+    ScramLogin, Settled, SingleSignOn, Skipped, Source, SqsEntry, SqsStore, Staged,
+    TopicDescription, TopicSchemaError, Transacted, TransactionRequest, budget, connections, gate,
+    kafka_group_id, kafka_group_name,
 };
 pub use pilgrimage_messaging::{RecordCursor, report_corrupt};
 pub use pilgrimage_metadata::{EncryptionError, MasterKeys, ReplicaChange};

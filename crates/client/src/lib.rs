@@ -61,6 +61,7 @@ mod keys;
 mod lane;
 mod level;
 mod messages;
+mod mirrors;
 mod node;
 mod nodes;
 mod object_storage;

@@ -24,6 +24,7 @@ mod handler;
 mod hooks;
 mod impact;
 mod jobs;
+mod mirrors;
 mod produce;
 mod redirect;
 mod registry;

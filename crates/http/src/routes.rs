@@ -17,10 +17,10 @@ use super::auth::{accounts, session, tokens};
 use super::consume::{fairness, group_sse, groups, messages, offsets, queues, trace, transactions};
 use super::fetch::{self, key, raw};
 use super::handler::routes;
-use super::jobs;
 use super::produce::{self, idempotency, publish};
 use super::router::{Access, ApiRouter, On, Router};
 use super::{App, dry_run, hooks, impact, registry, resending, schedules, sources, subscriptions};
+use super::{jobs, mirrors};
 use crate::admin::kafka_transactions;
 use pilgrimage_broker::Admission;
 use pilgrimage_core::auth::Operation;
@@ -50,6 +50,7 @@ use pilgrimage_core::auth::Operation;
         (name = "Subscriptions", description = "Records pushed to HTTP endpoints as signed webhooks"),
         (name = "Schedules", description = "Records that the cluster writes on a timetable"),
         (name = "Sources", description = "Webhooks of providers, verified and appended to topics"),
+        (name = "Mirrors", description = "Topics that copy a Kafka topic with its offsets, as `pilgrimage mirror` drives them"),
         (name = "Schema registry", description = "Confluent's REST API. Errors have `error_code` and `message`, and every path may start with `/contexts/{context}`"),
         (name = "Cluster", description = "Nodes, partition leaders and reassignments"),
         (name = "Node", description = "The node, its health and its load"),
@@ -243,6 +244,12 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
         .on(on(Delete, On::Any), routes!(sources::delete_source))
         .on(HOOK, routes!(hooks::receive_webhook))
         .on(HOOK, routes!(hooks::verify_webhook_url))
+        .on_list(on(Describe, On::Any), routes!(mirrors::list_mirrors))
+        .on(on(Create, On::Topic), routes!(mirrors::put_mirror))
+        .on(on(Read, On::Topic), routes!(mirrors::get_mirror_partition))
+        .on(on(Write, On::Topic), routes!(mirrors::append_to_mirror))
+        .on(on(Alter, On::Topic), routes!(mirrors::move_mirror_group))
+        .on(on(Alter, On::Topic), routes!(mirrors::move_mirror))
         .on(on(Describe, On::Any), routes!(dry_run::try_change))
         .on(on(Describe, On::Any), routes!(impact::find_impact))
         .on_list(on(Describe, On::Node), routes!(cluster::get_cluster))

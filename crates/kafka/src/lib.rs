@@ -29,5 +29,6 @@ mod server;
 mod settings;
 mod telemetry;
 
+pub use configs::topic_settings;
 pub use server::{Options, Server};
 pub use settings::{FollowerReads, JavaCodec};

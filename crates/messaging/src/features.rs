@@ -13,6 +13,7 @@ use crate::groups::Groups;
 use crate::jobs::{Jobs, Waits, Watchers};
 use crate::kafka_transactions::{KafkaTransactions, orphans};
 use crate::local::LocalTopics;
+use crate::mirrors::Mirrors;
 use crate::move_tasks::MoveTasks;
 use crate::queues::retention_floor::{self, RetentionFloor};
 use crate::queues::{Deliveries, Queues, background_scans};
@@ -46,6 +47,7 @@ pub struct Messaging {
     pub jobs: Arc<Jobs>,
     pub access: Arc<Access>,
     pub move_tasks: Arc<MoveTasks>,
+    pub mirrors: Mirrors,
     pub budgets: Budgets,
     retention_floor: Arc<RetentionFloor>,
     pub(crate) coordinators: Arc<Coordinators>,
@@ -136,6 +138,13 @@ impl Messaging {
             access: access.clone(),
             budgets: budgets.clone(),
         });
+        let mirrors = Mirrors {
+            node: node.clone(),
+            coordinators: coordinators.clone(),
+            topics: topics.clone(),
+            reader: reader.clone(),
+            writer: writer.clone(),
+        };
         let messaging = Arc::new(Self {
             schemas,
             topics,
@@ -153,6 +162,7 @@ impl Messaging {
             jobs,
             access,
             move_tasks,
+            mirrors,
             budgets,
             retention_floor,
             coordinators: coordinators.clone(),

@@ -21,6 +21,7 @@ mod kafka_groups;
 pub mod kafka_transactions;
 mod local;
 mod memory;
+mod mirrors;
 mod move_tasks;
 pub mod objects;
 pub mod peer_server;
@@ -50,6 +51,7 @@ pub use groups::{
 pub use kafka_groups::{ByTopic, KafkaGroupError, KafkaGroups, kafka_group_id, kafka_group_name};
 pub use kafka_transactions::{AbortTransactionError, KafkaTransactionError, KafkaTransactions};
 pub use local::{LedPartition, LocalReplica, LocalTopic, LocalTopics, OrderedAppend, OrderedBatch};
+pub use mirrors::{MirrorError, Mirrors};
 pub use move_tasks::{MoveTask, MoveTasks};
 pub use queues::message_error::MessageError;
 pub use queues::{Acquire, Message, QueueDescription, QueuePartition, Receiver};

@@ -11,6 +11,7 @@ use crate::coordinators::stable_offset::{self, Complete};
 use crate::coordinators::wakeups::ReadWakeups;
 use crate::dead_letters::{chosen, handled, letter_queue};
 use crate::groups::requests::{Commit, DescribeGroup, Forget, Leave, PollGroup, Reset};
+use crate::mirrors::{AppendMirrored, DescribeCopy, MoveOffsets};
 use crate::objects::{Growth, Reserve};
 use crate::queues::backlog::{CountScheduled, DescribeRetained};
 use crate::queues::oldest_due::FindOldestDue;
@@ -38,7 +39,7 @@ use pilgrimage_node::node::rpc::{APPEND_STREAM, Append, Appends, Ask, on, plain,
 pub type Served = Option<Result<Body, String>>;
 
 /// The paths of [`serve_streamed`].
-pub const STREAMED: [&str; 7] = [
+pub const STREAMED: [&str; 8] = [
     remote_watch::WATCH,
     APPEND_STREAM,
     forward::PATH,
@@ -46,6 +47,7 @@ pub const STREAMED: [&str; 7] = [
     Append::PATH,
     Appends::PATH,
     AppendIfUnchanged::PATH,
+    AppendMirrored::PATH,
 ];
 
 /// Bytes of a request that does not flow: the batches of one append, and their names.
@@ -87,6 +89,7 @@ pub async fn serve_streamed(
     let body = match path {
         Append::PATH => on(bytes, |ask, batches| writer.serve_append(ask, batches)).await,
         Appends::PATH => on(bytes, |ask, batches| writer.serve_appends(ask, batches)).await,
+        AppendMirrored::PATH => on(bytes, |ask, it| messaging.mirrors.serve_append(ask, it)).await,
         _ => on(bytes, |ask, it| writer.serve_append_if_unchanged(ask, it)).await,
     };
     body.map(Response::new)
@@ -133,6 +136,7 @@ pub async fn serve(messaging: &Messaging, path: &str, bytes: Bytes) -> Served {
         ReadWakeups::PATH => plain(bytes, |ask| coordinators.serve_wakeups(ask)).await,
         ReadAnnouncements::PATH => plain(bytes, |ask| coordinators.serve_announcements(ask)).await,
         Reserve::PATH => plain(bytes, |ask| coordinators.objects.serve_reserve(ask)).await,
+        DescribeCopy::PATH => plain(bytes, |ask| messaging.mirrors.serve_describe(ask)).await,
         Trim::PATH => plain(bytes, |ask| topics.serve_trim(ask)).await,
         Describe::PATH => plain(bytes, |ask: Describe| topics.led(ask.topics)).await,
         ReadConsumerHistory::PATH => {
@@ -175,6 +179,7 @@ carried!(
     Commit => Commit::growth,
     Leave,
     Reset => Reset::growth,
+    MoveOffsets => MoveOffsets::growth,
     DescribeGroup,
     Forget,
     consumers::ListGroups,

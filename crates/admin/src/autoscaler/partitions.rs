@@ -79,9 +79,9 @@ impl Autoscaling {
     pub fn growable<'a>(&self, topics: impl Iterator<Item = &'a TopicName>) -> Vec<Growable> {
         let view = self.node.view();
         let growable = topics.filter_map(|name| {
-            let topic = view
-                .topic(name)
-                .filter(|it| !view.cleanup_of(it.id).compacts())?;
+            let topic = view.topic(name).filter(|it| {
+                !view.cleanup_of(it.id).compacts() && !view.catalog.is_mirror(it.id)
+            })?;
             Some(Growable {
                 max_partitions: maximum(&view.catalog, topic.id)?,
                 topic: name.clone(),

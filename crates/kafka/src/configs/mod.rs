@@ -130,6 +130,21 @@ pub(crate) fn patch<'a>(
     Ok(patch)
 }
 
+/// The settings for a new topic with these configs.
+///
+/// # Errors
+/// Why one of them is not supported or out of range.
+pub fn topic_settings<'a>(
+    configs: impl IntoIterator<Item = (&'a str, &'a str)>,
+) -> Result<TopicConfigPatch, String> {
+    let (base, configs) = (TopicConfig::default(), configs.into_iter());
+    let patch = patch(&base, configs.map(|(name, value)| (name, Some(value))));
+    let patch = patch.map_err(|failure| failure.message)?;
+    base.of_new_topic(&patch)
+        .map_err(|error| error.to_string())?;
+    Ok(patch)
+}
+
 fn invalid(name: &str, why: &str) -> Failure {
     let why = format!("topic config {name:.100} {why}");
     Failure::new(ErrorCode::INVALID_CONFIG, why)

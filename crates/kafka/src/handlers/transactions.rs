@@ -120,6 +120,9 @@ pub(super) async fn add_partitions(
                 .map_err(|it| code(&it));
             for index in &wanted.partitions {
                 let found = topic.clone().and_then(|topic| {
+                    // Even an aborted transaction would take an offset, with its marker.
+                    let writable = topic.check_writable();
+                    writable.map_err(|error| code(&error.into()))?;
                     let partition = topic.check_partition(Partition(index.cast_unsigned()));
                     let partition = partition.or(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
                     Ok(more

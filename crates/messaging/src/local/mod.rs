@@ -247,6 +247,11 @@ impl LocalTopic {
         self.0.cleanup
     }
 
+    /// Refuses a write to a mirror.
+    pub fn check_writable(&self) -> Result<(), TopicError> {
+        self.0.check_writable()
+    }
+
     /// The leader and the replicas of each partition, in order.
     pub fn records(&self) -> impl Iterator<Item = &PartitionRecord> {
         self.0.partitions.iter().map(|place| &*place.record)

@@ -319,7 +319,11 @@ impl Queues {
         }
         let mut starts = Vec::new();
         for name in names {
-            if start == From::Earliest || missing.contains_key(name) {
+            // A mirror never had the offsets before its start, so the queue must not count them as lost.
+            let view = self.node.view();
+            let starts_at_zero = start == From::Earliest
+                && (view.topic(name)).is_none_or(|it| view.catalog.mirror_of(it.id).is_none());
+            if starts_at_zero || missing.contains_key(name) {
                 continue;
             }
             let topic = self.node.existing_topic(name).await?;

@@ -44,7 +44,7 @@ pub(super) fn refusal(name: &TopicName, error: ApplyError) -> TopicError {
     }
 }
 
-fn failure(name: &TopicName, error: CatalogError) -> TopicError {
+pub(super) fn failure(name: &TopicName, error: CatalogError) -> TopicError {
     match error {
         CatalogError::Apply(error) => refusal(name, error),
         CatalogError::Contended => TopicError::Metadata(error.to_string()),
@@ -284,7 +284,7 @@ impl Topics {
     }
 
     /// Reserves the memory that the change needs. One that the metadata refuses needs none.
-    async fn reserve(
+    pub(super) async fn reserve(
         &self,
         name: &TopicName,
         change: &TopicChange,
@@ -298,7 +298,7 @@ impl Topics {
         Ok((objects.reserve_topic(name, (&before, &after.view), purpose)).await?)
     }
 
-    async fn propose(
+    pub(super) async fn propose(
         &self,
         change: TopicChange,
         entry: Option<EntryEdit<'_>>,
@@ -365,6 +365,8 @@ impl Topics {
     ) -> Result<TopicChange, TopicError> {
         let cleanup = cleanup_to_propose(name, &patch.cleanup)?;
         let tier = self.tier_to_propose(name, &patch.tier).await?;
+        let topic = self.node.existing_topic(name).await?;
+        super::mirrors::check_change(&topic, &patch.settings)?;
         if let Some(partitions) = patch.settings.partitions {
             self.check_growth(name, partitions).await?;
         }
@@ -374,7 +376,7 @@ impl Topics {
             at: self.node.now(),
         };
         Ok(TopicChange {
-            topic: self.node.existing_topic(name).await?.entry.id,
+            topic: topic.entry.id,
             settings: Some((alter, cleanup, tier)),
             moves: Vec::new(),
             edit: None,

@@ -3,6 +3,7 @@
 mod changes;
 mod health;
 pub(crate) mod letters;
+mod mirrors;
 mod rehearsal;
 pub(crate) mod reminders;
 pub(crate) mod sqs;

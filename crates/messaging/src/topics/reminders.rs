@@ -81,6 +81,7 @@ impl Topics {
         let mut growth = TopicConfigPatch::default();
         growth.settings.partitions = patch.settings.partitions;
         let topic = self.node.existing_topic(name).await?;
+        super::mirrors::check_change(&topic, &patch.settings)?;
         let present = topic.entry.settings.partitions;
         if growth != *patch || growth.settings.partitions < Some(present) {
             let why = "applies only to a change that adds partitions, and names no other setting";

@@ -165,6 +165,7 @@ impl Writer {
             self.check_first_batches(name, partition, sent, how).await?;
         }
         let topic = self.topics.topic_for_produce(name).await?;
+        topic.check_writable()?;
         // Another request may have created it meanwhile, as a compacted topic.
         if let Some(sent) = unchecked.filter(|_| topic.cleanup.compacts()) {
             chosen = Box::pin(

@@ -253,6 +253,7 @@ impl Writer {
             Some(known) if !topic.is_internal() => known,
             _ => self.topics.topic_for_produce(topic).await?,
         };
+        topic.check_writable()?;
         if checked.was_missing
             && let Some(refusal) = missing_key(&topic, records)
         {
@@ -425,7 +426,7 @@ impl Writer {
         }
     }
 
-    async fn append_reserved(
+    pub(crate) async fn append_reserved(
         &self,
         handle: &PartitionHandle,
         reservation: Reservation<'_>,

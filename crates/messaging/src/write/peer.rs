@@ -104,7 +104,7 @@ impl Writer {
 }
 
 /// The body cut into batches, each to be written into.
-fn split(bytes: Bytes, lengths: &[u32]) -> Option<Vec<BytesMut>> {
+pub(crate) fn split(bytes: Bytes, lengths: &[u32]) -> Option<Vec<BytesMut>> {
     let mut rest = BytesMut::from(bytes);
     let mut batches = Vec::with_capacity(lengths.len());
     for length in lengths {

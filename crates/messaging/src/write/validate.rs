@@ -23,6 +23,7 @@ pub(crate) fn record(
     now: Timestamp,
     limit: Option<RecordLimit>,
 ) -> Result<(), ProduceError> {
+    topic.check_writable()?;
     content(&topic.entry.settings, record, now, limit)
         .map_err(|error| RecordRefusal::Invalid(error).at(index))?;
     if limit != Some(RecordLimit::FromQueue) {

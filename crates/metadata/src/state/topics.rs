@@ -81,7 +81,12 @@ impl State {
         if asked < current {
             return Err(Rejected::FewerPartitions { current, asked });
         }
-        let config = TopicConfig::from((topic.settings.clone(), self.view.cleanup_of(topic.id)));
+        let mut config =
+            TopicConfig::from((topic.settings.clone(), self.view.cleanup_of(topic.id)));
+        // A mirror grows with its origin, also if it is compacted.
+        if self.view.catalog.is_mirror(topic.id) {
+            config.settings.partitions = asked;
+        }
         let TopicConfig {
             settings, cleanup, ..
         } = config.with(&(patch.clone(), cleanup).into())?;

@@ -165,6 +165,10 @@ pub enum TopicError {
     #[unreleased(released::uncopied)]
     #[error(transparent)]
     Uncopied(#[from] UncopiedLetters),
+    /// The topic takes only the records of its origin.
+    #[unreleased(released::mirror)]
+    #[error("topic {0} {why}", why = released::MIRROR)]
+    Mirror(TopicName),
 }
 
 impl TopicError {
@@ -174,6 +178,7 @@ impl TopicError {
             Self::NotFound(_) => Code::TopicNotFound,
             Self::Partition(_) => Code::PartitionNotFound,
             Self::Exists(_) => Code::TopicExists,
+            Self::Mirror(_) => Code::Conflict,
             Self::InvalidName(_) | Self::Reserved(_) => Code::InvalidName,
             Self::MemoryPressure(_) | Self::Uncopied(_) => Code::Overloaded,
             Self::Settings(_) => Code::InvalidSettings,

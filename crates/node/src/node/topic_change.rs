@@ -27,7 +27,7 @@ impl Node {
         mut change: TopicChange,
         entry: Option<EntryEdit<'_>>,
     ) -> Result<(), CatalogError> {
-        let is_single = change.moves.is_empty() && entry.is_none();
+        let is_single = change.moves.is_empty() && change.edit.is_none() && entry.is_none();
         if is_single || !self.allows(Capability::TopicChanges) {
             return self.change_topic_in_steps(change, entry).await;
         }
@@ -38,15 +38,16 @@ impl Node {
             self.pause_until(change.topic, &after).await;
         }
         for _ in 0..EDIT_ATTEMPTS {
-            change.edit = entry.map(|(name, edit)| {
+            if let Some((name, edit)) = entry {
                 let key = Catalog::topic_key(change.topic, name);
                 let before = self.store.catalog().get(&key).cloned();
-                CatalogEdit {
+                change.edit = Some(CatalogEdit {
                     writes: vec![(key.clone(), edit(before.clone()))],
                     expected: (key, before),
-                }
-            });
+                });
+            }
             match self.store.change_topic(change.clone()).await {
+                Ok(false) if entry.is_none() => break,
                 Ok(false) => {}
                 applied @ (Ok(true) | Err(ApplyError::Rejected(_))) => {
                     self.settle().await;

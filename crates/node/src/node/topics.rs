@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
 use super::Node;
-use super::error::UnknownPartition;
+use super::error::{TopicError, UnknownPartition};
 use super::rpc::{NotLeader, PartitionKey};
 use crate::partition::PartitionHandle;
 use pilgrimage_core::tasks::boxed;
@@ -28,6 +28,8 @@ pub struct Topic {
     pub entry: Arc<TopicEntry>,
     /// From the same view as `entry`, which is replaced whenever these change.
     pub cleanup: CleanupSettings,
+    /// Whether it takes only the records of its origin at Kafka. Also from the same view.
+    pub is_mirror: bool,
     /// Index = partition.
     pub partitions: Vec<Place>,
     /// Changes whenever readers may see more, here or elsewhere.
@@ -50,6 +52,7 @@ impl Topic {
         });
         Some(Self {
             cleanup: view.cleanup_of(entry.id),
+            is_mirror: view.catalog.is_mirror(entry.id),
             partitions: places.collect(),
             entry,
             progress: watch::Sender::new(0),
@@ -76,6 +79,15 @@ impl Topic {
 
     pub fn check_partition(&self, partition: Partition) -> Result<Partition, UnknownPartition> {
         self.place(partition).map(|_| partition)
+    }
+
+    /// Refuses a write to a mirror, which would take the offset of a record at Kafka.
+    #[inline]
+    pub fn check_writable(&self) -> Result<(), TopicError> {
+        match self.is_mirror {
+            true => Err(TopicError::Mirror(self.entry.name.clone())),
+            false => Ok(()),
+        }
     }
 
     /// The partition's name for people.
@@ -107,6 +119,7 @@ impl Topic {
         Self {
             entry: self.entry.clone(),
             cleanup: self.cleanup,
+            is_mirror: self.is_mirror,
             partitions,
             progress: self.progress.clone(),
             led: self.led.clone(),

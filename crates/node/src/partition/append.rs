@@ -109,10 +109,42 @@ impl PartitionHandle {
         Ok(reservation.filter(|_| self.role().leads))
     }
 
+    /// As [`reserve`](Self::reserve), for the records of a mirror's origin.
+    #[doc(hidden)]
+    pub fn reserve_mirrored(
+        &self,
+        request: &AppendRequest,
+    ) -> Result<Option<Reservation<'_>>, AppendError> {
+        let reservation = self.reserve_as(true, request)?;
+        Ok(reservation.filter(|_| self.role().leads))
+    }
+
+    /// Makes known whether its topic is a mirror.
+    pub(crate) fn set_mirror(&self, is_mirror: bool) {
+        self.shared.is_mirror.store(is_mirror, Ordering::Release);
+    }
+
     fn reserve_unless_paused(
         &self,
         request: &AppendRequest,
     ) -> Result<Option<Reservation<'_>>, AppendError> {
+        self.reserve_as(false, request)
+    }
+
+    fn reserve_as(
+        &self,
+        is_mirrored: bool,
+        request: &AppendRequest,
+    ) -> Result<Option<Reservation<'_>>, AppendError> {
+        // The sender has checked this too, so one of the two nodes has not heard of the move yet, and a retry helps.
+        if self.shared.is_mirror.load(Ordering::Acquire) != is_mirrored {
+            let reason = match is_mirrored {
+                true => "its topic is no longer a mirror",
+                false => "its topic is still a mirror",
+            };
+            let (partition, reason) = (self.shared.name.clone(), reason.into());
+            return Err(AppendError::Write { partition, reason });
+        }
         if let State::Offline(reason) = &*self.shared.state.borrow() {
             return Err(AppendError::Offline {
                 partition: self.shared.name.clone(),

@@ -1,6 +1,6 @@
 //! The cheap end of a partition: appends go through its mailbox, reads go straight to the log.
 
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
@@ -240,6 +240,8 @@ pub(super) struct Shared {
     pub(super) hot: AtomicU64,
     /// The start offset in the metadata, as far as this replica has learned it (C4).
     pub(super) committed_start: AtomicU64,
+    /// Whether it takes only the appends of a mirror.
+    pub(super) is_mirror: AtomicBool,
     pub(super) recent: Recent,
     pub(super) tail: Tails,
     pub(super) slow: super::slow::Slow,

@@ -218,10 +218,12 @@ impl<'a> Plan<'a> {
                 }
             }
             // What is no batch was refused when it came; the log would refuse it too.
-            let count = header.map_or(0, |header| u64::from(header.last_offset_delta) + 1);
-            self.end = Offset(self.end.0.saturating_add(count));
+            if let Ok(header) = header {
+                let span = u64::from(header.last_offset_delta) + 1;
+                self.end = Offset(self.end.0.saturating_add(span));
+                self.planned.records += u64::from(header.record_count);
+            }
             end = self.end;
-            self.planned.records += count;
             self.planned.bytes += batch.len();
         }
         let mut is_new = places.iter().map(Option::is_none);

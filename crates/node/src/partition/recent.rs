@@ -31,7 +31,8 @@ impl Recent {
         let is_small = batches.iter().map(BytesMut::len).sum::<usize>() <= KEPT_BYTES;
         let ends = headers.first().zip(headers.last());
         // Only the log knows whether a batch without a predecessor begins a chain.
-        let ends = ends.filter(|(first, _)| is_small && first.prev_crc != 0);
+        let ends =
+            ends.filter(|(first, _)| is_small && first.prev_crc != 0 && !first.is_rewritten());
         *self.kept() = ends.map(|(first, last)| Kept {
             offsets: first.base_offset..last.end_offset(),
             batches: batches.concat().into(),

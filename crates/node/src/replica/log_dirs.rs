@@ -143,6 +143,7 @@ impl Host {
             self.forbidden.clone(),
             &self.executor,
         );
+        handle.set_mirror(topic.is_mirror);
         if let Some(store) = &self.cold_store {
             handle.set_cold_store(store.clone());
         }

@@ -320,16 +320,23 @@ impl Reconciler {
                 failed: place.and_then(|place| place.failed.clone()),
             });
         }
+        if let Some(known) = known.filter(|_| !changed) {
+            return known.clone();
+        }
+        let is_mirror = view.catalog.is_mirror(entry.id);
+        let hosted = partitions.iter().filter_map(|place| place.hosted.as_ref());
+        hosted.for_each(|handle| handle.set_mirror(is_mirror));
         match known {
-            Some(known) if !changed => known.clone(),
             Some(known) => Arc::new(Topic {
                 entry: entry.clone(),
                 cleanup: view.cleanup_of(entry.id),
+                is_mirror,
                 ..known.with(partitions)
             }),
             None => Arc::new(Topic {
                 entry: entry.clone(),
                 cleanup: view.cleanup_of(entry.id),
+                is_mirror,
                 partitions,
                 progress: watch::Sender::new(0),
                 led: watch::Sender::new(0),

@@ -162,6 +162,9 @@ async fn what_needs_level_6_is_refused_at_level_5_and_changes_nothing() {
     ] {
         refused.failed(409, "level 7");
     }
+    let origin = json!({"origin": {"cluster_id": "kafka"}});
+    let refused = api.put("/v1/topics/copy/mirror", origin).await;
+    refused.failed(409, "level 9");
     api.put(queue, api.get(queue).await.ok()).await.success();
     let refused = api.put(hook, json!({"stable_ids": true})).await;
     assert!(refused.body.contains("level 7"), "{refused:?}");

@@ -58,6 +58,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("GET /metrics", &[], OK),
     ("GET /v1/groups", &[], OK),
     ("GET /v1/kafka/transactions", &[], OK),
+    ("GET /v1/mirrors", &[], OK),
     ("GET /v1/queues", &[], OK),
     ("GET /v1/schedules", &[], OK),
     ("GET /v1/sources", &[], OK),
@@ -89,6 +90,11 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("GET /v1/topics/{topic}/keys", &["read topic"], 400),
     ("GET /v1/topics/{topic}/trace", &["read topic"], OK),
     ("DELETE /v1/topics/{topic}/partitions/{partition}/records", &["alter topic"], 404),
+    ("PUT /v1/topics/{topic}/mirror", &["create topic", "alter topic"], 409),
+    ("GET /v1/topics/{topic}/partitions/{partition}/mirror", &["read topic"], 404),
+    ("POST /v1/topics/{topic}/partitions/{partition}/mirror", &["write topic", "alter topic"], 415),
+    ("POST /v1/topics/{topic}/mirror/groups", &["alter topic", "read group"], 409),
+    ("POST /v1/topics/{topic}/mirror/move", &["alter topic"], 409),
     ("POST /v1/dry-run", &["alter topic"], OK),
     ("POST /v1/dry-run/impact", &["describe topic"], OK),
     ("POST /v1/tokens", &["read topic"], OK),
@@ -343,6 +349,12 @@ fn request(route: &str, status: u16, user: &str, guid: &str) -> (Method, String,
         "POST /v1/queues/{group}/jobs" => "?topic=orders",
         "GET /v1/groups/{group}/events" | "GET /v1/groups/{group}/lag" => "?topics=orders",
         "DELETE /v1/topics/{topic}/partitions/{partition}/records" => "?before=0",
+        "GET /v1/topics/{topic}/partitions/{partition}/mirror" => {
+            "?id=00000000-0000-0000-0000-000000000000"
+        }
+        "POST /v1/topics/{topic}/partitions/{partition}/mirror" => {
+            "?id=00000000-0000-0000-0000-000000000000&from=0&to=1"
+        }
         "GET /v1/topics/{topic}/keys" | "GET /v1/topics/{topic}/trace" => "?key=k",
         _ => "",
     };
@@ -379,6 +391,8 @@ fn body(route: &str) -> Value {
         _ if template.contains("/dead-letters/") => {
             json!({"letters": [{"partition": 0, "offset": 0}]})
         }
+        (_, "mirror") => json!({"origin": {"cluster_id": "kafka"}}),
+        (_, "groups") => json!({"group": "billing", "offsets": []}),
         (_, "replay") => json!({"since": "earliest"}),
         (_, "records") => json!({"records": records}),
         (_, "jobs") => json!({"jobs": records}),

@@ -28,6 +28,7 @@ const ROWS: &[(&str, u8)] = &[
     ("kafka_transactions", 12),
     ("kafka_groups", 13),
     ("move_tasks", 13),
+    ("mirrors", 13),
     ("definitions", 13),
     ("coordinator_host", TOP),
     ("features", TOP),

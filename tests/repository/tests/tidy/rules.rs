@@ -11,7 +11,7 @@ const LAYERS: &[(&str, Layers)] = &[
     (
         "crates/core/src/",
         &[
-            &["tuning"],
+            &["tuning", "testing"],
             &["types", "copy"],
             &["record", "tasks", "telemetry", "text_file"],
             &["transaction"],
@@ -73,6 +73,11 @@ pub(super) const PURE: &[&str] = &[
     "crates/tier/src/manifest.rs",
     "crates/tier/src/names.rs",
     "crates/schedules/src/timetable.rs",
+    "crates/mirror/src/committed.rs",
+    "crates/mirror/src/cursor.rs",
+    "crates/mirror/src/handover/rules.rs",
+    "crates/mirror/src/patterns.rs",
+    "crates/mirror/src/settings.rs",
     "crates/sources/src/activity.rs",
     "crates/sources/src/event.rs",
     "crates/sources/src/settings.rs",

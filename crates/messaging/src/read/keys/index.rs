@@ -21,7 +21,7 @@ use pilgrimage_storage::ReadError;
 const READ_BYTES: usize = 256 * 1024;
 /// Offsets that a lookup indexes first. It doubles them until it finds its key.
 const FIRST_STEP: u64 = 4096;
-/// The most offsets that are indexed at a time, which bounds the memory of a search.
+/// The most records that are indexed at a time, which bounds the memory of a search.
 const LARGEST_STEP: u64 = 32 * 1024;
 /// The time after which a step ends early, so that other searches get their turn.
 const STEP_TIME: Duration = Duration::from_millis(100);
@@ -247,10 +247,19 @@ impl Index<'_> {
                     }
                 }
                 Err(gap) => {
-                    let from = to.saturating_sub(*step).max(gap.start).max(offsets.start);
+                    let least = gap.start.max(offsets.start);
+                    let from = match to.saturating_sub(*step) {
+                        from if *step == LARGEST_STEP && least < from => {
+                            before_long_gap(read, from)
+                        }
+                        from => from,
+                    };
+                    let from = from.max(least);
                     match self.all_hits(read, wanted, from..to) {
                         // Corrupt records matter only if the key has no record after them.
-                        Err(ReadError::Corrupt { .. }) if 1 < to - from => *step = (to - from) / 2,
+                        Err(ReadError::Corrupt { .. }) if 1 < to - from => {
+                            *step = (to - from).min(*step) / 2
+                        }
                         hits => {
                             *step = LARGEST_STEP.min(2 * *step);
                             return Ok((from, hits?));
@@ -311,7 +320,7 @@ impl Index<'_> {
         };
         let end = match self.runs.at(start) {
             Ok(run) => return Ok(Some(run)),
-            Err(gap) => gap.end.min(end).min(start + LARGEST_STEP),
+            Err(gap) => gap.end.min(end).min(start + u64::from(u32::MAX)),
         };
         let (label, entries) = self.scan(read, start..end)?;
         let fill = |write: WriteRun<'_>| {
@@ -336,12 +345,16 @@ impl Index<'_> {
             ..Label::default()
         };
         let (mut entries, mut batches, began) = (Vec::new(), Bytes::new(), Instant::now());
-        let encoded = secret.encoded();
+        let (encoded, mut left) = (secret.encoded(), LARGEST_STEP);
         loop {
             let at = label.end;
             let indexed = batch_at(read, &mut batches, at, READ_BYTES).and_then(|batch| {
                 let unpacked = batch.decompress().map_err(corrupt(at))?;
-                let added = each_keyed(&unpacked, at..end, |key, record| {
+                let whole = batch.header.end_offset().0.min(end);
+                let records = (whole - at).min(batch.header.record_count.into());
+                let until = if records <= left { whole } else { at + left };
+                left = left.saturating_sub(records);
+                let added = each_keyed(&unpacked, at..until, |key, record| {
                     let own = secret.fingerprint(key);
                     entries.push(label.entry(own, record.offset.0));
                     if own != encoded && KeyWait::is_encoded(record) {
@@ -349,19 +362,19 @@ impl Index<'_> {
                     }
                 });
                 added.map_err(corrupt(at))?;
-                Ok(batch.header.clone())
+                Ok((batch.header.clone(), until))
             });
-            let header = match indexed {
+            let (header, until) = match indexed {
                 Err(_) if start < at => break,
                 header => header?,
             };
-            (label.end, label.epoch) = (header.end_offset().0.min(end), header.leader_epoch);
+            (label.end, label.epoch) = (until, header.leader_epoch);
             label.entries = entries.len() as u64;
             // A batch that several runs share counts for the last of them.
-            if header.end_offset().0 <= end {
+            if header.end_offset().0 == until {
                 label.log_bytes += u64::from(header.batch_len);
             }
-            if label.end == end || STEP_TIME < began.elapsed() {
+            if label.end == end || left == 0 || STEP_TIME < began.elapsed() {
                 break;
             }
         }
@@ -369,6 +382,16 @@ impl Index<'_> {
         entries.sort_unstable();
         Ok((label, entries))
     }
+}
+
+/// The start of the batch with `offset` if that is mostly a long gap, which one step can pass; otherwise `offset`.
+fn before_long_gap(read: ReadLog<'_>, offset: u64) -> u64 {
+    let batch = read(Offset(offset), 1).ok();
+    let header = batch.and_then(|bytes| Header::parse(&bytes).ok());
+    let is_gap = |it: &Header| {
+        u64::from(it.record_count) <= LARGEST_STEP && LARGEST_STEP < it.last_offset_delta.into()
+    };
+    header.filter(is_gap).map_or(offset, |it| it.base_offset.0)
 }
 
 fn corrupt(offset: u64) -> impl Fn(BatchError) -> ReadError {

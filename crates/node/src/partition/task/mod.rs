@@ -91,6 +91,7 @@ pub(crate) fn spawn_with(
         state: state_seen,
         hot: AtomicU64::new(log.log_end().0),
         committed_start: AtomicU64::new(0),
+        is_mirror: Default::default(),
         recent: Default::default(),
         tail: Default::default(),
         slow: Default::default(),

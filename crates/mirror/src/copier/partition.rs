@@ -1,0 +1,78 @@
+//! What the copier knows of one partition.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::fetch::Pace;
+use crate::cursor::Cursor;
+use crate::survey::Pair;
+use pilgrimage_kafka_client::Leader;
+
+/// Every failure leads back to `Unsynced`, so that the copy is verified before it continues.
+pub(super) enum Phase {
+    /// It waits for the ends of both sides.
+    Unsynced,
+    /// It is in a queue, a fetch or an append.
+    Copying(Cursor, Leader),
+    Stopped(String),
+}
+
+pub(super) struct Copy {
+    pub(super) pair: Arc<Pair>,
+    pub(super) index: u32,
+    pub(super) phase: Phase,
+    /// Up to where Kafka had committed records when it was last heard.
+    pub(super) origin_end: u64,
+    /// The same at the first fetch.
+    pub(super) first_origin_end: Option<u64>,
+    pub(super) lag: u64,
+    /// When a fetch last found nothing new.
+    pub(super) fetched_at: Option<Instant>,
+    /// Since when its requests fail, and why the last one did.
+    pub(super) failing: Option<(Instant, String)>,
+}
+
+impl Copy {
+    pub(super) fn new(pair: Arc<Pair>, index: u32) -> Self {
+        Self {
+            pair,
+            index,
+            phase: Phase::Unsynced,
+            origin_end: 0,
+            first_origin_end: None,
+            lag: 0,
+            fetched_at: None,
+            failing: None,
+        }
+    }
+
+    pub(super) fn retry(&mut self, why: impl ToString) {
+        let since = self.failing.take().map_or_else(Instant::now, |it| it.0);
+        (self.phase, self.failing) = (Phase::Unsynced, Some((since, why.to_string())));
+    }
+
+    /// The broker and the pace of its next fetch.
+    pub(super) fn lane(&mut self) -> Option<(i32, Pace)> {
+        let Phase::Copying(cursor, leader) = &self.phase else {
+            return None;
+        };
+        self.lag = cursor.lag(self.origin_end);
+        Some(match cursor.next() < self.origin_end {
+            true => (leader.broker, Pace::Behind),
+            false => (leader.broker, Pace::CaughtUp),
+        })
+    }
+
+    /// Where the copy ends, if it is known to match its origin.
+    pub(super) fn verified_end(&self) -> Option<u64> {
+        match &self.phase {
+            Phase::Copying(cursor, _) => self.first_origin_end.and(cursor.verified_end()),
+            Phase::Unsynced | Phase::Stopped(_) => None,
+        }
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        matches!(self.phase, Phase::Stopped(_))
+    }
+}

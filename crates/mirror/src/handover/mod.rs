@@ -1,0 +1,281 @@
+//! `mirror move`: waits until Kafka is quiet and the copies are complete, then hands groups and topics over.
+
+pub(crate) mod rules;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+
+use crate::report::origin_offsets;
+use crate::survey::{AT_ONCE, Standing, Survey, Surveyor};
+use crate::{Copier, Error, Patterns, Sides};
+use pilgrimage_api::v1::{MirrorMoveFields, MovedGroup, MovedGroupFields, MovedOffsetFields};
+use pilgrimage_core::types::{Code, Partition, TopicName, kafka_group_name};
+use pilgrimage_kafka_client::{Group, Which};
+use pilgrimage_kafka_wire::ErrorCode;
+use rules::{Here, Involved, Obstacle, Situation, needs_offsets, written_since_move};
+
+/// How long the offsets of the groups and the ends of the topics must stay the same. Clients commit this often.
+const QUIET: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// What is to move.
+#[derive(Debug, Clone)]
+pub struct Handover {
+    /// Kafka's ids of the groups.
+    pub groups: Vec<String>,
+    /// The topics that become writable.
+    pub topics: Patterns,
+    /// How long to wait for Kafka and for the copies, besides the quiet time.
+    pub timeout: Duration,
+    /// Whether to leave behind other readers of the topics, and offsets in topics without a mirror.
+    pub force: bool,
+}
+
+/// What has moved, now or before.
+#[derive(Debug, Default, Serialize)]
+pub struct Moved {
+    /// The topics in which each group has its offsets.
+    pub groups: BTreeMap<String, Vec<String>>,
+    /// The topics that are writable.
+    pub topics: Vec<String>,
+}
+
+fn topic_name(name: &str) -> Result<TopicName, Error> {
+    TopicName::try_from(name).map_err(|error| Error::Refused(error.to_string()))
+}
+
+impl Handover {
+    /// Moves the groups and then the topics. It changes nothing if it refuses, and can be repeated after any failure.
+    /// `on_wait` hears each new reason to wait.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with the cause, or a failure of either side.
+    pub async fn run(&self, sides: &Sides, on_wait: impl Fn(&str)) -> Result<Moved, Error> {
+        let mut surveyor = Surveyor::new(sides);
+        let situation = self.await_quiet(sides, &mut surveyor, on_wait).await?;
+        let (client, mut moved) = (&sides.client, Moved::default());
+        let mut commits = Vec::new();
+        for group in situation.moving() {
+            commits.extend(commits_of(sides, group, &situation).await?);
+            let topics = group
+                .offsets
+                .keys()
+                .filter(|it| situation.topics.contains_key(*it));
+            moved
+                .groups
+                .insert(group.id.clone(), topics.cloned().collect());
+        }
+        for (topic, group) in &commits {
+            client.move_mirror_group(topic, group).await?;
+        }
+        let mut promoted = Vec::new();
+        for (name, topic) in situation.topics.iter().filter(|it| it.1.is_named) {
+            let is_new = topic.mirror.moved_at.is_none();
+            let ends = is_new.then(|| topic.ends.clone());
+            let request = MirrorMoveFields { ends }.into();
+            let mirror = client.move_mirror(&topic_name(name)?, &request).await?;
+            promoted.extend(is_new.then_some(mirror));
+            moved.topics.push(name.clone());
+        }
+        // Nothing here can stop a producer at Kafka, so one that has started meanwhile is reported.
+        let survey = surveyor.survey(&Patterns::default()).await?;
+        for mirror in &promoted {
+            let ends = origin_offsets(&mut surveyor, &survey, mirror, Which::End).await?;
+            written_since_move(mirror, &ends).map_or(Ok(()), |why| Err(Error::Refused(why)))?;
+        }
+        Ok(moved)
+    }
+
+    /// Copies until nothing has stood in the way for the quiet time.
+    async fn await_quiet(
+        &self,
+        sides: &Sides,
+        surveyor: &mut Surveyor,
+        on_wait: impl Fn(&str),
+    ) -> Result<Situation, Error> {
+        let mut copier = Copier::new(sides, Patterns::default());
+        let (began, mut said) = (Instant::now(), String::new());
+        let (mut steady, mut steady_since) = (None, began);
+        loop {
+            let why = match copier.alongside(self.observe(surveyor)).await? {
+                Ok(mut situation) => {
+                    for (name, topic) in &mut situation.topics {
+                        topic.copied = match &topic.mirror.moved_at {
+                            Some(ends) => ends.iter().copied().map(Some).collect(),
+                            None => copier.verified_ends(name).map_err(Error::Refused)?,
+                        };
+                    }
+                    let named = situation.topics.values().filter(|it| it.is_named);
+                    let now = Some((
+                        Vec::from_iter(situation.moving().map(|it| it.offsets.clone())),
+                        Vec::from_iter(named.map(|it| it.ends.clone())),
+                    ));
+                    let has_changed = steady.is_some() && steady != now;
+                    if steady != now {
+                        (steady, steady_since) = (now, Instant::now());
+                    }
+                    match situation.obstacle() {
+                        Some(Obstacle::Refuse(why)) => return Err(Error::Refused(why)),
+                        None if QUIET <= steady_since.elapsed() => return Ok(situation),
+                        obstacle => {
+                            copier.select(Patterns::exactly(situation.topics.into_keys()));
+                            match obstacle {
+                                Some(Obstacle::Wait(why)) => Some(why),
+                                _ => has_changed.then(|| STILL_IN_USE.to_owned()),
+                            }
+                        }
+                    }
+                }
+                Err(error) if error.is_retryable() && steady.is_some() => Some(error.to_string()),
+                Err(error) => return Err(error),
+            };
+            if let Some(why) = why {
+                let why = copier.progress().failure.unwrap_or(why);
+                if self.timeout + QUIET <= began.elapsed() {
+                    return Err(Error::Refused(format!("nothing has moved: {why}")));
+                }
+                // Verifying the copies always takes a moment.
+                if why != said && POLL_INTERVAL * 4 < began.elapsed() {
+                    on_wait(&why);
+                    said = why;
+                }
+            }
+            copier.alongside(sleep(POLL_INTERVAL)).await?;
+        }
+    }
+
+    /// What Kafka has now. The ends of the copies are left for the caller.
+    async fn observe(&self, surveyor: &mut Surveyor) -> Result<Situation, Error> {
+        let metadata = surveyor.admin.metadata().await?;
+        let mut groups = surveyor.admin.groups(&metadata).await?;
+        for group in &mut groups {
+            (group.offsets).retain(|topic, _| metadata.topics.contains_key(topic));
+        }
+        let named = metadata.topics.iter();
+        let named = named.filter(|(name, it)| !it.is_internal && self.topics.matches(name));
+        let named = BTreeSet::from_iter(named.map(|it| it.0.as_str()));
+        if let Some(pattern) = self.topics.unmatched(&named).first() {
+            let why = format!("no topic that this login may describe at Kafka matches {pattern}");
+            return Err(Error::Refused(why));
+        }
+        let moving = groups.iter().filter(|it| self.groups.contains(&it.id));
+        let read = moving.flat_map(|it| it.offsets.keys().map(String::as_str));
+        let all = Patterns::exactly(read.chain(named.iter().copied()).map(String::from));
+        let survey = surveyor.survey(&all).await?;
+        let mut topics = BTreeMap::new();
+        for (name, standing) in &survey.topics {
+            let is_named = named.contains(name.as_str());
+            if let Some(topic) = involve(surveyor, &survey, (name, standing), is_named).await? {
+                topics.insert(name.clone(), topic);
+            }
+        }
+        // Listing ACLs needs the same right as listing every group.
+        let denial = surveyor
+            .admin
+            .acl_count()
+            .await
+            .err()
+            .and_then(|it| it.code());
+        Ok(Situation {
+            may_lack_groups: denial == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
+            named_groups: self.groups.clone(),
+            force: self.force,
+            groups,
+            topics,
+        })
+    }
+}
+
+const STILL_IN_USE: &str =
+    "a topic is still written at Kafka, or a group still commits there: stop those services";
+
+/// None for a topic without a mirror that is only read.
+async fn involve(
+    surveyor: &mut Surveyor,
+    survey: &Survey,
+    (name, standing): (&str, &Standing),
+    is_named: bool,
+) -> Result<Option<Involved>, Error> {
+    let mirror = match standing {
+        Standing::Mirrored(pair) => pair.mirror.clone(),
+        Standing::Moved(mirror) => (**mirror).clone(),
+        Standing::New if !is_named => return Ok(None),
+        Standing::New => {
+            let why = format!("{name} is not mirrored: copy it with `pilgrimage mirror run`");
+            return Err(Error::Refused(why));
+        }
+        Standing::Unknown(why) | Standing::Refused(why) => {
+            return Err(Error::Refused(format!("{name}: {why}")));
+        }
+    };
+    let starts = origin_offsets(surveyor, survey, &mirror, Which::Start).await?;
+    let stable_ends = origin_offsets(surveyor, survey, &mirror, Which::StableEnd).await?;
+    let ends = origin_offsets(surveyor, survey, &mirror, Which::End).await?;
+    if ends.is_empty() {
+        let why = format!("{name} was recreated at Kafka after its move, so its offsets differ");
+        return Err(Error::Refused(why));
+    }
+    Ok(Some(Involved {
+        mirror,
+        is_named,
+        starts,
+        stable_ends,
+        ends,
+        copied: Vec::new(),
+    }))
+}
+
+/// The offsets of a group that remain to be copied, by topic.
+async fn commits_of(
+    sides: &Sides,
+    group: &Group,
+    situation: &Situation,
+) -> Result<Vec<(TopicName, MovedGroup)>, Error> {
+    let (client, id) = (&sides.client, &group.id);
+    let name = kafka_group_name(id);
+    let name =
+        name.map_err(|error| Error::Refused(format!("group {id} cannot be moved: {error}")))?;
+    let own = match client.group(&name).await {
+        Ok(own) => Some(own),
+        Err(error) if error.code() == Some(Code::GroupNotFound) => None,
+        Err(error) => return Err(error.into()),
+    };
+    let mut commits = Vec::new();
+    for (topic_id, offsets) in &group.offsets {
+        let Some(topic) = situation.topics.get(topic_id) else {
+            continue;
+        };
+        let copies = (0..topic.mirror.partitions)
+            .map(|index| client.mirror_partition(&topic.mirror, Partition(index)));
+        let starts = stream::iter(copies).buffered(AT_ONCE).map_ok(|it| it.start);
+        let committed = own.iter().flat_map(|it| &it.offsets);
+        let committed = committed.filter(|it| it.topic == *topic_id);
+        let here = Here {
+            has_members: own.as_ref().is_some_and(|it| !it.members.is_empty()),
+            offsets: (committed.filter_map(|it| Some((it.partition.cast_signed(), it.offset?))))
+                .collect(),
+            starts: starts.try_collect().await?,
+        };
+        if !needs_offsets(group, topic, &here).map_err(Error::Refused)? {
+            continue;
+        }
+        let offsets = offsets.iter().map(|(index, committed)| {
+            let offset = MovedOffsetFields {
+                partition: index.cast_unsigned(),
+                offset: committed.offset.cast_unsigned(),
+                metadata: committed.metadata.clone(),
+            };
+            offset.into()
+        });
+        let moved = MovedGroupFields {
+            group: id.clone(),
+            offsets: offsets.collect(),
+        };
+        commits.push((topic_name(topic_id)?, moved.into()));
+    }
+    Ok(commits)
+}

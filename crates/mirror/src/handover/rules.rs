@@ -1,0 +1,355 @@
+//! Decides whether groups and topics can move without skipping or repeating a record.
+
+use std::collections::BTreeMap;
+
+use pilgrimage_api::v1::Mirror;
+use pilgrimage_kafka_client::{Committed, Group};
+
+/// The most group names in one message.
+const NAMED_GROUPS: usize = 10;
+
+/// Why the move does not happen now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    /// It may pass.
+    Wait(String),
+    /// The operator must act.
+    Refuse(String),
+}
+
+/// A topic that the move concerns. Each list has one entry for each partition.
+#[derive(Debug, Clone)]
+pub(crate) struct Involved {
+    pub(crate) mirror: Mirror,
+    /// Whether the topic itself is to move, and not only groups that read it.
+    pub(crate) is_named: bool,
+    /// At Kafka.
+    pub(crate) starts: Vec<u64>,
+    pub(crate) stable_ends: Vec<u64>,
+    pub(crate) ends: Vec<u64>,
+    /// Where the copy ends, if it is known to match.
+    pub(crate) copied: Vec<Option<u64>>,
+}
+
+/// What a move is asked for, and what Kafka has.
+#[derive(Debug, Clone)]
+pub(crate) struct Situation {
+    pub(crate) named_groups: Vec<String>,
+    pub(crate) force: bool,
+    /// All that the login may describe.
+    pub(crate) groups: Vec<Group>,
+    pub(crate) may_lack_groups: bool,
+    pub(crate) topics: BTreeMap<String, Involved>,
+}
+
+/// Whether a group may still need this topic at Kafka.
+pub(crate) fn reads_at_kafka(group: &Group, topic: &str, moved_groups: &[String]) -> bool {
+    (group.has_members && group.subscribed.contains(topic))
+        || (group.offsets.contains_key(topic) && !moved_groups.contains(&group.id))
+}
+
+/// Says so if Kafka's partitions now have these `ends`, beyond those of the topic's move.
+pub(crate) fn written_since_move(mirror: &Mirror, ends: &[u64]) -> Option<String> {
+    let moved_at = mirror
+        .moved_at
+        .as_ref()?
+        .iter()
+        .chain(std::iter::repeat(&0));
+    let later = ends
+        .iter()
+        .zip(moved_at)
+        .map(|(now, then)| now.saturating_sub(*then));
+    let later = Some(later.sum::<u64>()).filter(|it| *it != 0)?;
+    Some(format!(
+        "{} was written at Kafka after its move, and those {later} offsets are not here: move that producer, and \
+         send its records again",
+        mirror.topic
+    ))
+}
+
+impl Situation {
+    /// The groups that are to move.
+    pub(crate) fn moving(&self) -> impl Iterator<Item = &Group> {
+        (self.groups.iter()).filter(|it| self.named_groups.contains(&it.id))
+    }
+
+    /// A refusal if there is one, because no wait ends that; otherwise the first reason to wait.
+    pub(crate) fn obstacle(&self) -> Option<Obstacle> {
+        let groups = self.named_groups.iter().map(|id| self.of_group(id));
+        let topics = self.topics.values().map(|topic| self.of_topic(topic));
+        let all = groups.chain(topics).filter_map(Result::err);
+        all.min_by_key(|it| matches!(it, Obstacle::Wait(_)))
+    }
+
+    fn of_group(&self, id: &str) -> Result<(), Obstacle> {
+        let group = self.groups.iter().find(|it| it.id == id);
+        let Some(group) =
+            group.filter(|it| it.has_members || !it.is_stable || !it.offsets.is_empty())
+        else {
+            return Err(Obstacle::Refuse(format!(
+                "Kafka has no group {id} with committed offsets, or this login may not describe it"
+            )));
+        };
+        let missing = group
+            .offsets
+            .keys()
+            .find(|it| !self.topics.contains_key(*it));
+        if let Some(topic) = missing.filter(|_| !self.force) {
+            return Err(Obstacle::Refuse(format!(
+                "group {id} has offsets in {topic}, which is not mirrored: copy it with `pilgrimage mirror run`, or \
+                 leave it out with --force"
+            )));
+        }
+        if group.has_members {
+            let why = format!("group {id} has members at Kafka: stop its consumers");
+            return Err(Obstacle::Wait(why));
+        }
+        if !group.is_stable {
+            let why = format!("group {id} has offsets in an open transaction");
+            return Err(Obstacle::Wait(why));
+        }
+        for (name, offsets) in &group.offsets {
+            let Some(topic) = self.topics.get(name) else {
+                continue;
+            };
+            for (index, Committed { offset, .. }) in offsets {
+                let (at, offset) = (*index as usize, offset.cast_unsigned());
+                let end = match &topic.mirror.moved_at {
+                    Some(ends) => ends.get(at),
+                    None => topic.ends.get(at),
+                };
+                let end = end.copied().unwrap_or(0);
+                if end < offset {
+                    return Err(Obstacle::Refuse(format!(
+                        "group {id} is at offset {offset} of {name}/{index}, beyond the end of its records at {end}, \
+                         and would skip those in between: reset its offsets at Kafka"
+                    )));
+                }
+                if topic.copied.get(at).copied().flatten() < Some(offset) {
+                    let why = format!("the copy of {name}/{index} has not reached group {id}");
+                    return Err(Obstacle::Wait(why));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn of_topic(&self, topic: &Involved) -> Result<(), Obstacle> {
+        let (mirror, name) = (&topic.mirror, &topic.mirror.topic);
+        if mirror.moved_at.is_some() {
+            let written = written_since_move(mirror, &topic.ends).filter(|_| !self.force);
+            return written.map_or(Ok(()), |why| {
+                Err(Obstacle::Refuse(format!("{why}; then go on with --force")))
+            });
+        }
+        let others = (self.groups.iter()).filter(|it| !self.named_groups.contains(&it.id));
+        let readers = others.filter(|it| reads_at_kafka(it, name, &mirror.moved_groups));
+        let readers = Vec::from_iter(readers.map(|it| it.id.as_str()).take(NAMED_GROUPS));
+        if topic.is_named && !readers.is_empty() && !self.force {
+            return Err(Obstacle::Refuse(format!(
+                "these groups still read {name} at Kafka, and would miss what is written here: {}. Move them with \
+                 --group, delete them at Kafka, or leave them behind with --force",
+                readers.join(", ")
+            )));
+        }
+        if topic.is_named && self.may_lack_groups && !self.force {
+            return Err(Obstacle::Refuse(format!(
+                "Kafka may hide groups that still read {name} from this login: allow it Describe on the cluster, or \
+                 go on with --force"
+            )));
+        }
+        for (index, end) in topic.ends.iter().enumerate() {
+            let copied = topic.copied.get(index).copied().flatten();
+            let why = match copied {
+                None => format!("the copy of {name}/{index} is not verified yet"),
+                Some(_) if !topic.is_named => continue,
+                _ if topic.stable_ends.get(index) != Some(end) => {
+                    format!("{name}/{index} has an open transaction at Kafka")
+                }
+                Some(copied) if copied != *end => {
+                    format!("{name}/{index} is still written at Kafka, or its copy is behind")
+                }
+                Some(_) => continue,
+            };
+            return Err(Obstacle::Wait(why));
+        }
+        Ok(())
+    }
+}
+
+/// A group and one of its topics, in this cluster.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Here {
+    pub(crate) has_members: bool,
+    pub(crate) offsets: BTreeMap<i32, u64>,
+    /// The first offset of each partition.
+    pub(crate) starts: Vec<u64>,
+}
+
+/// Whether the group's offsets in this topic remain to be copied. The error says why they must not be.
+pub(crate) fn needs_offsets(group: &Group, topic: &Involved, here: &Here) -> Result<bool, String> {
+    let (id, name) = (&group.id, &topic.mirror.topic);
+    let at_kafka = |index: i32| {
+        let committed = group.offsets.get(name)?.get(&index)?;
+        Some(committed.offset.cast_unsigned())
+    };
+    let start_over = format!(
+        "To take its offsets from Kafka, remove them here with `pilgrimage group delete --topic {name}`"
+    );
+    if topic.mirror.moved_groups.contains(id) && !here.offsets.is_empty() {
+        let mut indexes = (0..topic.ends.len() as i32).map(|it| (it, here.offsets.get(&it)));
+        return match indexes.find(|(index, offset)| offset.copied() < at_kafka(*index)) {
+            None => Ok(false),
+            Some((index, _)) => Err(format!(
+                "group {id} has moved before, and is now further at Kafka than here, in {name}/{index}. {start_over}"
+            )),
+        };
+    }
+    if here.has_members {
+        return Err(format!(
+            "group {id} already has members here: stop them first"
+        ));
+    }
+    for ((index, start), kafka_start) in (0..).zip(&here.starts).zip(&topic.starts) {
+        let next = at_kafka(index).unwrap_or(0).max(*kafka_start);
+        if next < *start {
+            return Err(format!(
+                "group {id} would skip the offsets from {next} to {} of {name}/{index}, which were deleted here: let \
+                 it read them at Kafka, or delete the topic here and copy it again",
+                start - 1
+            ));
+        }
+        let own = here.offsets.get(&index);
+        if let Some(offset) = own.filter(|it| at_kafka(index).unwrap_or(next) < **it) {
+            return Err(format!(
+                "group {id} is already further here than at Kafka, at offset {offset} of {name}/{index}, and would \
+                 skip records. {start_over}"
+            ));
+        }
+    }
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pilgrimage_api::v1::MirrorFields;
+
+    fn group(id: &str, offset: i64) -> Group {
+        let metadata = String::new();
+        let offsets = [(0, Committed { offset, metadata })].into();
+        Group {
+            id: id.into(),
+            has_members: false,
+            subscribed: Default::default(),
+            is_stable: true,
+            offsets: [("t".into(), offsets)].into(),
+        }
+    }
+
+    /// One partition with the offsets from 2 to 9, all copied.
+    fn topic() -> Involved {
+        let mirror = MirrorFields {
+            topic: "t".into(),
+            id: String::new(),
+            origin: Default::default(),
+            partitions: 1,
+            moved_groups: Vec::new(),
+            moved_at: None,
+        };
+        Involved {
+            mirror: mirror.into(),
+            is_named: true,
+            starts: vec![2],
+            stable_ends: vec![10],
+            ends: vec![10],
+            copied: vec![Some(10)],
+        }
+    }
+
+    fn outcome(change: impl FnOnce(&mut Situation, &mut Involved)) -> &'static str {
+        let mut situation = Situation {
+            named_groups: vec!["g".into()],
+            force: false,
+            groups: vec![group("g", 5)],
+            may_lack_groups: false,
+            topics: BTreeMap::new(),
+        };
+        let mut topic = topic();
+        change(&mut situation, &mut topic);
+        situation.topics.insert(topic.mirror.topic.clone(), topic);
+        match situation.obstacle() {
+            None => "move",
+            Some(Obstacle::Wait(_)) => "wait",
+            Some(Obstacle::Refuse(_)) => "refuse",
+        }
+    }
+
+    #[test]
+    fn a_move_waits_for_what_may_pass() {
+        assert_eq!(outcome(|_, _| {}), "move");
+        assert_eq!(outcome(|all, _| all.groups[0].has_members = true), "wait");
+        assert_eq!(outcome(|all, _| all.groups[0].is_stable = false), "wait");
+        assert_eq!(outcome(|_, it| it.stable_ends = vec![8]), "wait");
+        assert_eq!(outcome(|_, it| it.copied = vec![Some(9)]), "wait");
+        assert_eq!(outcome(|_, it| it.copied = Vec::new()), "wait");
+        for (copied, expected) in [(4, "wait"), (5, "move")] {
+            let only_read = |_: &mut _, it: &mut Involved| {
+                (it.is_named, it.copied) = (false, vec![Some(copied)]);
+            };
+            assert_eq!(outcome(only_read), expected);
+        }
+    }
+
+    #[test]
+    fn a_move_that_would_skip_records_is_refused() {
+        assert_eq!(outcome(|all, _| all.groups.clear()), "refuse");
+        assert_eq!(
+            outcome(|all, _| all.groups = vec![group("g", 11)]),
+            "refuse"
+        );
+        assert_eq!(outcome(|_, it| it.mirror.topic = "u".into()), "refuse");
+        assert_eq!(
+            outcome(|_, it| it.mirror.moved_at = Some(vec![9])),
+            "refuse"
+        );
+        assert_eq!(outcome(|_, it| it.mirror.moved_at = Some(vec![10])), "move");
+        assert_eq!(outcome(|all, _| all.may_lack_groups = true), "refuse");
+        let with_reader = |force, has_moved: bool| {
+            outcome(|all, it| {
+                all.groups.push(group("other", 3));
+                all.force = force;
+                it.mirror
+                    .moved_groups
+                    .extend(has_moved.then(|| "other".into()));
+            })
+        };
+        assert_eq!(with_reader(false, false), "refuse");
+        assert_eq!(with_reader(true, false), "move");
+        assert_eq!(with_reader(false, true), "move");
+    }
+
+    #[test]
+    fn offsets_are_copied_once_and_never_past_a_record() {
+        let needs = |has_moved: bool, offset: Option<u64>, start| {
+            let mut topic = topic();
+            topic
+                .mirror
+                .moved_groups
+                .extend(has_moved.then(|| "g".into()));
+            let here = Here {
+                has_members: false,
+                offsets: offset.map(|it| (0, it)).into_iter().collect(),
+                starts: vec![start],
+            };
+            needs_offsets(&group("g", 5), &topic, &here).ok()
+        };
+        assert_eq!(needs(false, None, 5), Some(true));
+        assert_eq!(needs(false, None, 6), None);
+        assert_eq!(needs(false, Some(5), 2), Some(true));
+        assert_eq!(needs(false, Some(6), 2), None);
+        assert_eq!(needs(true, Some(8), 7), Some(false));
+        assert_eq!(needs(true, Some(4), 2), None);
+        assert_eq!(needs(true, None, 2), Some(true));
+    }
+}

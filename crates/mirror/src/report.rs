@@ -1,0 +1,252 @@
+//! `mirror check` and `mirror status`, which change nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::Serialize;
+
+use crate::cursor::Cursor;
+use crate::handover::rules::{reads_at_kafka, written_since_move};
+use crate::survey::{Pair, Standing, Survey, Surveyor, origin_of};
+use crate::{Error, Patterns, Sides};
+use pilgrimage_api::v1::Mirror;
+use pilgrimage_core::types::kafka_group_name;
+use pilgrimage_kafka_client::{Group, Which};
+
+/// How far a topic is on its way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TopicState {
+    /// It has no mirror yet.
+    New,
+    /// It has a mirror.
+    Mirrored,
+    /// It is an ordinary topic here.
+    Moved,
+    /// It cannot be copied, or not further.
+    Stopped,
+}
+
+/// What a copy of the selected topics would lack.
+#[derive(Debug, Serialize)]
+pub struct Check {
+    /// By name.
+    pub topics: Vec<CheckedTopic>,
+    /// What concerns no single topic, a sentence each.
+    pub notes: Vec<String>,
+}
+
+/// What the copy of one topic would lack.
+#[derive(Debug, Serialize)]
+pub struct CheckedTopic {
+    /// Its name.
+    pub topic: String,
+    /// How far it is.
+    pub state: TopicState,
+    /// The number of its partitions at Kafka.
+    pub partitions: usize,
+    /// How its mirror differs from it, a sentence each.
+    pub notes: Vec<String>,
+    /// Why it cannot be copied.
+    pub problem: Option<String>,
+}
+
+/// How far the mirrors are.
+#[derive(Debug, Serialize)]
+pub struct Status {
+    /// By name.
+    pub topics: Vec<TopicStatus>,
+}
+
+/// How far one mirror is.
+#[derive(Debug, Serialize)]
+pub struct TopicStatus {
+    /// Its name.
+    pub topic: String,
+    /// How far it is.
+    pub state: TopicState,
+    /// The number of its partitions at Kafka.
+    pub partitions: usize,
+    /// Kafka's offsets that are not copied; none if that is not known.
+    pub lag: Option<u64>,
+    /// The groups that still read it at Kafka.
+    pub groups_at_kafka: Vec<String>,
+    /// The groups whose offsets were copied.
+    pub moved_groups: Vec<String>,
+    /// Why records of Kafka do not arrive here.
+    pub problem: Option<String>,
+}
+
+impl Survey {
+    fn partitions(&self, topic: &str) -> usize {
+        (self.metadata.topics.get(topic)).map_or(0, |it| it.leaders.len())
+    }
+}
+
+fn state_of(standing: &Standing) -> (TopicState, Option<String>) {
+    match standing {
+        Standing::New => (TopicState::New, None),
+        Standing::Mirrored(_) => (TopicState::Mirrored, None),
+        Standing::Moved(_) => (TopicState::Moved, None),
+        Standing::Unknown(why) | Standing::Refused(why) => (TopicState::Stopped, Some(why.clone())),
+    }
+}
+
+impl Sides {
+    /// Lists what cannot be copied.
+    ///
+    /// # Errors
+    /// If a side cannot be reached, or no topic matches.
+    pub async fn check(&self, patterns: &Patterns) -> Result<Check, Error> {
+        let mut surveyor = Surveyor::new(self);
+        let survey = surveyor.survey(patterns).await?;
+        let names = BTreeSet::from_iter(survey.topics.keys().map(String::as_str));
+        let unmatched = patterns.unmatched(&names).into_iter();
+        let unmatched = unmatched
+            .map(|it| format!("no topic that this login may describe at Kafka matches {it}"));
+        let mut notes = Vec::from_iter(unmatched);
+        if names.is_empty() {
+            return Err(Error::Refused(notes.join("; ")));
+        }
+        let here = self.client.all_topics(None).await?.into_iter();
+        let mut ordinary = BTreeSet::from_iter(here.map(|it| it.topic.name));
+        // Another instance may have created some of them since the survey.
+        for mirror in self.client.mirrors().await?.mirrors {
+            ordinary.remove(mirror.topic.as_str());
+        }
+        let topics = survey.topics.iter().map(|(name, standing)| {
+            let (state, problem) = match standing {
+                Standing::New if ordinary.contains(name.as_str()) => {
+                    let why =
+                        "a topic of that name exists here, and is not a mirror: delete it first";
+                    (TopicState::Stopped, Some(why.into()))
+                }
+                _ => state_of(standing),
+            };
+            CheckedTopic {
+                topic: name.clone(),
+                state,
+                partitions: survey.partitions(name),
+                notes: surveyor.notes(name).to_vec(),
+                problem,
+            }
+        });
+        let topics = topics.collect();
+        match surveyor.admin.acl_count().await {
+            Ok(0) => {}
+            Ok(count) => notes.push(format!(
+                "Kafka's {count} ACLs are not copied, and neither are its users: create them here"
+            )),
+            Err(error) => notes.push(format!(
+                "ACLs are not copied, and were not counted: {error}"
+            )),
+        }
+        match surveyor.admin.groups(&survey.metadata).await {
+            Ok(groups) => notes.extend(self.immovable(&groups, &names).await?),
+            Err(error) => notes.push(format!("the groups were not checked: {error}")),
+        }
+        Ok(Check { topics, notes })
+    }
+
+    /// A sentence for each group of these topics that cannot have its name here.
+    async fn immovable(
+        &self,
+        groups: &[Group],
+        topics: &BTreeSet<&str>,
+    ) -> Result<Vec<String>, Error> {
+        let queues = self.client.queues().await?.queues.into_iter();
+        let queues = BTreeSet::from_iter(queues.map(|it| it.queue));
+        let readers =
+            (groups.iter()).filter(|it| it.offsets.keys().any(|it| topics.contains(&**it)));
+        let notes = readers.filter_map(|Group { id, .. }| match kafka_group_name(id) {
+            Err(error) => Some(format!("group {id:?} cannot be moved: {error}")),
+            Ok(name) => (name.is_reserved() || queues.contains(name.as_str()))
+                .then(|| format!("group {id:?} cannot be moved: a queue has its name here")),
+        });
+        Ok(notes.collect())
+    }
+
+    /// Reports on the mirrors that `patterns` select, or on all if it is empty.
+    ///
+    /// # Errors
+    /// If a side cannot be reached.
+    pub async fn status(&self, patterns: &Patterns) -> Result<Status, Error> {
+        let mirrors = self.client.mirrors().await?.mirrors.into_iter();
+        let mirrors = BTreeMap::from_iter(mirrors.map(|it| (it.topic.clone(), it)));
+        let patterns = match patterns.is_empty() {
+            true => &Patterns::exactly(mirrors.keys().cloned()),
+            false => patterns,
+        };
+        let mut surveyor = Surveyor::new(self);
+        let survey = surveyor.survey(patterns).await?;
+        let groups = surveyor.admin.groups(&survey.metadata).await?;
+        let mut topics = Vec::new();
+        for (name, standing) in &survey.topics {
+            let (mut state, problem) = state_of(standing);
+            let (lag, problem) = match standing {
+                Standing::Mirrored(pair) => match lag(&mut surveyor, &survey, pair).await {
+                    Ok(lag) => (Some(lag), None),
+                    Err(error) => {
+                        state = if error.is_retryable() {
+                            state
+                        } else {
+                            TopicState::Stopped
+                        };
+                        (None, Some(error.to_string()))
+                    }
+                },
+                Standing::Moved(mirror) => {
+                    let ends = origin_offsets(&mut surveyor, &survey, mirror, Which::End).await?;
+                    (None, written_since_move(mirror, &ends))
+                }
+                _ => (None, problem),
+            };
+            let moved_groups = mirrors.get(name).map(|it| it.moved_groups.clone());
+            let moved_groups = moved_groups.unwrap_or_default();
+            let readers = groups
+                .iter()
+                .filter(|it| reads_at_kafka(it, name, &moved_groups));
+            topics.push(TopicStatus {
+                topic: name.clone(),
+                state,
+                partitions: survey.partitions(name),
+                lag,
+                groups_at_kafka: readers.map(|it| it.id.clone()).collect(),
+                moved_groups,
+                problem,
+            });
+        }
+        Ok(Status { topics })
+    }
+}
+
+async fn lag(surveyor: &mut Surveyor, survey: &Survey, pair: &Arc<Pair>) -> Result<u64, Error> {
+    let partitions = Vec::from_iter((0..pair.partitions).map(|index| (pair.clone(), index)));
+    let ends = surveyor.ends(&survey.metadata, &partitions).await;
+    let lags = ends.into_iter().zip(0..).map(|(ends, index): (_, u32)| {
+        let (copy, origin) = ends?;
+        let cursor = Cursor::resume(&copy, &origin, None);
+        let cursor = cursor.map_err(|stop| Error::Refused(format!("partition {index}: {stop}")))?;
+        Ok(cursor.lag(origin.offsets.end))
+    });
+    lags.sum()
+}
+
+/// An offset for each partition of the mirror's origin; none if Kafka no longer has that topic.
+pub(crate) async fn origin_offsets(
+    surveyor: &mut Surveyor,
+    survey: &Survey,
+    mirror: &Mirror,
+    which: Which,
+) -> Result<Vec<u64>, Error> {
+    let metadata = &survey.metadata;
+    let topic = metadata.topics.get(&mirror.topic);
+    let topic = topic.filter(|it| mirror.origin.matches(&origin_of(metadata, it)));
+    let indexes = 0..topic.map_or(0, |it| it.leaders.len() as i32);
+    let wanted = Vec::from_iter(indexes.map(|index| (mirror.topic.as_str(), index)));
+    let found = surveyor.admin.offsets(metadata, &wanted, which).await;
+    found
+        .into_iter()
+        .map(|it| Ok(it?.cast_unsigned()))
+        .collect()
+}

@@ -1,0 +1,146 @@
+//! Turns the effective configs of a Kafka topic into the settings of its mirror.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use pilgrimage_core::types::{CleanupSettings, TopicConfigPatch, limits};
+use pilgrimage_kafka::topic_settings;
+use pilgrimage_kafka_client::Config;
+
+const POLICY: &str = "cleanup.policy";
+const RETENTION_BYTES: &str = "retention.bytes";
+const RETENTION_MS: &str = "retention.ms";
+/// Without one of these, the mirror would keep other records than Kafka does.
+const ESSENTIAL: [&str; 6] = [
+    POLICY,
+    RETENTION_BYTES,
+    RETENTION_MS,
+    "delete.retention.ms",
+    "message.timestamp.type",
+    "min.compaction.lag.ms",
+];
+/// The starts of the configs that describe Kafka's brokers and disks more than the topic.
+const OF_CLUSTER: [&str; 6] = [
+    "min.insync.",
+    "unclean.",
+    "remote.",
+    "local.",
+    "leader.",
+    "follower.",
+];
+
+/// The settings of a mirror.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Translated {
+    pub(crate) settings: TopicConfigPatch,
+    /// The configs that are not Kafka's defaults.
+    pub(crate) kafka_configs: BTreeMap<String, String>,
+    /// How the mirror differs from its origin, a sentence each.
+    pub(crate) notes: Vec<String>,
+}
+
+impl Translated {
+    /// None unless the topic is compacted.
+    pub(crate) fn tombstone_retention(&self) -> Option<Duration> {
+        let cleanup = CleanupSettings::default().with(&self.settings.cleanup).ok();
+        let compacted = cleanup.filter(|it| it.cleanup.compacts())?;
+        Some(Duration::from_millis(compacted.tombstone_retention_ms))
+    }
+}
+
+/// The error says why the topic cannot be copied.
+pub(crate) fn translate(configs: &[Config]) -> Result<Translated, String> {
+    let (mut values, mut notes) = (BTreeMap::new(), Vec::new());
+    let keeps_all = (configs.iter()).any(|it| it.name == POLICY && it.value.trim().is_empty());
+    for config in configs {
+        let name = config.name.as_str();
+        let value = match name {
+            POLICY if keeps_all => "delete",
+            RETENTION_MS | RETENTION_BYTES if keeps_all => "-1",
+            _ => config.value.as_str(),
+        };
+        let accepted = match OF_CLUSTER.iter().any(|start| name.starts_with(start)) {
+            true => Err("replication and tiering follow this cluster's defaults".into()),
+            false => topic_settings([(name, value)]),
+        };
+        match accepted {
+            Ok(_) => drop(values.insert(name, value.to_owned())),
+            Err(why) if ESSENTIAL.contains(&name) => {
+                return Err(format!("{name}={value} has no equivalent: {why}"));
+            }
+            Err(why) if config.is_set_on_topic => {
+                notes.push(format!("{name}={value} is not copied: {why}"));
+            }
+            Err(_) => {}
+        }
+    }
+    let number = |name| values.get(name)?.trim().parse::<u64>().ok();
+    let max = limits::RECORD_BYTES_MAX;
+    if Some(max.into()) < number("max.message.bytes") {
+        notes.push(format!(
+            "a record of more than {max} bytes would stop its partition"
+        ));
+    }
+    // Kafka deletes only whole segments, so it keeps up to one more than its limit, and we keep much less beyond ours.
+    let deletes = values.get(POLICY).is_none_or(|it| it.contains("delete"));
+    let limit = number(RETENTION_BYTES).filter(|_| deletes);
+    if let Some((limit, segment)) = limit.zip(number("segment.bytes")) {
+        let most = limit.saturating_add(segment).min(i64::MAX.cast_unsigned());
+        notes.push(format!(
+            "retention.bytes becomes {most}, because Kafka keeps up to segment.bytes more than its {limit}"
+        ));
+        values.insert(RETENTION_BYTES, most.to_string());
+    }
+    let settings = topic_settings(values.iter().map(|(name, value)| (*name, value.as_str())))?;
+    let changed = configs.iter().filter(|it| !it.is_default);
+    let kafka_configs = changed.filter_map(|it| Some((it.name.clone(), values.remove(&*it.name)?)));
+    Ok(Translated {
+        settings,
+        kafka_configs: kafka_configs.collect(),
+        notes,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn translated(defaults: &[(&str, &str)], set: &[(&str, &str)]) -> Result<Translated, String> {
+        let defaults = defaults.iter().map(|it| (it, false));
+        let all = defaults.chain(set.iter().map(|it| (it, true)));
+        let configs = all.map(|((name, value), is_set)| Config {
+            name: (*name).into(),
+            value: (*value).into(),
+            is_set_on_topic: is_set,
+            is_default: !is_set,
+        });
+        translate(&Vec::from_iter(configs))
+    }
+
+    #[test]
+    fn a_mirror_keeps_at_least_what_kafka_keeps() {
+        let defaults = [("retention.ms", "-1"), ("segment.bytes", "5000")];
+        let found = translated(&defaults, &[("retention.bytes", "100")]).unwrap();
+        let settings = &found.settings.settings;
+        assert_eq!(
+            (settings.retention_ms, settings.retention_bytes),
+            (Some(None), Some(Some(5100)))
+        );
+        assert_eq!((found.notes.len(), found.tombstone_retention()), (1, None));
+        assert_eq!(Vec::from_iter(found.kafka_configs.values()), ["5100"]);
+
+        let found = translated(&[("retention.ms", "5")], &[("cleanup.policy", "")]).unwrap();
+        assert_eq!(found.settings.settings.retention_ms, Some(None));
+        assert!(translated(&[], &[("cleanup.policy", "archive")]).is_err());
+    }
+
+    #[test]
+    fn only_what_is_set_on_the_topic_is_reported_as_not_copied() {
+        let defaults = [("vendor.a", "1"), ("remote.storage.enable", "false")];
+        let set = [("vendor.b", "1"), ("min.insync.replicas", "1")];
+        let found = translated(&defaults, &set).unwrap();
+        assert_eq!(found.settings, TopicConfigPatch::default());
+        let names = found.notes.iter().map(|it| it.split('=').next().unwrap());
+        assert_eq!(Vec::from_iter(names), ["vendor.b", "min.insync.replicas"]);
+    }
+}

@@ -1,0 +1,249 @@
+//! Compares the topics and the ends of both sides, and creates the mirrors that are missing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use uuid::Uuid;
+
+use crate::cursor::{COPY_AGAIN, Origin};
+use crate::settings::{Translated, translate};
+use crate::{Error, Patterns, Sides};
+use pilgrimage_api::v1::{
+    Mirror, MirrorOrigin, MirrorOriginFields, MirrorPartition, NewMirrorFields,
+};
+use pilgrimage_client::{Client, ClientError};
+use pilgrimage_core::types::{Partition, TopicName};
+use pilgrimage_kafka_client::{self as kafka, Admin, Metadata, Which};
+use pilgrimage_kafka_wire::ErrorCode;
+
+/// Requests to the cluster that are under way at once.
+pub(crate) const AT_ONCE: usize = 32;
+
+/// A topic that exists on both sides.
+#[derive(Debug)]
+pub(crate) struct Pair {
+    pub(crate) name: TopicName,
+    pub(crate) mirror: Mirror,
+    pub(crate) origin_id: Uuid,
+    pub(crate) partitions: u32,
+    /// None unless the origin is compacted.
+    pub(crate) tombstone_retention: Option<Duration>,
+}
+
+/// What has become of a topic.
+#[derive(Debug, Clone)]
+pub(crate) enum Standing {
+    /// It has no mirror yet.
+    New,
+    Mirrored(Arc<Pair>),
+    Moved(Box<Mirror>),
+    /// A request has failed, and may succeed later.
+    Unknown(String),
+    /// It cannot be copied.
+    Refused(String),
+}
+
+impl From<Error> for Standing {
+    fn from(error: Error) -> Self {
+        match error.is_retryable() {
+            true => Self::Unknown(error.to_string()),
+            false => Self::Refused(error.to_string()),
+        }
+    }
+}
+
+/// The selected topics at one moment.
+#[derive(Debug)]
+pub(crate) struct Survey {
+    pub(crate) metadata: Metadata,
+    pub(crate) topics: BTreeMap<String, Standing>,
+}
+
+pub(crate) fn origin_of(metadata: &Metadata, topic: &kafka::Topic) -> MirrorOrigin {
+    let id = Some(topic.id).filter(|it| !it.is_nil());
+    MirrorOriginFields {
+        cluster_id: metadata.cluster_id.clone(),
+        topic_id: id.map(|it| it.to_string()).unwrap_or_default(),
+    }
+    .into()
+}
+
+/// Has the connections to Kafka's brokers, and the configs that it has read.
+pub(crate) struct Surveyor {
+    pub(crate) admin: Admin,
+    pub(crate) client: Client,
+    configs: BTreeMap<String, (Uuid, Translated)>,
+}
+
+impl Surveyor {
+    pub(crate) fn new(sides: &Sides) -> Self {
+        Self {
+            admin: Admin::new(sides.kafka.clone()),
+            client: sides.client.clone(),
+            configs: BTreeMap::new(),
+        }
+    }
+
+    /// How the mirror of a surveyed topic differs from it.
+    pub(crate) fn notes(&self, topic: &str) -> &[String] {
+        self.configs.get(topic).map_or(&[], |it| &it.1.notes)
+    }
+
+    /// Changes nothing.
+    pub(crate) async fn survey(&mut self, patterns: &Patterns) -> Result<Survey, Error> {
+        // In this order, so that the mirror which another instance has just created has its origin.
+        let mirrors = self.client.mirrors().await?.mirrors.into_iter();
+        let metadata = self.admin.metadata().await?;
+        let mirrors = mirrors.filter(|it| patterns.matches(&it.topic));
+        let mut mirrors = BTreeMap::from_iter(mirrors.map(|it| (it.topic.clone(), it)));
+        let selected = metadata.topics.iter();
+        let selected = selected.filter(|(name, it)| !it.is_internal && patterns.matches(name));
+        let selected = Vec::from_iter(selected);
+        let mut failures = self.read_configs(&selected).await?;
+        let mut topics = BTreeMap::new();
+        for (name, topic) in selected {
+            let standing = match (mirrors.remove(name), failures.remove(name.as_str())) {
+                (Some(mirror), _) if mirror.moved_at.is_some() => Standing::Moved(mirror.into()),
+                (_, Some(failure)) => failure,
+                (mirror, None) => self.standing(&metadata, name, topic, mirror),
+            };
+            topics.insert(name.clone(), standing);
+        }
+        for (name, mirror) in mirrors {
+            let why = "the topic was deleted at Kafka, or this login may not describe it";
+            let standing = match mirror.moved_at {
+                Some(_) => Standing::Moved(mirror.into()),
+                None => Standing::Refused(why.into()),
+            };
+            topics.insert(name, standing);
+        }
+        Ok(Survey { metadata, topics })
+    }
+
+    /// Reads the configs of the topics that are new, and returns the failures.
+    async fn read_configs<'a>(
+        &mut self,
+        selected: &[(&'a String, &kafka::Topic)],
+    ) -> Result<BTreeMap<&'a str, Standing>, Error> {
+        let ids = BTreeMap::from_iter(selected.iter().map(|(name, it)| (name.as_str(), it.id)));
+        (self.configs).retain(|name, (id, _)| ids.get(name.as_str()) == Some(id));
+        let new = ids.iter().filter(|it| !self.configs.contains_key(*it.0));
+        let (names, ids): (Vec<&str>, Vec<Uuid>) = new.unzip();
+        let mut failures = BTreeMap::new();
+        if names.is_empty() {
+            return Ok(failures);
+        }
+        let found = self.admin.configs(&names).await?;
+        for ((name, id), configs) in names.into_iter().zip(ids).zip(found) {
+            let configs = configs.map_err(Error::from);
+            match configs.and_then(|it| translate(&it).map_err(Error::Refused)) {
+                Ok(translated) => drop(self.configs.insert(name.into(), (id, translated))),
+                Err(error) => drop(failures.insert(name, error.into())),
+            }
+        }
+        Ok(failures)
+    }
+
+    fn standing(
+        &self,
+        metadata: &Metadata,
+        name: &str,
+        topic: &kafka::Topic,
+        mirror: Option<Mirror>,
+    ) -> Standing {
+        if topic.error != ErrorCode::NONE || topic.leaders.is_empty() {
+            let why = kafka::describe(topic.error);
+            return Standing::Unknown(format!("Kafka does not describe topic {name}: {why}"));
+        }
+        let name = match name.parse::<TopicName>() {
+            Ok(name) => name,
+            Err(error) => return Standing::Refused(error.to_string()),
+        };
+        let Some(mirror) = mirror else {
+            return Standing::New;
+        };
+        if !mirror.origin.matches(&origin_of(metadata, topic)) {
+            return Standing::Refused(format!(
+                "the topic was recreated at Kafka, or its mirror is of another Kafka cluster. {COPY_AGAIN}"
+            ));
+        }
+        let configs = self.configs.get(name.as_str());
+        Standing::Mirrored(Arc::new(Pair {
+            tombstone_retention: configs.and_then(|it| it.1.tombstone_retention()),
+            origin_id: topic.id,
+            partitions: topic.leaders.len() as u32,
+            name,
+            mirror,
+        }))
+    }
+
+    /// Gives each topic a mirror with all its partitions.
+    pub(crate) async fn create_mirrors(&self, survey: &mut Survey) {
+        let metadata = &survey.metadata;
+        let create = |(name, standing): (&String, &Standing)| {
+            let is_complete = match standing {
+                Standing::New => false,
+                Standing::Mirrored(pair) => pair.partitions <= pair.mirror.partitions,
+                _ => true,
+            };
+            let topic = metadata.topics.get(name).filter(|_| !is_complete)?;
+            let (translated, name) = (self.configs.get(name)?.1.clone(), name.clone());
+            let mut wanted = NewMirrorFields {
+                origin: origin_of(metadata, topic),
+                settings: translated.settings,
+                kafka_configs: translated.kafka_configs,
+            };
+            wanted.settings.settings.partitions = Some(topic.leaders.len() as u32);
+            let parsed: TopicName = name.parse().ok()?;
+            Some(async move {
+                let standing = match self.client.put_mirror(&parsed, &wanted.into()).await {
+                    Ok(mirror) if mirror.moved_at.is_some() => Standing::Moved(mirror.into()),
+                    Ok(mirror) => self.standing(metadata, &name, topic, Some(mirror)),
+                    Err(error) => Error::from(error).into(),
+                };
+                (name, standing)
+            })
+        };
+        let puts = Vec::from_iter(survey.topics.iter().filter_map(create));
+        let changed: Vec<_> = stream::iter(puts).buffer_unordered(AT_ONCE).collect().await;
+        survey.topics.extend(changed);
+    }
+
+    /// Both sides of each of these partitions, in order.
+    pub(crate) async fn ends(
+        &mut self,
+        metadata: &Metadata,
+        partitions: &[(Arc<Pair>, u32)],
+    ) -> Vec<Result<(MirrorPartition, Origin), Error>> {
+        let wanted = partitions.iter();
+        let wanted = Vec::from_iter(wanted.map(|(it, at)| (it.name.as_str(), at.cast_signed())));
+        let starts = self.admin.offsets(metadata, &wanted, Which::Start).await;
+        let client = &self.client;
+        let copies = partitions.iter().map(|(pair, index)| async move {
+            match *index < pair.mirror.partitions {
+                true => {
+                    client
+                        .mirror_partition(&pair.mirror, Partition(*index))
+                        .await
+                }
+                false => Ok::<_, ClientError>(MirrorPartition::default()),
+            }
+        });
+        let copies: Vec<_> = stream::iter(copies).buffered(AT_ONCE).collect().await;
+        let ends = self.admin.offsets(metadata, &wanted, Which::End).await;
+        let each = partitions
+            .iter()
+            .zip(copies)
+            .zip(starts.into_iter().zip(ends));
+        let both = each.map(|(((pair, _), copy), (start, end))| {
+            let origin = Origin {
+                offsets: start?.cast_unsigned()..end?.cast_unsigned(),
+                tombstone_retention: pair.tombstone_retention,
+            };
+            Ok((copy?, origin))
+        });
+        both.collect()
+    }
+}
