@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use twox_hash::XxHash3_128;
+
 use super::*;
-use crate::testing::Rng;
 
 const LEASE_MS: u64 = 800;
 const TICK_MS: u64 = 20;
@@ -51,6 +52,15 @@ fn a_voter_that_does_not_win_lets_a_held_out_node_try() {
     led.leader_contact_ms = Some(15_000);
     timer.observe(led, 15_000, || 0);
     assert!(timer.refuses_held_out(60_000));
+}
+
+struct Rng(u64, u64);
+
+impl Rng {
+    fn below(&mut self, bound: u64) -> u64 {
+        self.1 += 1;
+        XxHash3_128::oneshot_with_seed(self.0, &self.1.to_le_bytes()) as u64 % bound
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -102,7 +112,7 @@ struct World {
 
 impl World {
     fn new(seed: u64, longest_write_ms: u64, without: Without) -> Self {
-        let mut rng = Rng(seed);
+        let mut rng = Rng(seed, 0);
         let quorum = 2 + rng.below(2);
         let voters = (0..quorum + rng.below(quorum)).map(|_| Voter {
             timer: ElectionTimer::new(LEASE_MS),
