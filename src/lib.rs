@@ -236,6 +236,6 @@ pub mod telemetry {
 #[doc(hidden)]
 pub mod mirror {
     pub use pilgrimage_mirror::{
-        Check, Copier, Error, Event, Handover, Moved, Patterns, Progress, Sides, Status,
+        Check, Copier, Error, Event, Handover, Mode, Moved, Patterns, Progress, Sides, Status,
     };
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, Subcommand};
 use pilgrimage::client::Client;
 use pilgrimage::mirror::{
-    Check, Copier, Error, Event, Handover, Moved, Patterns, Progress, Sides, Status,
+    Check, Copier, Error, Event, Handover, Mode, Moved, Patterns, Progress, Sides, Status,
 };
 use pilgrimage::types::TopicName;
 use tokio::signal::unix::{SignalKind, signal};
@@ -126,11 +126,12 @@ pub(crate) async fn run(args: MirrorArgs, target: &Target, output: Output) -> Re
                 Output::Table => output::line(&check)?,
                 _ => output::remark(&check),
             }
-            let mut copier = Copier::new(&sides, patterns);
-            if skip_deleted {
-                copier.skip_deleted();
-            }
-            copy(copier, until_caught_up, output).await
+            let mode = if skip_deleted {
+                Mode::SkipDeleted
+            } else {
+                Mode::Copy
+            };
+            copy(Copier::new(&sides, patterns, mode), until_caught_up, output).await
         }
         Action::Status { topics } => {
             let status = sides.status(&patterns(&topics)?).await?;
@@ -255,10 +256,10 @@ fn status_text(status: &Status) -> String {
         "GROUPS AT KAFKA",
         "MOVED GROUPS",
     ];
-    let problems = status.topics.iter().filter_map(|it| {
-        let problem = it.problem.as_ref()?;
-        Some(shown(&format!("{}: {problem}", it.topic)))
-    });
+    let problems = status
+        .topics
+        .iter()
+        .filter_map(|it| it.problem.as_deref().map(shown));
     let table = output::table(&headings, rows.collect());
     Vec::from_iter([table].into_iter().chain(problems)).join("\n")
 }

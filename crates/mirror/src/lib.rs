@@ -20,7 +20,7 @@ mod report;
 mod settings;
 mod survey;
 
-pub use copier::{Copier, Event, Progress};
+pub use copier::{Copier, Event, Mode, Progress};
 pub use handover::{Handover, Moved};
 pub use patterns::Patterns;
 pub use report::{Check, CheckedTopic, Status, TopicState, TopicStatus};

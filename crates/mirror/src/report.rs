@@ -1,17 +1,21 @@
 //! `mirror check` and `mirror status`, which change nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::time::Duration;
 
 use serde::Serialize;
+use tokio::time::{Instant, sleep};
 
-use crate::cursor::Cursor;
 use crate::handover::rules::{reads_at_kafka, written_since_move};
-use crate::survey::{Pair, Standing, Survey, Surveyor, origin_of};
-use crate::{Error, Patterns, Sides};
+use crate::survey::{Standing, Survey, Surveyor, origin_of};
+use crate::{Copier, Error, Mode, Patterns, Sides};
 use pilgrimage_api::v1::Mirror;
 use pilgrimage_core::types::kafka_group_name;
 use pilgrimage_kafka_client::{Group, Which};
+
+/// How long `status` waits for partitions without a leader.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How far a topic is on its way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -180,26 +184,30 @@ impl Sides {
         let mut surveyor = Surveyor::new(self);
         let survey = surveyor.survey(patterns).await?;
         let groups = surveyor.admin.groups(&survey.metadata).await?;
+        let copier = self.verify(&survey).await?;
         let mut topics = Vec::new();
         for (name, standing) in &survey.topics {
             let (mut state, problem) = state_of(standing);
             let (lag, problem) = match standing {
-                Standing::Mirrored(pair) => match lag(&mut surveyor, &survey, pair).await {
-                    Ok(lag) => (Some(lag), None),
-                    Err(error) => {
-                        state = if error.is_retryable() {
-                            state
-                        } else {
-                            TopicState::Stopped
-                        };
-                        (None, Some(error.to_string()))
+                Standing::Mirrored(_) => match copier.verified_lag(name) {
+                    Ok(Some(lag)) => (Some(lag), None),
+                    Ok(None) => {
+                        let why = copier.progress().failure.unwrap_or("Kafka is slow".into());
+                        (
+                            None,
+                            Some(format!("{name}: the copy was not verified: {why}")),
+                        )
+                    }
+                    Err(why) => {
+                        state = TopicState::Stopped;
+                        (None, Some(why))
                     }
                 },
                 Standing::Moved(mirror) => {
                     let ends = origin_offsets(&mut surveyor, &survey, mirror, Which::End).await?;
                     (None, written_since_move(mirror, &ends))
                 }
-                _ => (None, problem),
+                _ => (None, problem.map(|why| format!("{name}: {why}"))),
             };
             let moved_groups = mirrors.get(name).map(|it| it.moved_groups.clone());
             let moved_groups = moved_groups.unwrap_or_default();
@@ -218,18 +226,20 @@ impl Sides {
         }
         Ok(Status { topics })
     }
-}
 
-async fn lag(surveyor: &mut Surveyor, survey: &Survey, pair: &Arc<Pair>) -> Result<u64, Error> {
-    let partitions = Vec::from_iter((0..pair.partitions).map(|index| (pair.clone(), index)));
-    let ends = surveyor.ends(&survey.metadata, &partitions).await;
-    let lags = ends.into_iter().zip(0..).map(|(ends, index): (_, u32)| {
-        let (copy, origin) = ends?;
-        let cursor = Cursor::resume(&copy, &origin, None);
-        let cursor = cursor.map_err(|stop| Error::Refused(format!("partition {index}: {stop}")))?;
-        Ok(cursor.lag(origin.offsets.end))
-    });
-    lags.sum()
+    /// Compares the mirrors with their origins.
+    async fn verify(&self, survey: &Survey) -> Result<Copier, Error> {
+        let mirrored = (survey.topics.iter()).filter(|it| matches!(it.1, Standing::Mirrored(_)));
+        let names = Vec::from_iter(mirrored.map(|it| it.0.clone()));
+        let mut copier = Copier::new(self, Patterns::exactly(names.clone()), Mode::Verify);
+        let deadline = Instant::now() + VERIFY_TIMEOUT;
+        while Instant::now() < deadline
+            && names.iter().any(|it| copier.verified_lag(it) == Ok(None))
+        {
+            copier.alongside(sleep(POLL_INTERVAL)).await?;
+        }
+        Ok(copier)
+    }
 }
 
 /// An offset for each partition of the mirror's origin; none if Kafka no longer has that topic.

@@ -38,6 +38,17 @@ const APPENDS: usize = 64;
 /// Names a partition until its topic is forgotten, so that a late response finds none.
 type Id = u64;
 
+/// What a copier does with its partitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// It copies them, and stops where records would be missing.
+    Copy,
+    /// The same, but it goes on after offsets that Kafka has deleted before they were copied.
+    SkipDeleted,
+    /// It compares each with its origin once, and changes nothing.
+    Verify,
+}
+
 /// What an operator should hear of.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
@@ -77,7 +88,7 @@ enum Done {
 pub struct Copier {
     sides: Sides,
     patterns: Patterns,
-    skips_deleted: bool,
+    mode: Mode,
     /// None while a survey has it.
     surveyor: Option<Box<Surveyor>>,
     /// None before the first survey that succeeds.
@@ -101,12 +112,12 @@ pub struct Copier {
 
 impl Copier {
     /// A copier for the topics that match, now or later.
-    pub fn new(sides: &Sides, patterns: Patterns) -> Self {
+    pub fn new(sides: &Sides, patterns: Patterns, mode: Mode) -> Self {
         Self {
             surveyor: Some(Surveyor::new(sides).into()),
             sides: sides.clone(),
             patterns,
-            skips_deleted: false,
+            mode,
             surveyed_at: None,
             next_survey: Instant::now(),
             failing: None,
@@ -122,11 +133,6 @@ impl Copier {
             bytes: 0,
             events: Vec::new(),
         }
-    }
-
-    /// Lets partitions go on after offsets that Kafka has deleted before they were copied.
-    pub fn skip_deleted(&mut self) {
-        self.skips_deleted = true;
     }
 
     /// Copies until `other` is done.

@@ -15,6 +15,8 @@ pub(super) enum Phase {
     Unsynced,
     /// It is in a queue, a fetch or an append.
     Copying(Cursor, Leader),
+    /// It has matched its origin, and is not to be copied.
+    Verified,
     Stopped(String),
 }
 
@@ -68,7 +70,7 @@ impl Copy {
     pub(super) fn verified_end(&self) -> Option<u64> {
         match &self.phase {
             Phase::Copying(cursor, _) => self.first_origin_end.and(cursor.verified_end()),
-            Phase::Unsynced | Phase::Stopped(_) => None,
+            Phase::Unsynced | Phase::Verified | Phase::Stopped(_) => None,
         }
     }
 

@@ -89,6 +89,19 @@ impl Copier {
 
     /// For each partition of a topic, where its copy ends if that is verified. The error says why one has stopped.
     pub(crate) fn verified_ends(&self, topic: &str) -> Result<Vec<Option<u64>>, String> {
+        Ok(Vec::from_iter(
+            self.copies_of(topic)?.into_iter().map(Copy::verified_end),
+        ))
+    }
+
+    /// The lag of a topic once all its partitions are [verified](super::Mode::Verify). The error says why one has stopped.
+    pub(crate) fn verified_lag(&self, topic: &str) -> Result<Option<u64>, String> {
+        let copies = Some(self.copies_of(topic)?).filter(|it| !it.is_empty());
+        let lag = |copy: &Copy| matches!(copy.phase, Phase::Verified).then_some(copy.lag);
+        Ok(copies.and_then(|it| it.into_iter().map(lag).sum()))
+    }
+
+    fn copies_of(&self, topic: &str) -> Result<Vec<&Copy>, String> {
         let Some(found) = self.topics.get(topic) else {
             return Ok(Vec::new());
         };
@@ -96,10 +109,10 @@ impl Copier {
             return Err(format!("{topic}: {why}"));
         }
         let copies = found.partitions.iter().filter_map(|id| self.copies.get(id));
-        let ends = copies.map(|copy| match &copy.phase {
+        let copies = copies.map(|copy| match &copy.phase {
             Phase::Stopped(why) => Err(why.clone()),
-            _ => Ok(copy.verified_end()),
+            _ => Ok(copy),
         });
-        ends.collect()
+        copies.collect()
     }
 }

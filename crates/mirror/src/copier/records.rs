@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::fetch::{Fetch, Fetched, Pace, Wanted};
 use super::partition::Phase;
-use super::{Copier, Done, Id};
+use super::{Copier, Done, Id, Mode};
 use crate::committed;
 use crate::cursor::{Append, Stop};
 use pilgrimage_api::v1::MirrorAppended;
@@ -120,6 +120,11 @@ impl Copier {
         let committed = committed::filter(from, &records.unwrap_or_default(), aborted);
         let append =
             cursor.on_fetched(committed.map_err(|error| Stop::Unreadable(from, error))?)?;
+        if self.mode == Mode::Verify && (cursor.verified_end().is_some() || cursor.is_late_start())
+        {
+            (copy.phase, copy.failing) = (Phase::Verified, None);
+            return Ok(None);
+        }
         if append.is_none() {
             copy.failing = None;
             if copy.origin_end <= cursor.next() {

@@ -6,7 +6,7 @@ use futures_util::{FutureExt, StreamExt, stream};
 use tokio::time::Instant;
 
 use super::partition::{Copy, Phase};
-use super::{Copier, Done, Ends, Event, Id, SURVEY_INTERVAL, Topic};
+use super::{Copier, Done, Ends, Event, Id, Mode, SURVEY_INTERVAL, Topic};
 use crate::Error;
 use crate::cursor::Cursor;
 use crate::survey::{AT_ONCE, Standing, Survey, Surveyor};
@@ -20,10 +20,10 @@ impl Copier {
             return;
         };
         self.next_survey = Instant::now() + SURVEY_INTERVAL;
-        let patterns = self.patterns.clone();
+        let (patterns, writes) = (self.patterns.clone(), self.mode != Mode::Verify);
         let survey = async move {
             let mut survey = surveyor.survey(&patterns).await;
-            if let Ok(survey) = &mut survey {
+            if let (Ok(survey), true) = (&mut survey, writes) {
                 surveyor.create_mirrors(survey).await;
             }
             Done::Surveyed(surveyor, survey)
@@ -135,13 +135,14 @@ impl Copier {
             self.surveyor = Some(surveyor);
             return;
         }
+        let writes = self.mode != Mode::Verify;
         let sync = async move {
             let ends = surveyor.ends(&metadata, &partitions).await;
             let client = &surveyor.client;
             let trims = ends.into_iter().zip(partitions);
             let trims = trims.map(|(ends, (pair, index))| async move {
                 let (copy, origin) = ends?;
-                if let Some(start) = origin.late_start(&copy) {
+                if let Some(start) = origin.late_start(&copy).filter(|_| writes) {
                     client
                         .trim(&pair.name, Partition(index), Offset(start))
                         .await?;
@@ -181,7 +182,7 @@ impl Copier {
             };
             let unseen = copy.fetched_at.map(|it| it.elapsed());
             let cursor = match origin.deleted_before_copy(&here) {
-                Some(Range { start, end }) if self.skips_deleted => {
+                Some(Range { start, end }) if self.mode == Mode::SkipDeleted => {
                     let (topic, index, last) = (&copy.pair.name, copy.index, end - 1);
                     self.events.push(Event::Changed(format!(
                         "{topic}/{index}: skipping the offsets from {start} to {last}, which Kafka has deleted"

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::report::origin_offsets;
 use crate::survey::{AT_ONCE, Standing, Survey, Surveyor};
-use crate::{Copier, Error, Patterns, Sides};
+use crate::{Copier, Error, Mode, Patterns, Sides};
 use pilgrimage_api::v1::{MirrorMoveFields, MovedGroup, MovedGroupFields, MovedOffsetFields};
 use pilgrimage_core::types::{Code, Partition, TopicName, kafka_group_name};
 use pilgrimage_kafka_client::{Group, Which};
@@ -97,8 +97,8 @@ impl Handover {
         surveyor: &mut Surveyor,
         on_wait: impl Fn(&str),
     ) -> Result<Situation, Error> {
-        let mut copier = Copier::new(sides, Patterns::default());
-        let (began, mut said) = (Instant::now(), String::new());
+        let mut copier = Copier::new(sides, Patterns::default(), Mode::Copy);
+        let (began, mut said) = (Instant::now(), BTreeSet::new());
         let (mut steady, mut steady_since) = (None, began);
         loop {
             let why = match copier.alongside(self.observe(surveyor)).await? {
@@ -139,9 +139,8 @@ impl Handover {
                     return Err(Error::Refused(format!("nothing has moved: {why}")));
                 }
                 // Verifying the copies always takes a moment.
-                if why != said && POLL_INTERVAL * 4 < began.elapsed() {
+                if POLL_INTERVAL * 4 < began.elapsed() && said.insert(why.clone()) {
                     on_wait(&why);
-                    said = why;
                 }
             }
             copier.alongside(sleep(POLL_INTERVAL)).await?;
@@ -213,8 +212,9 @@ async fn involve(
         }
     };
     let starts = origin_offsets(surveyor, survey, &mirror, Which::Start).await?;
-    let stable_ends = origin_offsets(surveyor, survey, &mirror, Which::StableEnd).await?;
+    // In this order, so that a write in between does not look like an open transaction.
     let ends = origin_offsets(surveyor, survey, &mirror, Which::End).await?;
+    let stable_ends = origin_offsets(surveyor, survey, &mirror, Which::StableEnd).await?;
     if ends.is_empty() {
         let why = format!("{name} was recreated at Kafka after its move, so its offsets differ");
         return Err(Error::Refused(why));

@@ -163,7 +163,7 @@ impl Situation {
             let why = match copied {
                 None => format!("the copy of {name}/{index} is not verified yet"),
                 Some(_) if !topic.is_named => continue,
-                _ if topic.stable_ends.get(index) != Some(end) => {
+                _ if topic.stable_ends.get(index) < Some(end) => {
                     format!("{name}/{index} has an open transaction at Kafka")
                 }
                 Some(copied) if copied != *end => {

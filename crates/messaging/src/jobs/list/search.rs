@@ -1,5 +1,6 @@
 //! Takes one step back through a partition: through the index of its keys, or to the offsets that its queue names.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,6 +22,8 @@ const CHEAP_STEP_BYTES: usize = 256 * 1024;
 const MAX_CANDIDATES: usize = 32 * 1024;
 /// A read takes this much for each of the consecutive records that it is for.
 const RECORD_BYTES: usize = 256;
+/// Enough for a few dozen empty batches.
+const GAP_READ_BYTES: usize = 4 * 1024;
 /// Each partition gets this long, so that those whose index is built always get further.
 const MIN_INDEX_TIME: Duration = Duration::from_millis(100);
 
@@ -123,9 +126,34 @@ impl Listing<'_> {
         } else {
             Offset::ZERO
         });
+        let (named, known) = (found.jobs.len(), cursor.found.len());
         let bytes = self.read_candidates(cursor, found.jobs).await?;
         cursor.cheap_steps += u32::from((1..CHEAP_STEP_BYTES).contains(&bytes));
+        if named != 0 && cursor.found.len() == known && start < found.before {
+            cursor.before = Some(self.start_of_gap(cursor, start..found.before).await);
+        }
         Ok(())
+    }
+
+    /// An offset from which the rest of `offsets` has no record. A mirror's gaps can span billions of offsets.
+    async fn start_of_gap(&self, cursor: &Cursor, offsets: Range<Offset>) -> Offset {
+        let (mut before, mut width, mut is_growing) = (offsets.end, FIRST_RECORDS as u64, true);
+        while FIRST_RECORDS as u64 <= width && offsets.start < before {
+            let from = Offset(before.0.saturating_sub(width)).max(offsets.start);
+            let (reader, topic) = (&self.jobs.reader, &cursor.topic);
+            let read = reader.records_from(topic, cursor.partition, from.into(), GAP_READ_BYTES);
+            let is_empty = read.await.is_ok_and(|(records, next)| {
+                before <= next.offset && records.iter().all(|it| before <= it.offset)
+            });
+            is_growing &= is_empty;
+            before = if is_empty { from } else { before };
+            width = if is_growing {
+                width.saturating_mul(2)
+            } else {
+                width / 2
+            };
+        }
+        before
     }
 
     /// Reads the times of jobs, which come the newest first, and returns the bytes of their records.
