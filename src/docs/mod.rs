@@ -67,6 +67,9 @@ pub mod schemas {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("kafka.md"))]
 pub mod kafka {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("from_kafka.md"))]
+pub mod from_kafka {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("console.md"))]
 pub mod console {}
 

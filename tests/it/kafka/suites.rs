@@ -79,7 +79,36 @@ fn streams_connect_and_spring_survive_a_kill() {
 #[test]
 #[ignore = "soak: installs Apache Kafka"]
 fn the_manuals_migration_from_kafka_loses_nothing() {
-    run(&["migration"]);
+    run(&["migration", "the_guide"]);
+}
+
+#[test]
+#[ignore = "soak: installs Apache Kafka"]
+fn the_manuals_settings_for_mirrormaker_lose_nothing() {
+    run(&[
+        "migration",
+        "back_to_kafka",
+        "to_one_node",
+        "to_three_nodes",
+    ]);
+}
+
+#[test]
+#[ignore = "soak: installs Apache Kafka"]
+fn a_mirror_has_every_committed_record_of_kafka_at_its_offset() {
+    run(&["mirror"]);
+}
+
+#[test]
+#[ignore = "soak: installs Apache Kafka"]
+fn a_mirror_skips_and_doubles_nothing_through_faults_on_either_side() {
+    run(&["mirror_faults"]);
+}
+
+#[test]
+#[ignore = "soak: installs Apache Kafka"]
+fn a_move_from_a_mirror_skips_no_record_or_is_refused() {
+    run(&["mirror_moves"]);
 }
 
 #[test]

@@ -280,7 +280,7 @@ class Cluster:
 class Kafka(Process):
     """One Apache Kafka broker in KRaft mode."""
 
-    def __init__(self, settings: dict[str, object] | None = None, protocol: str = "PLAINTEXT") -> None:
+    def __init__(self, settings: dict[str, object] | None = None, protocol: str = "PLAINTEXT", name: str = "kafka") -> None:
         self.address, controller = free_address(), free_address()
         required = {
             "node.id": 1,
@@ -290,7 +290,7 @@ class Kafka(Process):
             "inter.broker.listener.name": "CLIENT",
             "controller.listener.names": "CONTROLLER",
             "controller.quorum.voters": f"1@{controller}",
-            "log.dirs": "kafka",
+            "log.dirs": name,
             "log.cleaner.dedupe.buffer.size": 4 << 20,
             "offsets.topic.replication.factor": 1,
             "offsets.topic.num.partitions": 1,
@@ -300,10 +300,16 @@ class Kafka(Process):
             "transaction.abort.timed.out.transaction.cleanup.interval.ms": 500,
             "group.initial.rebalance.delay.ms": 0,
         }
-        config = properties("kafka", required | (settings or {}))
+        self.settings = required | (settings or {})
+        config = properties(name, self.settings)
         run(java("kafka.tools.StorageTool", "format", "--cluster-id", "PilgrimageTestsKafka0A", "--config", config))
-        super().__init__("kafka", java("kafka.Kafka", config, log="info"))
-        self.wait_for("Kafka", lambda: "Kafka Server started" in self.log())
+        self.starts = 0
+        super().__init__(name, java("kafka.Kafka", config, log="info"))
+
+    def start(self) -> None:
+        super().start()
+        self.starts += 1
+        self.wait_for("Kafka", lambda: self.log().count("Kafka Server started") == self.starts)
 
 
 def numbered(start: int, end: int) -> list[str]:
