@@ -123,6 +123,7 @@ export function browse(root, signal, topic, partitions) {
     const mine = partitions().filter((p) => wanted.partition === null || p.partition === wanted.partition);
     if (mine.some((p) => p.state !== "online")) return notice("empty", "The messages are unavailable", "A partition has no reachable leader. See the Cluster page for what to do.");
     if (mine.some((p) => p.log_start < p.high_watermark)) return notice("empty", "No messages after this position", "Start from the newest or the oldest message instead.");
+    if (topic.isMirror) return notice("empty", "No messages yet", "They appear once “pilgrimage mirror run” has copied them.");
     return notice("empty", "No messages yet", "Produce one with the form, or from a terminal:",
       curlHint(topic.name));
   }

@@ -42,7 +42,7 @@ export function messages(root, signal, topic, partitions) {
   root.append(
     h("div", { class: "toolbar" },
       readable && h("div", { class: "segments", role: "group", "aria-label": "How to see messages" }, modes.map((mode) => mode.control)),
-      may("write", "topic", topic.name) && produce),
+      !topic.isMirror && may("write", "topic", topic.name) && produce),
     h("div", { class: "messages" }, view, side));
   if (readable) choose(modes[0].control, modes[0].fill);
   else view.append(denied(`Reading messages needs the read permission on topic ${topic.name}`));

@@ -94,6 +94,9 @@ const FIELDS = [
   { name: "segment_ms", label: "Segment age", hint: "A segment whose first record is this old is sealed.", read: parseSpan, write: exactSpan, advanced: true },
 ];
 
+/** A topic's fields, except for the settings of these names. */
+export const fieldsWithout = (/** @type {string[]} */ names) => FIELDS.filter(({ name }) => !names.includes(name));
+
 /**
  * The form. With `current` settings it shows them and `read` gives what was changed; without, empty
  * fields mean the node's defaults and `read` gives what was filled in. `fields` are a topic's unless

@@ -10,12 +10,13 @@ import { button, failure, h, iconButton, notice, pagedTable, painted, poll, setT
 import { encryptionOf } from "./encryption.js";
 import { bytes, compact, count, percent, plural, time } from "./format.js";
 import { transactionsSection } from "./kafka_transactions.js";
+import { SET_BY_KAFKA, mirrorNotice, mirrorOf } from "./mirror.js";
 import { isDenied } from "./monitor.js";
 import { offloadButton } from "./object_store.js";
 import { leaderDialog, reassignDialog, replicaBadges } from "./placement.js";
 import { recordPage } from "./record_page.js";
 import { isAdmin, may, user } from "./session.js";
-import { compacts, settingsForm, settingsList } from "./settings.js";
+import { compacts, fieldsWithout, settingsForm, settingsList } from "./settings.js";
 import { consumersTab } from "./topic_consumers.js";
 import { schemaTab } from "./topic_schema.js";
 import { createDialog, deleteDialog, topicHref } from "./topics.js";
@@ -68,7 +69,7 @@ function partitionsTab(root, { name: topic, tiered }, nodes, encryption, reload)
 
 function settingsTab(root, topic, reload) {
   const edit = () => {
-    const form = settingsForm(topic);
+    const form = settingsForm(topic, fieldsWithout(topic.isMirror ? SET_BY_KAFKA : []));
     const consent = h("input", { type: "checkbox", name: "consent" });
     const warning = h("label", { class: "check consent", hidden: true }, consent, "Permanently remove all but the latest record of each key");
     form.element.addEventListener("change", ({ target }) => {
@@ -122,9 +123,10 @@ export async function topic(root, signal, name, tab, position = []) {
   let found;
   let partitions;
   let nodes = [];
+  let mirror;
   const encryption = encryptionOf(name, signal);
   try {
-    [found, partitions, nodes] = await Promise.all([api.topic(name, signal), api.partitions(name, signal), nodesFor(tab, signal), encryption.load()]);
+    [found, partitions, nodes, mirror] = await Promise.all([api.topic(name, signal), api.partitions(name, signal), nodesFor(tab, signal), mirrorOf(name, signal), encryption.load()]);
   } catch (error) {
     if (signal.aborted) return;
     const missing = error.code === "topic_not_found";
@@ -135,8 +137,11 @@ export async function topic(root, signal, name, tab, position = []) {
     return;
   }
 
+  found.isMirror = mirror !== undefined && mirror.moved_at === undefined;
   // In a compacted topic, many offsets have no record, and the Compaction tab shows a second saving.
   const labels = compacts(found) ? { Records: "Offsets", Saved: "Saved by compression" } : {};
+  // The gaps of a mirror outlast its move.
+  if (mirror) labels.Records = "Offsets";
   if (found.tiered) labels.Size = "Local size";
   const figures = Object.fromEntries(["Records", "Rate", "Size", ...(found.tiered ? ["Remote size"] : []), "Saved", "Partitions", "Encryption", "Created"].map((id) => [id, figure(labels[id] ?? id)]));
   figures.Created.set(time(Date.parse(found.created_at)).slice(0, 16));
@@ -150,6 +155,7 @@ export async function topic(root, signal, name, tab, position = []) {
     found.tiered && may("alter", "topic", name) && offload.control,
     may("delete", "topic", name) && button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this topic", onclick: () => deleteDialog(name, visible(), partitions.every(isOnline)) })));
   body.replaceChildren(
+    ...(found.isMirror ? [mirrorNotice(mirror)] : []),
     h("dl", { class: "figures" }, Object.values(figures).map((one) => one.element)),
     errors,
     offload.errors,

@@ -11,6 +11,7 @@ mod groups;
 mod jobs;
 mod kafka;
 mod lists;
+mod mirrors;
 mod object_store;
 mod proxy;
 mod republish;

@@ -1,0 +1,47 @@
+//! The console's page of a mirror.
+
+use serde_json::json;
+
+use crate::console::cluster::says;
+use crate::support::Node;
+use crate::support::caller::Caller;
+use crate::support::webdriver::Browser;
+
+const CLUSTER: &str = "<img src=x onerror=alert(1)>";
+const BUTTONS: &str =
+    "return [...document.querySelectorAll('.toolbar button')].map((it) => it.textContent)";
+const FIXED_SETTINGS: &str = "return document.querySelectorAll('dialog :is([name=partitions], [name=timestamp_type])').length";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mirror_shows_its_origin_and_offers_no_write_until_its_move() {
+    let node = Node::start().await;
+    let (api, browser) = (Caller::anonymous(&node), Browser::start().await);
+    let origin = json!({"origin": {"cluster_id": CLUSTER, "topic_id": "abc"}});
+    api.put("/v1/topics/t/mirror", origin).await.expect(201);
+    let page = format!("{}/#/topics/t", node.url());
+
+    browser.open(&page).await;
+    let text = format!("It copies a topic of the Kafka cluster {CLUSTER} (topic ID abc),");
+    says(&browser, ".mirror p", &text).await;
+    let command = "pilgrimage mirror move --topic t";
+    browser.find(".mirror .code", Some(command)).await;
+    says(&browser, ".messages .notice p", "They appear once").await;
+    assert_eq!(browser.run(BUTTONS).await, json!(["Browse", "Live tail"]));
+    browser.click(".tabs a", Some("Settings")).await;
+    browser.click("main button", Some("Change")).await;
+    browser.find("dialog [name=retention_ms]", None).await;
+    assert_eq!(browser.run(FIXED_SETTINGS).await, 0);
+
+    let moved = api.post("/v1/topics/t/mirror/move", json!({})).await;
+    moved.expect(200);
+    browser.open("about:blank").await;
+    browser.open(&page).await;
+    browser.find(".toolbar button", Some("Produce")).await;
+    let notice = "return document.querySelector('.mirror') !== null";
+    assert_eq!(browser.run(notice).await, false);
+    browser.click(".tabs a", Some("Settings")).await;
+    browser.click("main button", Some("Change")).await;
+    browser.find("dialog [name=retention_ms]", None).await;
+    assert_eq!(browser.run(FIXED_SETTINGS).await, 2);
+    assert_eq!(browser.troubles().await, [""; 0]);
+}
