@@ -9,6 +9,7 @@ import socket
 import ssl
 import struct
 import zipfile
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -161,19 +162,30 @@ def crc32c(data: bytes) -> int:
     return functools.reduce(lambda crc, byte: CRC_TABLE[(crc ^ byte) & 255] ^ crc >> 8, data, 0xFFFFFFFF) ^ 0xFFFFFFFF
 
 
-def batch(*records: Any, attributes: int = 0, producer: tuple[int, int, int] = (-1, -1, -1)) -> bytes:
-    """Each record is (timestamp, key, value, headers), and `producer` is (id, epoch, sequence). Attribute 1 is gzip."""
+def batch(
+    *records: Any,
+    attributes: int = 0,
+    producer: tuple[int, int, int] = (-1, -1, -1),
+    span: range | None = None,
+    offsets: Sequence[int] = (),
+    compress: Callable[[bytes], bytes] = bytes,
+) -> bytes:
+    """Each record is (timestamp, key, value, headers), and `producer` is (id, epoch, sequence). Attribute 1 is gzip, and other codecs need `compress`.
+
+    A batch from a log has a `span` of offsets. If it is compacted, its records have only some of those `offsets`.
+    """
 
     def blob(data: bytes | None) -> bytes:
         return zigzag(-1) if data is None else zigzag(len(data)) + data
 
     times, body = [record[0] for record in records] or [-1], b""
-    for index, (time, key, value, headers) in enumerate(records):
+    span = span or range(len(records))
+    for offset, (time, key, value, headers) in zip(offsets or span, records, strict=False):
         pairs = b"".join(blob(name) + blob(content) for name, content in headers)
-        body += blob(b"\0" + zigzag(time - times[0]) + zigzag(index) + blob(key) + blob(value) + zigzag(len(headers)) + pairs)
-    checked = struct.pack(">hiqqqhii", attributes, len(records) - 1, times[0], max(times), *producer, len(records))
-    checked += gzip.compress(body, mtime=0) if attributes == 1 else body
-    return struct.pack(">qiibI", 0, len(checked) + 9, -1, 2, crc32c(checked)) + checked
+        body += blob(b"\0" + zigzag(time - times[0]) + zigzag(offset - span.start) + blob(key) + blob(value) + zigzag(len(headers)) + pairs)
+    checked = struct.pack(">hiqqqhii", attributes, len(span) - 1, times[0], max(times), *producer, len(records))
+    checked += gzip.compress(body, mtime=0) if attributes == 1 else compress(body)
+    return struct.pack(">qiibI", span.start, len(checked) + 9, -1, 2, crc32c(checked)) + checked
 
 
 def read_records(data: bytes) -> list[Any]:

@@ -3,6 +3,7 @@
 mod ecosystem;
 mod frameworks;
 mod logins;
+mod mirrors;
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;

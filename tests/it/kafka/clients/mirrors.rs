@@ -1,0 +1,14 @@
+//! A mirror is an ordinary topic for every reader, and refuses stray writes. The suite needs no Apache Kafka.
+
+use std::path::Path;
+use std::process::Command;
+
+use crate::support::BINARY;
+
+#[test]
+fn a_mirror_is_read_like_any_topic_and_refuses_other_writes() {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/kafka/suites/run");
+    let mut suite = Command::new(script);
+    suite.arg("mirrored_topics").env("PILGRIMAGE_BIN", BINARY);
+    assert!(suite.status().unwrap().success());
+}
