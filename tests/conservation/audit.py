@@ -11,6 +11,7 @@ from operations.groups import poll
 from operations.jobs import check_jobs
 from operations.letters import discard_letters, finish_move, read_letters, redrive
 from operations.members import GROUP, MEMBERS, leave_group, poll_as_member
+from operations.mirrors import move_mirror
 from operations.reads import READERS, look_up, read
 from operations.resending import replay
 from operations.subscriptions import alter_subscription
@@ -23,6 +24,7 @@ from world import PERCENTS, SUBSCRIPTIONS, World
 def audit(world: World) -> None:
     world.join_writer()
     world.cluster.heal()
+    move_mirror(world)
     for producer in list(world.transactions):
         end_transaction(world, producer, "commit")
     for queue in world.queues:

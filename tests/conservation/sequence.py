@@ -112,6 +112,10 @@ RETRYING_JOBS = [
     ("list_jobs", {"key": None}),
     ("retry_job", {}),
 ]
+# While `orders` is a mirror, one of each list follows every append. None of them writes to it.
+MIRROR_FAULTS = ["compact", "move_leader", "move_replicas", "offload", "restart_all", "restore_backup", "restore_bucket", "rotate_keys", "stop_node", "stop_node", "trim"]
+MIRROR_CONSUMERS = ["look_up", "poll", "poll", "poll_as_member", "read", "seek_by_time", "work", "work"]
+MIRROR_APPENDS = 5
 
 
 class Step(NamedTuple):
@@ -167,7 +171,23 @@ def generate(seed: int) -> list[Step]:
     insert(steps, [("write_lines", {})] * 4, None, random)
     for queue in random.sample(sorted(set(QUEUES)), 2):
         insert(steps, RETRYING_JOBS, queue, random)
+    # With more partitions, the mirror would have to choose them as the later writers do.
+    if steps[1].arguments["partitions"] == 1:
+        begin_as_mirror(steps, [it for it in MIRROR_FAULTS if it in possible], random)
     return steps
+
+
+def begin_as_mirror(steps: list[Step], faults: list[str], random: Random) -> None:
+    """Makes `orders` a mirror, which moves before the drawn steps. Those then meet its gaps."""
+
+    def step(name: str) -> Step:
+        drawn = {argument: random.choice(values) for argument, values in OPERATIONS[name].choices.items()}
+        fixed = {"topic": "orders", "queue": random.choice(["orders", "audit"])}
+        return Step(name, drawn | {it: fixed[it] for it in drawn.keys() & fixed.keys()})
+
+    steps[1].arguments["is_mirror"] = True
+    names = [name for _ in range(MIRROR_APPENDS) for name in ("append_to_mirror", random.choice(faults), random.choice(MIRROR_CONSUMERS))]
+    steps[len(OPENING) + 1 : len(OPENING) + 1] = map(step, [*names, "move_mirror"])
 
 
 def insert(steps: list[Step], script: list[tuple[str, dict[str, Any]]], queue: str | None, random: Random, within: int | None = None) -> None:

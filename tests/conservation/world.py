@@ -76,6 +76,9 @@ class World:
         # The request of each producer whose latest action was a commit.
         self.commits: dict[str, bytes] = {}
         self.was_restored = False
+        # While `orders` is a mirror: its id, and the end that its appends have been acknowledged up to.
+        self.mirror_id: str | None = None
+        self.mirror_end = 0
         # The acknowledged writes that a client may retry, each with its records.
         self.retries: list[tuple[list[Record], Callable[[], None]]] = []
         # Waits for the writer that runs beside the current step. With False, its acknowledgements do not count.

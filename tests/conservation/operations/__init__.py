@@ -12,6 +12,7 @@ from operations import (  # noqa: F401
     jobs,
     letters,
     members,
+    mirrors,
     move_tasks,
     nodes,
     queues,

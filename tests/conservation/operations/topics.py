@@ -47,14 +47,18 @@ def topic_created(world: World, topic: str, partitions: int) -> None:
 
 
 @operation(1, partitions=[1, 1, 2], replicas=[2, 3], cleanup=["delete", "delete", "compact"], compression=["producer", "zstd"])
-def create_topic(world: World, partitions: int = 1, replicas: int = 3, **settings: Any) -> None:
-    """Creates `orders`, after deleting it if it exists."""
+def create_topic(world: World, partitions: int = 1, replicas: int = 3, is_mirror: bool = False, **settings: Any) -> None:
+    """Creates `orders`, after deleting it if it exists. Below cluster level 9, it is never a mirror."""
     world.join_writer()
     world.cluster.heal()
     world.http.find("DELETE", "/v1/topics/orders")
     world.cluster.await_metadata()
     settings |= SMALL_SEGMENTS | {"partitions": partitions, "replication_factor": min(replicas, len(world.cluster.nodes))}
-    world.http.call("PUT", "/v1/topics/orders", settings)
+    world.mirror_id, world.mirror_end = None, 0
+    if is_mirror and world.level() >= 9:
+        world.mirror_id = world.http.call("PUT", "/v1/topics/orders/mirror", {"origin": {"cluster_id": "kafka"}, "settings": settings})["id"]
+    else:
+        world.http.call("PUT", "/v1/topics/orders", settings)
     topic_created(world, "orders", partitions)
     world.log("orders").configure(settings)
 
