@@ -8,7 +8,7 @@ use pilgrimage::client::Client;
 use pilgrimage::mirror::{
     Check, Copier, Error, Event, Handover, Mode, Moved, Patterns, Progress, Sides, Status,
 };
-use pilgrimage::types::TopicName;
+use pilgrimage::types::{Code, TopicName};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
@@ -18,6 +18,7 @@ use crate::input;
 use crate::output::{self, Output, printer};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+const UNMATCHED: &str = "of the patterns matched no topic";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Move from Kafka: copy its topics with their offsets, and hand them over with their groups.
@@ -55,7 +56,7 @@ enum Action {
         /// The topics at Kafka, also those that are created later.
         #[arg(required = true, value_name = "PATTERN")]
         topics: Vec<String>,
-        /// End once the copies have what Kafka had at the start.
+        /// End once the copies have what Kafka had at the start, up to its open transactions.
         #[arg(long)]
         until_caught_up: bool,
         /// Go on where Kafka has deleted records before they were copied. Readers here are not told of that gap.
@@ -80,7 +81,8 @@ enum Action {
         /// How long to wait for members to leave, transactions to end and the copies to catch up.
         #[arg(long, default_value = "60s", value_name = "DURATION", value_parser = input::span)]
         timeout: Duration,
-        /// Leave behind the groups that still read these topics at Kafka, and offsets in topics without a mirror.
+        /// Leave behind the groups that still read these topics at Kafka, offsets in topics without a mirror, and
+        /// records that a shorter retention here removes.
         #[arg(long)]
         force: bool,
     },
@@ -89,6 +91,10 @@ enum Action {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error {
+            Error::Node(error) if error.code() == Some(Code::RouteNotFound) => {
+                Self::failed("the node is too old for mirrors")
+                    .hint("upgrade every node, then run `pilgrimage cluster finalize`")
+            }
             Error::Node(error) => error.into(),
             Error::Settings(_) => Self::usage(error.to_string()),
             Error::Kafka(_) | Error::Refused(_) => Self::failed(error.to_string()),
@@ -113,7 +119,8 @@ pub(crate) async fn run(args: MirrorArgs, target: &Target, output: Output) -> Re
             let check = sides.check(&patterns(&topics)?).await?;
             output.one(&check, || check_text(&check))?;
             let problems = check.topics.iter().filter(|it| it.problem.is_some());
-            fail_if(problems.count(), "of the topics cannot be copied")
+            fail_if(problems.count(), "of the topics cannot be copied")?;
+            fail_if(check.unmatched.len(), UNMATCHED)
         }
         Action::Run {
             topics,
@@ -121,17 +128,26 @@ pub(crate) async fn run(args: MirrorArgs, target: &Target, output: Output) -> Re
             skip_deleted,
         } => {
             let patterns = patterns(&topics)?;
-            let check = check_text(&sides.check(&patterns).await?);
+            let check = sides.check(&patterns).await?;
             match output {
-                Output::Table => output::line(&check)?,
-                _ => output::remark(&check),
+                Output::Table => output::line(&check_text(&check))?,
+                _ => output::remark(&check_text(&check)),
             }
             let mode = if skip_deleted {
                 Mode::SkipDeleted
             } else {
                 Mode::Copy
             };
-            copy(Copier::new(&sides, patterns, mode), until_caught_up, output).await
+            copy(Copier::new(&sides, patterns, mode), until_caught_up, output).await?;
+            // Otherwise such a topic may have appeared meanwhile.
+            fail_if(
+                if until_caught_up {
+                    check.unmatched.len()
+                } else {
+                    0
+                },
+                UNMATCHED,
+            )
         }
         Action::Status { topics } => {
             let status = sides.status(&patterns(&topics)?).await?;
@@ -233,7 +249,13 @@ fn check_text(check: &Check) -> String {
         let notes = problem.chain(topic.notes.iter().cloned());
         lines.extend(notes.map(|note| shown(&format!("{}: {note}", topic.topic))));
     }
-    lines.extend(check.notes.iter().map(|note| shown(note)));
+    lines.extend(
+        check
+            .unmatched
+            .iter()
+            .chain(&check.notes)
+            .map(|note| shown(note)),
+    );
     lines.join("\n")
 }
 
@@ -274,6 +296,12 @@ fn progress_text(progress: &Progress) -> String {
     let bytes = output::bytes(progress.bytes);
     let mut text =
         format!("copied {copied} records ({bytes}); lag {lag} in {partitions} partitions");
+    if progress.held_back != 0 {
+        text += &format!(
+            "; {} offsets wait for open transactions",
+            progress.held_back
+        );
+    }
     if progress.stopped != 0 {
         text += &format!("; {} stopped", progress.stopped);
     }

@@ -19,6 +19,8 @@ const GROUPS_PER_CALL: usize = 250;
 pub struct Group {
     /// Its `group.id`.
     pub id: String,
+    /// Whether it is a share group, whose topics and positions are not read.
+    pub is_share: bool,
     /// Whether any consumer has joined it.
     pub has_members: bool,
     /// The topics that members subscribe to or are assigned. If the broker does not show them, as during a rebalance
@@ -53,18 +55,30 @@ pub(crate) async fn coordinated_by(link: &mut Link) -> Result<Vec<Group>, Error>
     let listed = link.call(&ListGroupsRequest::default()).await?;
     link.address.check(listed.error_code, "list its groups")?;
     let (mut groups, mut classic, mut modern) = (Groups::new(), Vec::new(), Vec::new());
+    let mut found = Vec::new();
     for group in listed.groups {
+        let exist = !matches!(
+            group.group_state.to_ascii_lowercase().as_str(),
+            "" | "empty" | "dead"
+        );
         let is_consumer = matches!(group.protocol_type.as_str(), "" | CONSUMER_PROTOCOL_TYPE);
         match group.group_type.to_ascii_lowercase().as_str() {
             "" | "classic" if is_consumer => classic.push(group.group_id.clone()),
             "consumer" => modern.push(group.group_id.clone()),
             "streams" => {}
+            "share" => {
+                found.push(Group {
+                    id: group.group_id,
+                    is_share: true,
+                    has_members: exist,
+                    subscribed: BTreeSet::new(),
+                    is_stable: true,
+                    offsets: BTreeMap::new(),
+                });
+                continue;
+            }
             _ => continue,
         }
-        let exist = !matches!(
-            group.group_state.to_ascii_lowercase().as_str(),
-            "" | "empty" | "dead"
-        );
         groups.insert(
             group.group_id,
             Members {
@@ -81,7 +95,7 @@ pub(crate) async fn coordinated_by(link: &mut Link) -> Result<Vec<Group>, Error>
         describe_modern(link, ids, &mut groups).await?;
     }
     // Offsets come last, so that those of a group without members include its last commit.
-    let (ids, mut found) = (Vec::from_iter(groups.keys().cloned()), Vec::new());
+    let ids = Vec::from_iter(groups.keys().cloned());
     for ids in ids.chunks(GROUPS_PER_CALL) {
         for offsets in fetch_offsets(link, ids).await? {
             if let Some(members) = groups.remove(&offsets.group_id) {
@@ -223,6 +237,7 @@ fn combine(
 ) -> Result<Group, Error> {
     let mut group = Group {
         id: response.group_id,
+        is_share: false,
         has_members: members.exist,
         subscribed: members.topics,
         is_stable: true,

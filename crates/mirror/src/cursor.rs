@@ -6,16 +6,16 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::committed::Committed;
+use crate::oversized::DECOMPRESSED_BYTES;
 use pilgrimage_api::v1::{MirrorPartition, MirroredRecord};
 use pilgrimage_core::record::kafka::{mirrored_checksum, mirrored_timestamp};
-use pilgrimage_core::types::limits;
 use pilgrimage_kafka_wire::{BatchError, Batches};
 
 /// Kafka's own consumers cannot rely on a shorter `delete.retention.ms` either.
 const LEAST_TOMBSTONE_RETENTION: Duration = Duration::from_secs(60);
 /// What to do about a copy that cannot continue.
-pub(crate) const COPY_AGAIN: &str =
-    "To copy the topic again, delete it here with `pilgrimage topic delete`";
+pub(crate) const COPY_AGAIN: &str = "To copy the topic again, delete it here with `pilgrimage topic delete`. Groups that have moved lose their offsets \
+     with it: stop them, note `pilgrimage group describe`, and restore the offsets with `pilgrimage group reset`";
 
 /// Why a partition cannot be copied further.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -176,7 +176,7 @@ impl Cursor {
             if self.end <= batch.base_offset.cast_unsigned() {
                 break;
             }
-            let records = batch.records(limits::BATCH_BYTES).map_err(unreadable)?;
+            let records = batch.records(DECOMPRESSED_BYTES).map_err(unreadable)?;
             for record in records.iter() {
                 let record = record.map_err(unreadable)?;
                 let (offset, time) = (record.offset.cast_unsigned(), record.timestamp);

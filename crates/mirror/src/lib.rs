@@ -15,6 +15,7 @@ mod committed;
 mod copier;
 mod cursor;
 mod handover;
+mod oversized;
 mod patterns;
 mod report;
 mod settings;

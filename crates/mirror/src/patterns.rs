@@ -64,12 +64,15 @@ impl Patterns {
             || (!topic.starts_with("__") && expressions.any(|(_, it)| it.is_match(topic)))
     }
 
-    /// The patterns that match none of these topics.
-    pub(crate) fn unmatched(&self, topics: &BTreeSet<&str>) -> Vec<&str> {
+    /// A sentence for each pattern that matches none of these topics.
+    pub(crate) fn unmatched(&self, topics: &BTreeSet<&str>) -> Vec<String> {
         let names = self.names.iter().filter(|it| !topics.contains(it.as_str()));
         let expressions = self.expressions.iter();
         let expressions = expressions.filter(|it| !topics.iter().any(|name| it.1.is_match(name)));
-        Vec::from_iter(names.chain(expressions.map(|it| &it.0)).map(String::as_str))
+        let all = names.chain(expressions.map(|it| &it.0));
+        Vec::from_iter(
+            all.map(|it| format!("no topic that this login may describe at Kafka matches {it}")),
+        )
     }
 }
 

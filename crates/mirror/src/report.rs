@@ -6,11 +6,11 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use crate::handover::rules::{reads_at_kafka, written_since_move};
+use crate::handover::rules::{reads_at_kafka, share_group, written_since_move};
 use crate::survey::{Standing, Survey, Surveyor, origin_of};
 use crate::{Copier, Error, Mode, Patterns, Sides};
 use pilgrimage_api::v1::Mirror;
-use pilgrimage_core::types::kafka_group_name;
+use pilgrimage_core::types::{TopicName, kafka_group_name};
 use pilgrimage_kafka_client::{Group, Which};
 
 /// How long `status` waits for partitions without a leader.
@@ -36,6 +36,8 @@ pub enum TopicState {
 pub struct Check {
     /// By name.
     pub topics: Vec<CheckedTopic>,
+    /// A sentence for each pattern that matches nothing.
+    pub unmatched: Vec<String>,
     /// What concerns no single topic, a sentence each.
     pub notes: Vec<String>,
 }
@@ -82,6 +84,12 @@ pub struct TopicStatus {
 }
 
 impl Survey {
+    /// Whether Kafka has another topic of the mirror's name than its origin.
+    pub(crate) fn is_recreated(&self, mirror: &Mirror) -> bool {
+        let topic = self.metadata.topics.get(&mirror.topic);
+        topic.is_some_and(|it| !mirror.origin.matches(&origin_of(&self.metadata, it)))
+    }
+
     fn partitions(&self, topic: &str) -> usize {
         (self.metadata.topics.get(topic)).map_or(0, |it| it.leaders.len())
     }
@@ -105,12 +113,9 @@ impl Sides {
         let mut surveyor = Surveyor::new(self);
         let survey = surveyor.survey(patterns).await?;
         let names = BTreeSet::from_iter(survey.topics.keys().map(String::as_str));
-        let unmatched = patterns.unmatched(&names).into_iter();
-        let unmatched = unmatched
-            .map(|it| format!("no topic that this login may describe at Kafka matches {it}"));
-        let mut notes = Vec::from_iter(unmatched);
+        let (unmatched, mut notes) = (patterns.unmatched(&names), Vec::new());
         if names.is_empty() {
-            return Err(Error::Refused(notes.join("; ")));
+            return Err(Error::Refused(unmatched.join("; ")));
         }
         let here = self.client.all_topics(None).await?.into_iter();
         let mut ordinary = BTreeSet::from_iter(here.map(|it| it.topic.name));
@@ -120,6 +125,10 @@ impl Sides {
         }
         let topics = survey.topics.iter().map(|(name, standing)| {
             let (state, problem) = match standing {
+                Standing::New if name.parse().is_ok_and(|it: TopicName| it.is_internal()) => (
+                    TopicState::Stopped,
+                    Some("its name is reserved here".into()),
+                ),
                 Standing::New if ordinary.contains(name.as_str()) => {
                     let why =
                         "a topic of that name exists here, and is not a mirror: delete it first";
@@ -135,7 +144,12 @@ impl Sides {
                 problem,
             }
         });
-        let topics = topics.collect();
+        let mut topics: Vec<_> = topics.collect();
+        for (topic, standing) in topics.iter_mut().zip(survey.topics.values()) {
+            if let Standing::Mirrored(pair) = standing {
+                topic.notes.extend(surveyor.keeps_less(&pair.name).await?);
+            }
+        }
         match surveyor.admin.acl_count().await {
             Ok(0) => {}
             Ok(count) => notes.push(format!(
@@ -149,10 +163,14 @@ impl Sides {
             Ok(groups) => notes.extend(self.immovable(&groups, &names).await?),
             Err(error) => notes.push(format!("the groups were not checked: {error}")),
         }
-        Ok(Check { topics, notes })
+        Ok(Check {
+            topics,
+            unmatched,
+            notes,
+        })
     }
 
-    /// A sentence for each group of these topics that cannot have its name here.
+    /// A sentence for each group that cannot be moved, and may read these topics.
     async fn immovable(
         &self,
         groups: &[Group],
@@ -167,7 +185,8 @@ impl Sides {
             Ok(name) => (name.is_reserved() || queues.contains(name.as_str()))
                 .then(|| format!("group {id:?} cannot be moved: a queue has its name here")),
         });
-        Ok(notes.collect())
+        let shares = groups.iter().filter(|it| it.is_share);
+        Ok(notes.chain(shares.map(|it| share_group(&it.id))).collect())
     }
 
     /// Reports on the mirrors that `patterns` select, or on all if it is empty.
@@ -183,6 +202,10 @@ impl Sides {
         };
         let mut surveyor = Surveyor::new(self);
         let survey = surveyor.survey(patterns).await?;
+        let names = survey.topics.keys().map(String::as_str).collect();
+        if let Some(why) = patterns.unmatched(&names).pop() {
+            return Err(Error::Refused(why));
+        }
         let groups = surveyor.admin.groups(&survey.metadata).await?;
         let copier = self.verify(&survey).await?;
         let mut topics = Vec::new();
@@ -205,12 +228,21 @@ impl Sides {
                 },
                 Standing::Moved(mirror) => {
                     let ends = origin_offsets(&mut surveyor, &survey, mirror, Which::End).await?;
-                    (None, written_since_move(mirror, &ends))
+                    // A producer that is left behind creates a deleted topic again.
+                    let problem = match survey.is_recreated(mirror) {
+                        true => (ends.iter().any(|it| *it != 0)).then(|| {
+                            format!("{name} was recreated and written at Kafka after its move")
+                        }),
+                        false => written_since_move(mirror, &ends),
+                    };
+                    (None, problem)
                 }
                 _ => (None, problem.map(|why| format!("{name}: {why}"))),
             };
-            let moved_groups = mirrors.get(name).map(|it| it.moved_groups.clone());
-            let moved_groups = moved_groups.unwrap_or_default();
+            let moved_groups = match mirrors.get(name) {
+                Some(mirror) => surveyor.settled_groups(mirror, &groups).await?,
+                None => Vec::new(),
+            };
             let readers = groups
                 .iter()
                 .filter(|it| reads_at_kafka(it, name, &moved_groups));
@@ -242,7 +274,7 @@ impl Sides {
     }
 }
 
-/// An offset for each partition of the mirror's origin; none if Kafka no longer has that topic.
+/// An offset for each partition of the topic that has the mirror's name at Kafka, if there is one.
 pub(crate) async fn origin_offsets(
     surveyor: &mut Surveyor,
     survey: &Survey,
@@ -251,7 +283,6 @@ pub(crate) async fn origin_offsets(
 ) -> Result<Vec<u64>, Error> {
     let metadata = &survey.metadata;
     let topic = metadata.topics.get(&mirror.topic);
-    let topic = topic.filter(|it| mirror.origin.matches(&origin_of(metadata, it)));
     let indexes = 0..topic.map_or(0, |it| it.leaders.len() as i32);
     let wanted = Vec::from_iter(indexes.map(|index| (mirror.topic.as_str(), index)));
     let found = surveyor.admin.offsets(metadata, &wanted, which).await;

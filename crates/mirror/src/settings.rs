@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use pilgrimage_core::types::{CleanupSettings, TopicConfigPatch, limits};
+use pilgrimage_core::types::{CleanupPolicy, CleanupSettings, TopicConfigPatch, limits};
 use pilgrimage_kafka::topic_settings;
 use pilgrimage_kafka_client::Config;
 
@@ -40,6 +40,33 @@ pub(crate) struct Translated {
 }
 
 impl Translated {
+    /// Names a setting with which a mirror removes records that its origin keeps. Either side may have changed since
+    /// the mirror was created.
+    pub(crate) fn kept_longer_than(
+        &self,
+        cleanup: CleanupPolicy,
+        (retention_ms, retention_bytes): (Option<u64>, Option<u64>),
+    ) -> Option<&'static str> {
+        let (origin, settings) = (self.settings.cleanup.cleanup?, &self.settings.settings);
+        // The patch of a topic that is only compacted has no retention.
+        let is_lower = |here: Option<u64>, there: Option<Option<u64>>| {
+            here.is_some_and(|here| there.flatten().is_none_or(|there| here < there))
+        };
+        [
+            (cleanup.compacts() && !origin.compacts(), "cleanup"),
+            (
+                is_lower(retention_ms, settings.retention_ms),
+                "retention_ms",
+            ),
+            (
+                is_lower(retention_bytes, settings.retention_bytes),
+                "retention_bytes",
+            ),
+        ]
+        .into_iter()
+        .find_map(|(differs, name)| differs.then_some(name))
+    }
+
     /// None unless the topic is compacted.
     pub(crate) fn tombstone_retention(&self) -> Option<Duration> {
         let cleanup = CleanupSettings::default().with(&self.settings.cleanup).ok();
@@ -54,6 +81,10 @@ pub(crate) fn translate(configs: &[Config]) -> Result<Translated, String> {
     let keeps_all = (configs.iter()).any(|it| it.name == POLICY && it.value.trim().is_empty());
     for config in configs {
         let name = config.name.as_str();
+        let is_old = |it: &&str| config.value.starts_with(it);
+        if name == "message.format.version" && ["0.8", "0.9", "0.10"].iter().any(is_old) {
+            return Err("its records have a format from before Kafka 0.11: use MirrorMaker".into());
+        }
         let value = match name {
             POLICY if keeps_all => "delete",
             RETENTION_MS | RETENTION_BYTES if keeps_all => "-1",
@@ -132,6 +163,31 @@ mod tests {
         let found = translated(&[("retention.ms", "5")], &[("cleanup.policy", "")]).unwrap();
         assert_eq!(found.settings.settings.retention_ms, Some(None));
         assert!(translated(&[], &[("cleanup.policy", "archive")]).is_err());
+        assert!(translated(&[("message.format.version", "0.10.2")], &[]).is_err());
+    }
+
+    #[test]
+    fn a_mirror_that_keeps_less_than_its_origin_is_noticed() {
+        let origin = |policy| {
+            let configs = [
+                ("cleanup.policy", policy),
+                ("retention.ms", "9"),
+                ("retention.bytes", "-1"),
+            ];
+            translated(&configs, &[]).unwrap()
+        };
+        let (delete, compact) = (CleanupPolicy::Delete, CleanupPolicy::Compact);
+        for (policy, here, expected) in [
+            ("delete", (delete, (Some(9), None)), None),
+            ("delete", (delete, (None, None)), None),
+            ("delete", (delete, (Some(8), None)), Some("retention_ms")),
+            ("delete", (delete, (None, Some(1))), Some("retention_bytes")),
+            ("delete", (compact, (None, None)), Some("cleanup")),
+            ("compact", (compact, (None, None)), None),
+            ("compact", (delete, (Some(9), None)), Some("retention_ms")),
+        ] {
+            assert_eq!(origin(policy).kept_longer_than(here.0, here.1), expected);
+        }
     }
 
     #[test]

@@ -11,11 +11,11 @@ use crate::cursor::{COPY_AGAIN, Origin};
 use crate::settings::{Translated, translate};
 use crate::{Error, Patterns, Sides};
 use pilgrimage_api::v1::{
-    Mirror, MirrorOrigin, MirrorOriginFields, MirrorPartition, NewMirrorFields,
+    self, Mirror, MirrorOrigin, MirrorOriginFields, MirrorPartition, NewMirrorFields,
 };
 use pilgrimage_client::{Client, ClientError};
-use pilgrimage_core::types::{Partition, TopicName};
-use pilgrimage_kafka_client::{self as kafka, Admin, Metadata, Which};
+use pilgrimage_core::types::{Code, Partition, TopicName, kafka_group_name};
+use pilgrimage_kafka_client::{self as kafka, Admin, Committed, Group, Metadata, Which};
 use pilgrimage_kafka_wire::ErrorCode;
 
 /// Requests to the cluster that are under way at once.
@@ -70,6 +70,13 @@ pub(crate) fn origin_of(metadata: &Metadata, topic: &kafka::Topic) -> MirrorOrig
     .into()
 }
 
+/// The offsets that a group of the cluster has in a topic, by partition.
+pub(crate) fn offsets_in(group: Option<&v1::Group>, topic: &str) -> BTreeMap<i32, u64> {
+    let all = group.iter().flat_map(|it| &it.offsets);
+    let own = all.filter(|it| it.topic == topic);
+    BTreeMap::from_iter(own.filter_map(|it| Some((it.partition.cast_signed(), it.offset?))))
+}
+
 /// Has the connections to Kafka's brokers, and the configs that it has read.
 pub(crate) struct Surveyor {
     pub(crate) admin: Admin,
@@ -91,6 +98,56 @@ impl Surveyor {
         self.configs.get(topic).map_or(&[], |it| &it.1.notes)
     }
 
+    /// Says so if the mirror of a surveyed topic removes records that Kafka keeps.
+    pub(crate) async fn keeps_less(&self, topic: &TopicName) -> Result<Option<String>, Error> {
+        let here = self.client.topic_details(topic).await?;
+        let retention = (here.topic.retention_ms, here.topic.retention_bytes);
+        let origin = self.configs.get(topic.as_str());
+        let setting = origin.and_then(|it| it.1.kept_longer_than(here.cleanup.cleanup, retention));
+        Ok(setting.map(|setting| {
+            format!(
+                "its {setting} here removes records that Kafka's configs now keep: change it with `pilgrimage topic \
+                 alter`, and copy the topic again if records are gone"
+            )
+        }))
+    }
+
+    /// The mirror's moved groups, without those that have gone on at Kafka since.
+    pub(crate) async fn settled_groups(
+        &self,
+        mirror: &Mirror,
+        groups: &[Group],
+    ) -> Result<Vec<String>, Error> {
+        let mut settled = mirror.moved_groups.clone();
+        for group in groups
+            .iter()
+            .filter(|it| mirror.moved_groups.contains(&it.id))
+        {
+            let Some(at_kafka) = group.offsets.get(&mirror.topic) else {
+                continue;
+            };
+            let here = offsets_in(self.group_here(&group.id).await?.as_ref(), &mirror.topic);
+            let is_further =
+                |(index, it): (_, &Committed)| here.get(index) < Some(&it.offset.cast_unsigned());
+            if at_kafka.iter().any(is_further) {
+                settled.retain(|id| *id != group.id);
+            }
+        }
+        Ok(settled)
+    }
+
+    /// The group with this Kafka id in the cluster, if there is one.
+    pub(crate) async fn group_here(&self, id: &str) -> Result<Option<v1::Group>, Error> {
+        let name = kafka_group_name(id);
+        let name =
+            name.map_err(|error| Error::Refused(format!("group {id} cannot be moved: {error}")))?;
+        match self.client.group(&name).await {
+            Ok(group) => Ok(Some(group)),
+            Err(error) if error.code() == Some(Code::GroupNotFound) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Changes nothing.
     pub(crate) async fn survey(&mut self, patterns: &Patterns) -> Result<Survey, Error> {
         // In this order, so that the mirror which another instance has just created has its origin.
@@ -101,6 +158,8 @@ impl Surveyor {
         let selected = metadata.topics.iter();
         let selected = selected.filter(|(name, it)| !it.is_internal && patterns.matches(name));
         let selected = Vec::from_iter(selected);
+        // A mirror that is created, or created again, gets the configs that Kafka has now.
+        self.configs.retain(|name, _| mirrors.contains_key(name));
         let mut failures = self.read_configs(&selected).await?;
         let mut topics = BTreeMap::new();
         for (name, topic) in selected {

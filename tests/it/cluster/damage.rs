@@ -10,8 +10,8 @@ use pilgrimage::storage::{StdDisk, inspect};
 use pilgrimage::types::{Acks, Code, Offset, Partition, TopicName, TopicPatch, UncleanElection};
 
 use super::PARTITIONS;
-use crate::support::Rng;
 use super::run::Run;
+use crate::support::Rng;
 use crate::support::cluster::{Cluster, NODES, loopback, rounds};
 use crate::support::drill_topic::read_all;
 use crate::support::wait_until;

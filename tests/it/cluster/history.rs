@@ -1,8 +1,8 @@
 //! What was sent and read, when, and with which outcome; and the checker, which says what of it the
 //! log does not keep.
 
-use std::collections::BTreeMap;
 use crate::support::Rng;
+use std::collections::BTreeMap;
 
 /// What became of one send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

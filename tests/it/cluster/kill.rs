@@ -1,8 +1,8 @@
 //! SIGKILL: a process that is gone from one instruction to the next.
 
 use super::PARTITIONS;
-use crate::support::Rng;
 use super::run::Run;
+use crate::support::Rng;
 use crate::support::cluster::{Cluster, NODES, rounds};
 
 #[tokio::test(flavor = "multi_thread")]

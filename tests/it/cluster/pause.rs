@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use super::PARTITIONS;
-use crate::support::Rng;
 use super::run::Run;
+use crate::support::Rng;
 use crate::support::cluster::{Cluster, NODES, Seat, rounds};
 
 /// Some are over before anybody notices, some after the node was replaced; the longest come only

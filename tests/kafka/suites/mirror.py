@@ -130,6 +130,13 @@ def every_codec_is_read_in_small_and_large_batches(pair: Pair) -> None:
     pair.copy(*topics)
 
 
+def a_batch_may_unpack_to_more_than_a_node_accepts_at_once(pair: Pair) -> None:
+    pair.old.create("dense", 1)
+    settings = {"compression.type": "zstd", "batch.size": 90 << 20, "message.max.bytes": 90 << 20, "linger.ms": 3000}
+    pair.old.write("dense", [f"{it:010}" * 1000 for it in range(4000)], settings)
+    pair.copy("dense")
+
+
 def unusual_records_keep_their_bytes(pair: Pair) -> None:
     pair.old.create("unusual", 1, {"max.message.bytes": 3 << 20, "retention.ms": -1})
     records = [{"key": key, "value": value} for key in (None, b"", b"\0\xff") for value in (None, b"", b"\xff\0")]
@@ -218,6 +225,7 @@ def records() -> None:
         an_aborted_transaction_may_span_many_fetches,
         compacted_topics_keep_their_gaps_and_tombstones,
         every_codec_is_read_in_small_and_large_batches,
+        a_batch_may_unpack_to_more_than_a_node_accepts_at_once,
         unusual_records_keep_their_bytes,
         a_record_without_a_timestamp_gets_0,
         append_times_are_kept_and_apply_again_after_the_move,

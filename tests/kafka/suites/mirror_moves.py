@@ -164,12 +164,61 @@ def an_open_transaction_is_refused(pair: Pair) -> None:
     send(producer, "open.out", ["undecided"])
     producer.send_offsets_to_transaction([TopicPartition("open.in", 0, 6)], member.consumer_group_metadata(), TIMEOUT)
     member.close()
+    says(pair.mirror("run open.out --until-caught-up").stdout, "lag 1 ", "open transactions")
     refused(pair, "--topic open.out", "open.out", "transaction")
     refused(pair, "--group relay", "relay", "transaction")
     producer.commit_transaction(TIMEOUT)
     pair.mirror("move --group relay --topic open.out")
     equal(pair.new.committed("relay"), {("open.in", 0): (6, "")})
     pair.compare("open.out")
+
+
+def a_streams_application_moves_only_with_its_state(pair: Pair) -> None:
+    mirrored(pair, "clicks")
+    pair.old.create("counter-sums-changelog")
+    pair.old.commit("counter", "clicks", 5)
+    refused(pair, "--group counter", "Streams", "counter-sums-changelog")
+    pair.copy("counter-sums-changelog")
+    refused(pair, "--group counter", "--topic 'counter-*'")
+    pair.mirror("move --group counter --topic counter-*")
+    assert is_writable(pair, "counter-sums-changelog")
+
+
+def a_moved_group_that_goes_on_at_kafka_reads_there_again(pair: Pair) -> None:
+    mirrored(pair, "returned")
+    pair.old.commit("undecided", "returned", 5)
+    pair.mirror("move --group undecided")
+    pair.old.commit("undecided", "returned", 9)
+    equal(pair.status("returned")["groups_at_kafka"], ["undecided"])
+    refused(pair, "--topic returned", "undecided")
+
+
+def a_mirror_that_keeps_less_than_kafka_needs_force(pair: Pair) -> None:
+    mirrored(pair, "shortened")
+    pair.node.cli("topic", "alter", "shortened", "--retention", "1h")
+    says(pair.mirror("check shortened").stdout, "retention_ms")
+    refused(pair, "--topic shortened", "retention_ms")
+    pair.mirror("move --topic shortened --force")
+
+
+def a_topic_that_is_recreated_at_kafka_after_its_move_is_reported(pair: Pair) -> None:
+    mirrored(pair, "revived")
+    pair.mirror("move --topic revived")
+    pair.old.delete("revived")
+    assert not pair.status("revived")["problem"]
+    pair.old.create("revived")
+    pair.old.write("revived", ["too late"])
+    says(pair.status("revived", 1)["problem"], "recreated")
+
+
+def a_name_that_matches_nothing_fails(pair: Pair) -> None:
+    mirrored(pair, "spelt")
+    for line in ("status splet", "check spelt splet", "run spelt splet --until-caught-up", "move --topic splet"):
+        ended = pair.mirror(line, [1])
+        says(ended.stdout + ended.stderr, "matches splet")
+    pair.old.create("uncopied")
+    pair.old.commit("elsewhere", "uncopied", 0)
+    refused(pair, "--group elsewhere --force", "uncopied")
 
 
 def a_mirror_can_be_made_writable_without_kafka(pair: Pair) -> None:
@@ -193,6 +242,11 @@ def moves() -> None:
         a_topic_with_a_reader_at_kafka_needs_force,
         a_topic_that_is_still_written_is_refused,
         an_open_transaction_is_refused,
+        a_streams_application_moves_only_with_its_state,
+        a_moved_group_that_goes_on_at_kafka_reads_there_again,
+        a_mirror_that_keeps_less_than_kafka_needs_force,
+        a_topic_that_is_recreated_at_kafka_after_its_move_is_reported,
+        a_name_that_matches_nothing_fails,
         a_mirror_can_be_made_writable_without_kafka,
     )
 

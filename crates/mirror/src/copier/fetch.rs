@@ -66,6 +66,8 @@ pub(super) struct Wanted {
 pub(super) struct Fetched {
     /// In the order of the request; none where the response lacks the partition.
     pub(super) partitions: Vec<Option<FetchResponsePartition>>,
+    /// Whether the request has named the topics by id.
+    pub(super) has_ids: bool,
     /// Pays for the response's buffer, which lives as long as any of its records.
     pub(super) memory: Arc<Option<OwnedSemaphorePermit>>,
 }
@@ -121,7 +123,14 @@ impl Fetch {
                 .as_mut()
                 .and_then(|it| it.split(bytes.min(max_bytes))),
         );
-        Ok((connection, Fetched { partitions, memory }))
+        Ok((
+            connection,
+            Fetched {
+                partitions,
+                has_ids,
+                memory,
+            },
+        ))
     }
 
     fn request(&self) -> FetchRequest {

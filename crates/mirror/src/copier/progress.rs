@@ -18,8 +18,10 @@ pub struct Progress {
     pub copied: u64,
     /// The size of their batches at Kafka.
     pub bytes: u64,
-    /// Kafka's committed offsets that are not copied yet.
+    /// Kafka's offsets that are not copied yet.
     pub lag: u64,
+    /// Those of them that wait for an open transaction.
+    pub held_back: u64,
     /// The partitions.
     pub partitions: usize,
     /// Those that are not copied further. A topic that is refused as a whole counts as one.
@@ -47,6 +49,7 @@ impl Copier {
         progress.failure = lasting(&self.failing);
         for copy in self.copies.values() {
             progress.lag += copy.lag;
+            progress.held_back += copy.held_back;
             progress.stopped += usize::from(copy.is_stopped());
             if let Some(why) = lasting(&copy.failing) {
                 progress.retrying += 1;

@@ -10,8 +10,8 @@ use tokio::time::Instant;
 use super::fetch::{Fetch, Fetched, Pace, Wanted};
 use super::partition::Phase;
 use super::{Copier, Done, Id, Mode};
-use crate::committed;
 use crate::cursor::{Append, Stop};
+use crate::{committed, oversized};
 use pilgrimage_api::v1::MirrorAppended;
 use pilgrimage_client::ClientError;
 use pilgrimage_core::types::{Code, Partition};
@@ -73,7 +73,11 @@ impl Copier {
     ) {
         let lane = self.lanes.entry(lane).or_default();
         lane.is_busy = false;
-        let Fetched { partitions, memory } = match fetched {
+        let Fetched {
+            partitions,
+            has_ids,
+            memory,
+        } = match fetched {
             Ok((connection, fetched)) => {
                 lane.connection = Some(connection);
                 fetched
@@ -83,6 +87,13 @@ impl Copier {
         };
         // Those that got nothing return to the front of their queue, in the order that they had.
         for (id, response) in ids.into_iter().zip(partitions).rev() {
+            if let Some(copy) = self.copies.get_mut(&id)
+                && copy.may_be_recreated(has_ids)
+            {
+                copy.phase = Phase::Unsynced;
+                self.survey_soon();
+                continue;
+            }
             match response.map(|it| (it.error_code, it)) {
                 Some((ErrorCode::NONE, response)) => match self.new_in(id, response) {
                     Ok(Some(append)) => self.begin_append(id, append, memory.clone()),
@@ -114,6 +125,11 @@ impl Copier {
         if let Ok(end) = u64::try_from(response.last_stable_offset) {
             copy.origin_end = end;
         }
+        copy.held_back = response
+            .high_watermark
+            .max(0)
+            .cast_unsigned()
+            .saturating_sub(copy.origin_end);
         copy.first_origin_end.get_or_insert(copy.origin_end);
         let (from, records) = (cursor.next(), response.records.map(Bytes::from));
         let aborted = response.aborted_transactions.unwrap_or_default();
@@ -142,17 +158,18 @@ impl Copier {
         let (client, appends) = (self.sides.client.clone(), self.appends.clone());
         let appended = async move {
             let (_memory, _permit) = (memory, appends.acquire().await);
-            let (
-                Append {
-                    offsets,
-                    first,
-                    batches,
-                },
-                mirror,
-            ) = (append, &pair.mirror);
-            let bytes = batches.len();
-            let appended = client.append_to_mirror(mirror, partition, offsets, first, batches);
-            Done::Appended(id, bytes, appended.await)
+            let send = |it: Append| {
+                client.append_to_mirror(&pair.mirror, partition, it.offsets, it.first, it.batches)
+            };
+            let mut appended = send(append.clone()).await;
+            let is_refused =
+                |it: &ClientError| matches!(it.code(), Some(Code::InvalidRecord | Code::TooLarge));
+            if appended.as_ref().is_err_and(is_refused)
+                && let Some(piece) = oversized::first_piece(&append)
+            {
+                appended = send(piece).await;
+            }
+            Done::Appended(id, append.batches.len(), appended)
         };
         self.work.push(appended.boxed_local());
     }

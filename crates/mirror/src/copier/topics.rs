@@ -193,8 +193,8 @@ impl Copier {
             };
             match cursor {
                 Ok(cursor) => {
-                    copy.phase = Phase::Copying(cursor, leader);
-                    copy.origin_end = origin.offsets.end;
+                    (copy.phase, copy.heard_at) = (Phase::Copying(cursor, leader), None);
+                    (copy.origin_end, copy.held_back) = (origin.offsets.end, 0);
                     self.queue(id, false);
                 }
                 Err(stop) => self.stop(id, stop),

@@ -10,13 +10,15 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use crate::report::origin_offsets;
-use crate::survey::{AT_ONCE, Standing, Survey, Surveyor};
+use crate::survey::{AT_ONCE, Standing, Survey, Surveyor, offsets_in};
 use crate::{Copier, Error, Mode, Patterns, Sides};
 use pilgrimage_api::v1::{MirrorMoveFields, MovedGroup, MovedGroupFields, MovedOffsetFields};
-use pilgrimage_core::types::{Code, Partition, TopicName, kafka_group_name};
+use pilgrimage_core::types::{Partition, TopicName};
 use pilgrimage_kafka_client::{Group, Which};
 use pilgrimage_kafka_wire::ErrorCode;
-use rules::{Here, Involved, Obstacle, Situation, needs_offsets, written_since_move};
+use rules::{
+    Here, Involved, Obstacle, Situation, holds_state_of, needs_offsets, written_since_move,
+};
 
 /// How long the offsets of the groups and the ends of the topics must stay the same. Clients commit this often.
 const QUIET: Duration = Duration::from_secs(5);
@@ -58,9 +60,20 @@ impl Handover {
         let mut surveyor = Surveyor::new(sides);
         let situation = self.await_quiet(sides, &mut surveyor, on_wait).await?;
         let (client, mut moved) = (&sides.client, Moved::default());
+        let moving = situation
+            .topics
+            .iter()
+            .filter(|it| it.1.is_named && !self.force);
+        for (name, _) in moving.filter(|it| it.1.mirror.moved_at.is_none()) {
+            if let Some(why) = surveyor.keeps_less(&topic_name(name)?).await? {
+                return Err(Error::Refused(format!(
+                    "{name}: {why}; or accept that with --force"
+                )));
+            }
+        }
         let mut commits = Vec::new();
         for group in situation.moving() {
-            commits.extend(commits_of(sides, group, &situation).await?);
+            commits.extend(commits_of(&surveyor, group, &situation).await?);
             let topics = group
                 .offsets
                 .keys()
@@ -157,21 +170,34 @@ impl Handover {
         let named = metadata.topics.iter();
         let named = named.filter(|(name, it)| !it.is_internal && self.topics.matches(name));
         let named = BTreeSet::from_iter(named.map(|it| it.0.as_str()));
-        if let Some(pattern) = self.topics.unmatched(&named).first() {
-            let why = format!("no topic that this login may describe at Kafka matches {pattern}");
+        if let Some(why) = self.topics.unmatched(&named).pop() {
             return Err(Error::Refused(why));
         }
         let moving = groups.iter().filter(|it| self.groups.contains(&it.id));
         let read = moving.flat_map(|it| it.offsets.keys().map(String::as_str));
-        let all = Patterns::exactly(read.chain(named.iter().copied()).map(String::from));
+        let is_state = |topic: &&str| {
+            self.groups
+                .iter()
+                .any(|id| holds_state_of(id, topic, &groups))
+        };
+        let state = Vec::from_iter(metadata.topics.keys().map(String::as_str).filter(is_state));
+        let all = read.chain(named.iter().chain(&state).copied());
+        let all = Patterns::exactly(all.map(String::from));
         let survey = surveyor.survey(&all).await?;
         let mut topics = BTreeMap::new();
         for (name, standing) in &survey.topics {
             let is_named = named.contains(name.as_str());
-            if let Some(topic) = involve(surveyor, &survey, (name, standing), is_named).await? {
+            if let Some(mut topic) = involve(surveyor, &survey, (name, standing), is_named).await? {
+                if is_named {
+                    topic.settled_groups = surveyor.settled_groups(&topic.mirror, &groups).await?;
+                }
                 topics.insert(name.clone(), topic);
             }
         }
+        let is_left = |name: &&str| {
+            !named.contains(name) && !matches!(survey.topics.get(*name), Some(Standing::Moved(_)))
+        };
+        let left_state = Vec::from_iter(state.into_iter().filter(is_left).map(String::from));
         // Listing ACLs needs the same right as listing every group.
         let denial = surveyor
             .admin
@@ -181,6 +207,7 @@ impl Handover {
             .and_then(|it| it.code());
         Ok(Situation {
             may_lack_groups: denial == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
+            left_state,
             named_groups: self.groups.clone(),
             force: self.force,
             groups,
@@ -215,7 +242,7 @@ async fn involve(
     // In this order, so that a write in between does not look like an open transaction.
     let ends = origin_offsets(surveyor, survey, &mirror, Which::End).await?;
     let stable_ends = origin_offsets(surveyor, survey, &mirror, Which::StableEnd).await?;
-    if ends.is_empty() {
+    if ends.is_empty() || survey.is_recreated(&mirror) {
         let why = format!("{name} was recreated at Kafka after its move, so its offsets differ");
         return Err(Error::Refused(why));
     }
@@ -226,24 +253,18 @@ async fn involve(
         stable_ends,
         ends,
         copied: Vec::new(),
+        settled_groups: Vec::new(),
     }))
 }
 
 /// The offsets of a group that remain to be copied, by topic.
 async fn commits_of(
-    sides: &Sides,
+    surveyor: &Surveyor,
     group: &Group,
     situation: &Situation,
 ) -> Result<Vec<(TopicName, MovedGroup)>, Error> {
-    let (client, id) = (&sides.client, &group.id);
-    let name = kafka_group_name(id);
-    let name =
-        name.map_err(|error| Error::Refused(format!("group {id} cannot be moved: {error}")))?;
-    let own = match client.group(&name).await {
-        Ok(own) => Some(own),
-        Err(error) if error.code() == Some(Code::GroupNotFound) => None,
-        Err(error) => return Err(error.into()),
-    };
+    let (client, id) = (&surveyor.client, &group.id);
+    let own = surveyor.group_here(id).await?;
     let mut commits = Vec::new();
     for (topic_id, offsets) in &group.offsets {
         let Some(topic) = situation.topics.get(topic_id) else {
@@ -252,12 +273,9 @@ async fn commits_of(
         let copies = (0..topic.mirror.partitions)
             .map(|index| client.mirror_partition(&topic.mirror, Partition(index)));
         let starts = stream::iter(copies).buffered(AT_ONCE).map_ok(|it| it.start);
-        let committed = own.iter().flat_map(|it| &it.offsets);
-        let committed = committed.filter(|it| it.topic == *topic_id);
         let here = Here {
             has_members: own.as_ref().is_some_and(|it| !it.members.is_empty()),
-            offsets: (committed.filter_map(|it| Some((it.partition.cast_signed(), it.offset?))))
-                .collect(),
+            offsets: offsets_in(own.as_ref(), topic_id),
             starts: starts.try_collect().await?,
         };
         if !needs_offsets(group, topic, &here).map_err(Error::Refused)? {

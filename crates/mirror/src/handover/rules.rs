@@ -7,6 +7,12 @@ use pilgrimage_kafka_client::{Committed, Group};
 
 /// The most group names in one message.
 const NAMED_GROUPS: usize = 10;
+const STREAMS_SUFFIXES: [&str; 4] = [
+    "-changelog",
+    "-repartition",
+    "-subscription-registration-topic",
+    "-subscription-response-topic",
+];
 
 /// Why the move does not happen now.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,6 +35,8 @@ pub(crate) struct Involved {
     pub(crate) ends: Vec<u64>,
     /// Where the copy ends, if it is known to match.
     pub(crate) copied: Vec<Option<u64>>,
+    /// Of a named topic: the groups that have moved, and have not gone on at Kafka.
+    pub(crate) settled_groups: Vec<String>,
 }
 
 /// What a move is asked for, and what Kafka has.
@@ -39,13 +47,15 @@ pub(crate) struct Situation {
     /// All that the login may describe.
     pub(crate) groups: Vec<Group>,
     pub(crate) may_lack_groups: bool,
+    /// The topics with the Streams state of a named group that have not moved, and are not named.
+    pub(crate) left_state: Vec<String>,
     pub(crate) topics: BTreeMap<String, Involved>,
 }
 
 /// Whether a group may still need this topic at Kafka.
-pub(crate) fn reads_at_kafka(group: &Group, topic: &str, moved_groups: &[String]) -> bool {
+pub(crate) fn reads_at_kafka(group: &Group, topic: &str, settled_groups: &[String]) -> bool {
     (group.has_members && group.subscribed.contains(topic))
-        || (group.offsets.contains_key(topic) && !moved_groups.contains(&group.id))
+        || (group.offsets.contains_key(topic) && !settled_groups.contains(&group.id))
 }
 
 /// Says so if Kafka's partitions now have these `ends`, beyond those of the topic's move.
@@ -67,6 +77,22 @@ pub(crate) fn written_since_move(mirror: &Mirror, ends: &[u64]) -> Option<String
     ))
 }
 
+/// Whether Kafka Streams would have named a topic so for the application of this group, and of no longer-named one.
+pub(crate) fn holds_state_of(id: &str, topic: &str, groups: &[Group]) -> bool {
+    let has_prefix = |id: &str| topic.strip_prefix(id).is_some_and(|it| it.starts_with('-'));
+    has_prefix(id)
+        && STREAMS_SUFFIXES.iter().any(|it| topic.ends_with(it))
+        && !groups
+            .iter()
+            .any(|it| id.len() < it.id.len() && has_prefix(&it.id))
+}
+
+pub(crate) fn share_group(id: &str) -> String {
+    format!(
+        "group {id} is a share group, which cannot be moved: let it finish at Kafka, and use a queue here"
+    )
+}
+
 impl Situation {
     /// The groups that are to move.
     pub(crate) fn moving(&self) -> impl Iterator<Item = &Group> {
@@ -83,6 +109,9 @@ impl Situation {
 
     fn of_group(&self, id: &str) -> Result<(), Obstacle> {
         let group = self.groups.iter().find(|it| it.id == id);
+        if group.is_some_and(|it| it.is_share) {
+            return Err(Obstacle::Refuse(share_group(id)));
+        }
         let Some(group) =
             group.filter(|it| it.has_members || !it.is_stable || !it.offsets.is_empty())
         else {
@@ -90,14 +119,27 @@ impl Situation {
                 "Kafka has no group {id} with committed offsets, or this login may not describe it"
             )));
         };
+        let mut state = self.left_state.iter();
+        if let Some(topic) = state.find(|it| holds_state_of(id, it, &self.groups) && !self.force) {
+            return Err(Obstacle::Refuse(format!(
+                "group {id} is a Streams application, and would lose its state in {topic}: copy its topics with \
+                 `pilgrimage mirror run '{id}-*'` and move them with --topic '{id}-*', or leave them with --force"
+            )));
+        }
         let missing = group
             .offsets
             .keys()
             .find(|it| !self.topics.contains_key(*it));
-        if let Some(topic) = missing.filter(|_| !self.force) {
+        let has_none = !group.offsets.keys().any(|it| self.topics.contains_key(it));
+        if let Some(topic) = missing.filter(|_| !self.force || has_none) {
+            let or_force = if has_none {
+                ""
+            } else {
+                ", or leave it out with --force"
+            };
             return Err(Obstacle::Refuse(format!(
-                "group {id} has offsets in {topic}, which is not mirrored: copy it with `pilgrimage mirror run`, or \
-                 leave it out with --force"
+                "group {id} has offsets in {topic}, which is not mirrored: copy it with `pilgrimage mirror run`\
+                 {or_force}"
             )));
         }
         if group.has_members {
@@ -143,13 +185,19 @@ impl Situation {
             });
         }
         let others = (self.groups.iter()).filter(|it| !self.named_groups.contains(&it.id));
-        let readers = others.filter(|it| reads_at_kafka(it, name, &mirror.moved_groups));
+        let readers = others.filter(|it| reads_at_kafka(it, name, &topic.settled_groups));
         let readers = Vec::from_iter(readers.map(|it| it.id.as_str()).take(NAMED_GROUPS));
         if topic.is_named && !readers.is_empty() && !self.force {
             return Err(Obstacle::Refuse(format!(
                 "these groups still read {name} at Kafka, and would miss what is written here: {}. Move them with \
                  --group, delete them at Kafka, or leave them behind with --force",
                 readers.join(", ")
+            )));
+        }
+        let share = self.groups.iter().find(|it| it.is_share);
+        if let Some(Group { id, .. }) = share.filter(|_| topic.is_named && !self.force) {
+            return Err(Obstacle::Refuse(format!(
+                "the share group {id} may still read {name} at Kafka: delete it there, or go on with --force"
             )));
         }
         if topic.is_named && self.may_lack_groups && !self.force {
@@ -240,6 +288,7 @@ mod tests {
         let offsets = [(0, Committed { offset, metadata })].into();
         Group {
             id: id.into(),
+            is_share: false,
             has_members: false,
             subscribed: Default::default(),
             is_stable: true,
@@ -264,6 +313,7 @@ mod tests {
             stable_ends: vec![10],
             ends: vec![10],
             copied: vec![Some(10)],
+            settled_groups: Vec::new(),
         }
     }
 
@@ -273,6 +323,7 @@ mod tests {
             force: false,
             groups: vec![group("g", 5)],
             may_lack_groups: false,
+            left_state: Vec::new(),
             topics: BTreeMap::new(),
         };
         let mut topic = topic();
@@ -315,13 +366,25 @@ mod tests {
         );
         assert_eq!(outcome(|_, it| it.mirror.moved_at = Some(vec![10])), "move");
         assert_eq!(outcome(|all, _| all.may_lack_groups = true), "refuse");
+        let with_state = |other: &str| {
+            outcome(|all, it| {
+                all.left_state.push("g-2-counts-changelog".into());
+                all.groups.push(group(other, 3));
+                it.settled_groups.push(other.into());
+            })
+        };
+        assert_eq!([with_state("h"), with_state("g-2")], ["refuse", "move"]);
+        let share = Group {
+            is_share: true,
+            offsets: BTreeMap::new(),
+            ..group("share", 0)
+        };
+        assert_eq!(outcome(|all, _| all.groups.push(share)), "refuse");
         let with_reader = |force, has_moved: bool| {
             outcome(|all, it| {
                 all.groups.push(group("other", 3));
                 all.force = force;
-                it.mirror
-                    .moved_groups
-                    .extend(has_moved.then(|| "other".into()));
+                it.settled_groups.extend(has_moved.then(|| "other".into()));
             })
         };
         assert_eq!(with_reader(false, false), "refuse");

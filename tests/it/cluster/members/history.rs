@@ -210,8 +210,8 @@ fn late(history: &History, partition: u32, broken: &mut Vec<String>) {
 
 #[cfg(test)]
 mod tests {
-    use crate::support::Rng;
     use super::*;
+    use crate::support::Rng;
 
     type Ends = BTreeMap<u32, u64>;
 

@@ -15,8 +15,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use super::PARTITIONS;
-use crate::support::Rng;
 use crate::consumers::pipeline::{RECORDS, fill, may_pass};
+use crate::support::Rng;
 use crate::support::cluster::{Cluster, NODES, rounds};
 use crate::support::{wait_for, wait_until};
 use history::{Commit, History, Look, Polled, broken_promises};

@@ -17,8 +17,8 @@ use serde_json::value::RawValue;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::support::Rng;
 use crate::consumers::pipeline::{Nodes, RECORDS, audited, clients, fill, may_pass, node};
+use crate::support::Rng;
 use crate::support::cluster::rounds;
 use crate::support::drill_topic::PARTITIONS;
 use crate::support::{Node, wait_until};

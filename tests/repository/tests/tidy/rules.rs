@@ -76,6 +76,7 @@ pub(super) const PURE: &[&str] = &[
     "crates/mirror/src/committed.rs",
     "crates/mirror/src/cursor.rs",
     "crates/mirror/src/handover/rules.rs",
+    "crates/mirror/src/oversized.rs",
     "crates/mirror/src/patterns.rs",
     "crates/mirror/src/settings.rs",
     "crates/sources/src/activity.rs",

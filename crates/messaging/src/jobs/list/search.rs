@@ -126,10 +126,10 @@ impl Listing<'_> {
         } else {
             Offset::ZERO
         });
-        let (named, known) = (found.jobs.len(), cursor.found.len());
+        let known = cursor.found.len();
         let bytes = self.read_candidates(cursor, found.jobs).await?;
         cursor.cheap_steps += u32::from((1..CHEAP_STEP_BYTES).contains(&bytes));
-        if named != 0 && cursor.found.len() == known && start < found.before {
+        if cursor.found.len() == known && start < found.before {
             cursor.before = Some(self.start_of_gap(cursor, start..found.before).await);
         }
         Ok(())
