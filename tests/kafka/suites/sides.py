@@ -145,7 +145,9 @@ class Side:
         """All committed records. The reader must also reach the end of each partition."""
         unfinished, records = set(range(len(self.ends(topic)))), []
         assert unfinished, f"{self.address} has no topic {topic}"
-        consumer, deadline = self.consumer("comparison", {"enable.partition.eof": True}), time.monotonic() + TIMEOUT
+        # librdkafka cannot unpack a zstd batch that comes near this limit, by default 100 MB.
+        settings = {"enable.partition.eof": True, "receive.message.max.bytes": 1 << 30}
+        consumer, deadline = self.consumer("comparison", settings), time.monotonic() + TIMEOUT
         try:
             consumer.assign([TopicPartition(topic, it, OFFSET_BEGINNING) for it in unfinished])
             while unfinished:
