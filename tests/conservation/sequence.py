@@ -171,6 +171,8 @@ def generate(seed: int) -> list[Step]:
     insert(steps, [("write_lines", {})] * 4, None, random)
     for queue in random.sample(sorted(set(QUEUES)), 2):
         insert(steps, RETRYING_JOBS, queue, random)
+    pacing = Random(f"pacing {seed}")
+    insert(steps, [("exceed_rate", {}), ("overtake_backlog", {})] * 2, None, pacing)
     # With more partitions, the mirror would have to choose them as the later writers do.
     if steps[1].arguments["partitions"] == 1:
         begin_as_mirror(steps, [it for it in MIRROR_FAULTS if it in possible], random)

@@ -15,6 +15,7 @@ from operations import (  # noqa: F401
     mirrors,
     move_tasks,
     nodes,
+    pacing,
     queues,
     reads,
     refusals,
