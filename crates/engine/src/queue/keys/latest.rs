@@ -201,6 +201,8 @@ impl SharePartition {
             return !matches!(newest.kind, Tombstone | Redriven);
         }
         let latest = self.latest().get(&key).copied();
+        // A cancelled job stays until its worker lets go of it, and the letter may be its retry.
+        let latest = latest.filter(|offset| !self.interrupted.contains(offset));
         latest.is_some_and(|offset| !self.redriven.contains(&offset))
             || self.parked.index.first_of(key).is_some()
     }

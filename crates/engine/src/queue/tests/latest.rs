@@ -62,6 +62,17 @@ fn a_redriven_letter_does_not_replace_a_newer_message() {
 }
 
 #[test]
+fn the_retry_of_a_cancelled_job_is_delivered_although_its_worker_still_has_it() {
+    let mut bed = bed();
+    append(&mut bed, 1, 0, false, false);
+    let running = bed.take(1)[0];
+    assert_eq!(bed.cancel_job(&running), Cancellation::Cancelled);
+    let retry = append(&mut bed, 1, 0, false, true);
+    bed.queue.grown(TOPIC, P0, Offset(retry + 1));
+    assert_eq!(bed.taken(9), [(retry, 1)]);
+}
+
+#[test]
 fn a_full_queue_delivers_no_replaced_message() {
     let mut bed = bed();
     for (key, delay) in [(1, 0), (2, 10), (3, 10), (4, 10)] {
