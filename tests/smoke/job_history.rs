@@ -217,6 +217,20 @@ async fn a_stream_tells_each_change_of_a_job_without_progress() {
     stream.ends().await;
 }
 
+#[tokio::test]
+async fn a_new_queue_has_lost_no_record_that_was_trimmed_before_it() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    api.caller.create("ai", json!({"partitions": 1})).await;
+    let records = (0..3).map(|value| json!({"value": value}));
+    api.post("/v1/topics/ai/records", records.collect()).await;
+    trim(&api, "ai", 2).await;
+    assert_eq!(take(&api, 1).await[0]["offset"], 2);
+    let queue = api.get(QUEUE).await;
+    assert_eq!(queue["counts"]["expired"], 0, "{queue}");
+    assert_eq!(queue["exits"]["expired"], 0, "{queue}");
+}
+
 /// A queue with so many partitions that each remembers only 200 times and 200 runs of dead jobs. Its jobs share one.
 async fn start_with_one_busy_key(jobs: u64) -> (Node, Api) {
     let node = Node::start().await;

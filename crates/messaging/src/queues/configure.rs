@@ -1,5 +1,6 @@
 //! Creates queues and changes their configuration, or checks such a change in a dry run.
 
+use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 
 use super::{ConfigState, QueueChange, QueueConfig, Queues, exits, fair, find, store_whole};
@@ -7,10 +8,13 @@ use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
 use crate::{From, GroupError};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, limits};
+use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, TopicName, limits};
 use pilgrimage_engine::group::Topics;
 use pilgrimage_engine::queue::{Fairness, Position, Queue, Refusal, Settings, released};
 use pilgrimage_node::coordinator::{Context, Subject, SubjectState};
+
+/// How many partitions are asked for their start at a time.
+const STARTS_AT_ONCE: usize = 32;
 
 /// Creates or changes a queue.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -318,12 +322,9 @@ impl Queues {
             }));
         }
         let mut starts = Vec::new();
-        for name in names {
-            // A mirror never had the offsets before its start, so the queue must not count them as lost.
-            let view = self.node.view();
-            let starts_at_zero = start == From::Earliest
-                && (view.topic(name)).is_none_or(|it| view.catalog.mirror_of(it.id).is_none());
-            if starts_at_zero || missing.contains_key(name) {
+        for name in names.into_iter().filter(|it| !missing.contains_key(*it)) {
+            if start == From::Earliest {
+                starts.extend(self.log_starts(name).await);
                 continue;
             }
             let topic = self.node.existing_topic(name).await?;
@@ -353,6 +354,27 @@ impl Queues {
         }
         let last = self.apply_settings(request).await?;
         Ok(first.or(last))
+    }
+
+    /// The starts of a topic's partitions that do not begin at 0, so that a queue does not count earlier records as
+    /// lost. A partition without a leader is left out, because the queue can also begin there at 0.
+    #[boxed]
+    async fn log_starts(&self, name: &TopicName) -> Vec<Position> {
+        let Ok(topic) = self.node.existing_topic(name).await else {
+            return Vec::new();
+        };
+        let (id, partitions) = (topic.entry.id, 0..topic.partitions.len() as u32);
+        let starts = Vec::from_iter(partitions.map(Partition).map(|partition| async move {
+            let start = self.reader.resolve(name, partition, From::Earliest);
+            let offset = self.reader.while_led(name, partition, start).await.ok()?;
+            (offset != Offset::ZERO).then_some(Position {
+                topic: id,
+                partition,
+                offset,
+            })
+        }));
+        let starts = stream::iter(starts).buffered(STARTS_AT_ONCE);
+        starts.filter_map(std::future::ready).collect().await
     }
 }
 
