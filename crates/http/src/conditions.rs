@@ -182,7 +182,7 @@ pub(crate) async fn serve<F: Future<Output = Response<Body>>>(
     let (mut parts, body) = request.into_parts();
     let (mut conditions, left) = (HeaderMap::new(), left_to_handler(&parts));
     for name in &NAMES {
-        let is_left = left.as_ref() == Some(name) && !members(&parts.headers, name).is_empty();
+        let is_left = left.as_ref() == Some(name);
         if !is_left && let header::Entry::Occupied(given) = parts.headers.entry(name) {
             for value in given.remove_entry_mult().1 {
                 conditions.append(name, value);

@@ -129,7 +129,10 @@ impl RouteOptions {
             let given_stem = stem(&given);
             let value = value.map(|it| percent_decode_str(it).decode_utf8_lossy());
             let matters = !asks_for_nothing(parts, &given_stem, value.as_deref());
+            // Workers that predate the field `timeout` send its spellings for `wait`.
+            let means_wait = given_stem == "timeout" && parts.uri.path().ends_with("/acquire");
             if matters
+                && !means_wait
                 && let Some((name, place)) =
                     self.0.iter().find(|(name, _)| stem(name) == given_stem)
             {

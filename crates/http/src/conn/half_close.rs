@@ -1,7 +1,8 @@
 //! Tells a client that has closed only its sending side from one that has gone.
 //!
-//! Both look the same until something is sent to them, which a closed socket answers with a reset. So a request that
-//! may wait is probed with single bytes that change nothing in its response. Any other request just runs to its end.
+//! Both look the same until something is sent to them, which a closed socket answers with a reset. So a read that
+//! may wait is probed with single bytes that change nothing in its response. A request for messages ends at once, and
+//! any other request runs to its end.
 
 use std::future::Future;
 use std::io::{self, IoSlice};
@@ -22,8 +23,6 @@ use super::timeouts::Activity;
 const HEAD_PROBES: &[u8] = b"HTTP/1.1 ";
 /// Leading zeros of the next chunk's size. Some clients read at most 16 digits.
 const CHUNK_PROBES: &[u8] = b"00000000";
-/// A client that half-closes does so right after its request. One that closes later has given up.
-const CLOSE_DELAY_MAX: Duration = Duration::from_millis(100);
 /// A stream that cannot be probed ends after such a pause.
 const UNFRAMED_TIMEOUT: Duration = Duration::from_secs(2);
 /// Most reads are answered within this time, and so in one piece.
@@ -148,14 +147,11 @@ impl<IO: Io> HalfClosable<IO> {
             if !self.is_closed {
                 return Ok(());
             }
-            // A message could be locked while the probe is on its way.
-            if serving == Serving::Take && CLOSE_DELAY_MAX < began.elapsed() {
-                return Err(gone());
-            }
         }
         match serving {
             Serving::Read => self.probe(HEAD_PROBES, began + READ_DELAY, cx)?,
-            Serving::Take => self.probe(HEAD_PROBES, began, cx)?,
+            // A message could be locked while a probe is on its way.
+            Serving::Take => return Err(gone()),
             Serving::Chunks => self.probe(CHUNK_PROBES, began, cx)?,
             Serving::Unframed => self.probe(b"", Instant::now() + UNFRAMED_TIMEOUT, cx)?,
         }

@@ -105,6 +105,18 @@ async fn a_star_asks_whether_the_resource_exists() {
 }
 
 #[tokio::test]
+async fn an_acquire_ignores_every_spelling_of_timeout_in_its_query() {
+    let node = Node::start().await;
+    for name in ["timeout", "timeout_ms", "timeoutMs", "Timeout"] {
+        node.post("/v1/topics/t/publish", JSON, "1").await;
+        let path = format!("/v1/queues/t/acquire?{name}=5000");
+        let answer = node.post(&path, JSON, "{}").await;
+        assert_eq!(answer.json()["messages"][0]["value"], 1, "{answer:?}");
+        assert!(answer.header("pilgrimage-warning").is_some(), "{name}");
+    }
+}
+
+#[tokio::test]
 async fn the_tag_of_a_groups_offsets_is_compared() {
     let (node, path) = (Node::start().await, "/v1/groups/g/offsets");
     node.post("/v1/topics/t/publish", JSON, "1").await;
@@ -113,6 +125,8 @@ async fn the_tag_of_a_groups_offsets_is_compared() {
         status(&node, reset, ("if-none-match", "\"old\"")).await,
         200
     );
+    // A guard whose variable is unset must not pass.
+    assert_eq!(status(&node, reset, ("if-match", "")).await, 412);
     let seen = node.get(path).await;
     let tag = seen.header("etag").unwrap();
     assert_eq!(status(&node, reset, ("if-none-match", tag)).await, 400);

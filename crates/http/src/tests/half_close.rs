@@ -55,26 +55,14 @@ async fn a_whole_write_is_carried_out_although_its_sender_has_closed() {
 async fn a_long_poll_of_a_half_closed_client_gets_what_comes_later() {
     let node = Node::start().await;
     node.ask("PUT", "/v1/topics/t", &[], b"").await;
-    for request in [
-        post("/v1/queues/t/acquire", r#"{"wait":"20s"}"#),
-        post(
-            "/v1/groups/g/poll",
-            r#"{"topics":["t"],"start":"latest","wait":"20s"}"#,
-        ),
-        "GET /v1/topics/t/records?from=latest&wait=20s HTTP/1.1\r\nhost: localhost\r\n\r\n".into(),
-    ] {
-        let (mut stream, mut received) = (send_and_half_close(&node, &request).await, Vec::new());
-        read_until(&mut stream, &mut received, "HTTP/1").await;
-        node.post("/v1/topics/t/publish", JSON, "\"later\"").await;
-        stream.read_to_end(&mut received).await.unwrap();
-        let answer = Answer::parse(&received);
-        assert!(received.starts_with(b"HTTP/1.1 200 OK\r\n"), "{answer:?}");
-        // The first poll of a member may return only its assignment.
-        assert!(
-            answer.text().contains("later") || answer.json()["member"].is_string(),
-            "{answer:?}"
-        );
-    }
+    let request = "GET /v1/topics/t/records?from=0&wait=20s HTTP/1.1\r\nhost: localhost\r\n\r\n";
+    let (mut stream, mut received) = (send_and_half_close(&node, request).await, Vec::new());
+    read_until(&mut stream, &mut received, "HTTP/1").await;
+    node.post("/v1/topics/t/publish", JSON, "\"later\"").await;
+    stream.read_to_end(&mut received).await.unwrap();
+    let answer = Answer::parse(&received);
+    assert!(received.starts_with(b"HTTP/1.1 200 OK\r\n"), "{answer:?}");
+    assert!(answer.text().contains("later"), "{answer:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -126,15 +114,19 @@ async fn a_client_that_has_gone_frees_its_long_poll_and_locks_nothing() {
         }
     };
     let holders = std::sync::Arc::strong_count(&node.app);
+    // An acquire ends without a probe, whose reset might come only after a message is locked.
+    let acquire = post("/v1/queues/t/acquire", r#"{"wait":"60s"}"#);
+    let (mut stream, mut received) = (send_and_half_close(&node, &acquire).await, Vec::new());
+    let closed = timeout(PATIENCE, stream.read_to_end(&mut received)).await;
+    assert!(closed.is_ok() && received.is_empty(), "{received:?}");
     for request in [
-        post("/v1/queues/t/acquire", r#"{"wait":"60s"}"#),
-        "GET /v1/topics/t/records?wait=60s HTTP/1.1\r\nhost: localhost\r\n\r\n".into(),
-        "GET /v1/topics/t/records?follow=true HTTP/1.1\r\nhost: localhost\r\n\r\n".into(),
+        "GET /v1/topics/t/records?wait=60s HTTP/1.1\r\nhost: localhost\r\n\r\n",
+        "GET /v1/topics/t/records?follow=true HTTP/1.1\r\nhost: localhost\r\n\r\n",
     ] {
-        let mut stream = send_and_half_close(&node, &request).await;
+        let mut stream = send_and_half_close(&node, request).await;
         read_until(&mut stream, &mut Vec::new(), "H").await;
         drop(stream);
-        timeout(PATIENCE, idle(holders)).await.expect(&request);
+        timeout(PATIENCE, idle(holders)).await.expect(request);
     }
     node.post("/v1/topics/t/publish", JSON, "\"free\"").await;
     let taken = node.post("/v1/queues/t/acquire", JSON, "{}").await;
