@@ -61,7 +61,7 @@ pub(crate) fn after_change(
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Likeness {
     Retry,
-    /// The bodies are equal, but the present settings read a header that the record does not have.
+    /// The bodies are equal, but the present settings read the type from a header that the record does not have.
     SameBody,
     Other,
 }
@@ -130,7 +130,8 @@ impl Reading {
         match event.identity {
             _ if !agrees(&assumed) => Likeness::Other,
             Some(_) if agrees(&known) => Likeness::Retry,
-            Some(_) if has_same_body => Likeness::SameBody,
+            // Under a new `id_from`, an equal body may well be another event, and a duplicate is better than a loss.
+            Some(_) if has_same_body && self.id_from == present.id_from => Likeness::SameBody,
             // An owner who removes `id_from: body` has events with equal bodies.
             None if has_same_body && self.id_from.as_deref() != Some(WHOLE_BODY) => Likeness::Retry,
             _ => Likeness::Other,
@@ -179,11 +180,8 @@ mod tests {
                 ["/order", "header:x-type"],
                 [SameBody, Other, Other],
             ),
-            (
-                ["/order", ""],
-                ["header:x-id", ""],
-                [SameBody, Other, Other],
-            ),
+            (["/order", ""], ["header:x-id", ""], [Other, Other, Other]),
+            (["body", ""], ["header:x-id", ""], [Other, Other, Other]),
         ] {
             let (old, new) = (reading(old), reading(new));
             let stored = event(&old, first).record;
