@@ -16,6 +16,11 @@ impl Queue {
     /// Reads ahead in an ordered queue that is not fair, and delivers nothing. Like an acquire, it stops in each
     /// partition at the first message that could be delivered, so the next reservation may be the same again.
     pub fn reserve_held(&mut self, now: u64, wall: Timestamp) -> Option<Reservation> {
+        // Watching a queue must not take the room that deliveries need.
+        let budget = self.agenda.claim.as_ref().map(|it| &it.budget);
+        if budget.is_some_and(|it| it.size() / 4 <= it.used()) {
+            return None;
+        }
         let now = Moment(now);
         let mut looks = self.choose_looks(0, now, wall);
         if looks.is_empty() && self.has_held_keys() && self.room() != 0 && !self.is_looked_at() {

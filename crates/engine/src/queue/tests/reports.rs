@@ -79,6 +79,23 @@ fn a_report_reads_past_a_busy_key_and_leaves_the_next_free_one_to_workers() {
 }
 
 #[test]
+fn a_report_leaves_most_of_the_budget_to_deliveries() {
+    let budget = parking::budget(400, 0);
+    let mut bed = parking::bed(true, false, &budget);
+    for _ in 0..1_000 {
+        bed.logs[0].append(Some(1), None);
+    }
+    assert_eq!(bed.taken(1), [(0, 1)]);
+    while let Some(reservation) = bed.queue.reserve_held(bed.now, bed.wall) {
+        let found = vec![Some(bed.logs[0].read(&reservation.reads[0]))];
+        assert_eq!(bed.acquire(&(reservation, found)), []);
+    }
+    let (used, size) = (budget.used(), budget.size());
+    assert!(0 < used && used < size * 2 / 3, "{used} of {size}");
+    assert!(!bed.queue.is_full());
+}
+
+#[test]
 fn deleted_unread_messages_are_counted_once_even_across_a_failover() {
     let mut bed = Bed::with(settings(), 11);
     bed.logs[0].trim(10);

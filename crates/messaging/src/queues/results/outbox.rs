@@ -140,6 +140,9 @@ coordinator_request!(
             if matches!(awaited, Awaited::Transactions(_)) {
                 context.defer();
             }
+        } else if matches!(awaited, Awaited::All) {
+            // A reader of a topic that merely has such a name must not wait for the queue's flushes.
+            context.defer();
         }
         Ok(last.into_values().collect())
     }
