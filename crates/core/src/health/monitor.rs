@@ -184,8 +184,10 @@ impl History {
         }
         self.queue = sample.queue.take();
         let oldest_due_ms = self.queue_report().and_then(|it| it.oldest_due_ms);
-        let is_growing = oldest_due_ms
-            .is_some_and(|ms| self.growth.observe(backlog, if is_halted { 0 } else { ms }));
+        let is_growing = oldest_due_ms.is_some_and(|ms| {
+            self.growth
+                .observe(backlog, if is_halted { 0 } else { ms }, now)
+        });
         let counted = [
             (HealthState::DeadLetters, sample.dead_letters, true),
             (

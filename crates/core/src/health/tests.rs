@@ -221,7 +221,12 @@ fn a_few_slow_jobs_fall_behind_while_they_pile_up_and_wait_long() {
     };
     assert_eq!(
         states(|at| 1 + at.min(3_000 - at) / 100, |at| at * 500),
-        [(300, FallingBehind, 0), (1_710, Healthy, 0)]
+        [(300, FallingBehind, 0), (1_620, Healthy, 0)]
+    );
+    // One batch, of which a job ends every 100 seconds.
+    assert_eq!(
+        states(|at| 1 + 2 * at.min(30) - at / 100, |at| at * 1_000),
+        [(60, FallingBehind, 0), (150, Healthy, 0)]
     );
     assert_eq!(states(|at| 40 - at / 100, |at| at * 1_000), []);
     assert_eq!(states(|at| 1 + at / 100 % 3, |_| 200_000), []);
