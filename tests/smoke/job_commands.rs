@@ -382,14 +382,13 @@ async fn the_details_of_a_job_are_escaped_and_follow_the_lines_of_an_older_node(
         Some(axum::Json(job).into_response())
     });
     let dir = tempfile::tempdir().unwrap();
-    let get = |queue: &str| {
-        shell::run(
-            dir.path(),
-            &["--url", &node.url, "job", "get", queue, "ai:0:0:1"],
-        )
+    let get = |queue: &str, flags: &[&str]| {
+        let command = ["--url", &node.url, "job", "get", queue, "ai:0:0:1"];
+        shell::run(dir.path(), &[&command, flags].concat())
     };
     let released = "Job    ai:0:0:1\nState  done";
-    assert_eq!(get("old").text(), released);
+    assert_eq!(get("old", &["--details"]).text(), released);
+    assert_eq!(get("new", &[]).text(), released);
     let details = r#"
 Expired     retention has deleted its result
 Retried as  ai:0:1:4
@@ -401,7 +400,10 @@ Input       "\u{9b}2J\n"
 Stack trace
   \u{1b}[2J
   State  dead"#;
-    assert_eq!(get("new").text(), format!("{released}\n{details}"));
+    assert_eq!(
+        get("new", &["--details"]).text(),
+        format!("{released}\n{details}")
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,6 +3,7 @@
 mod list;
 mod tables;
 
+use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -54,6 +55,9 @@ enum Action {
         /// With --follow, also print when the job waits for a retry, and until when.
         #[arg(long, requires = "follow", conflicts_with = "wait")]
         states: bool,
+        /// Also print its times, its input and its stack trace. That is the default on a terminal.
+        #[arg(long)]
+        details: bool,
     },
     /// List the running and retrying jobs, or with --state, --key or --limit any jobs, the newest first.
     List(list::List),
@@ -123,18 +127,21 @@ pub(crate) async fn run(args: JobArgs, target: &Target, output: Output) -> Resul
             wait,
             follow,
             states,
+            details,
         } => {
+            // Scripts take the last line for the result.
+            let details = details || std::io::stdout().is_terminal();
             let jobs = client.jobs(&queue);
             // A wait would take a wrong address for a failover, and retry it for a minute.
             let mut job = get(&jobs, &id).await?;
             if follow {
-                return print_events(&jobs, job, states, output).await;
+                return print_events(&jobs, job, states, details, output).await;
             }
             if let Some(wait) = wait.filter(|_| job.state.is_unfinished()) {
                 let later = jobs.wait(&id, wait.unwrap_or(Duration::MAX)).await?;
                 job = with_input_of(job, later);
             }
-            output.one(&job, || describe(&job))?;
+            output.one(&job, || describe(&job, details))?;
             end_with(&job, String::new())
         }
         Action::List(args) => list::run(&client, args, output).await,
@@ -266,7 +273,13 @@ async fn require_consumed(
     Err(Failure::usage(why).hint(hint))
 }
 
-async fn print_events(jobs: &Jobs, job: Job, states: bool, output: Output) -> Result<(), Failure> {
+async fn print_events(
+    jobs: &Jobs,
+    job: Job,
+    states: bool,
+    details: bool,
+    output: Output,
+) -> Result<(), Failure> {
     let print = |event: Event<'_>| {
         if output == Output::Yaml {
             output::line("---")?;
@@ -276,7 +289,7 @@ async fn print_events(jobs: &Jobs, job: Job, states: bool, output: Output) -> Re
             Event::Progress { value } => format!("  {}", one_line(value)),
             Event::Retrying { due, .. } => format!("retrying at {}", output::time(*due)),
             Event::Resumed { attempt } => format!("resumed attempt {attempt}"),
-            Event::End { job } => describe(job),
+            Event::End { job } => describe(job, details),
         })
     };
     let mut events = jobs.events(&job.id);

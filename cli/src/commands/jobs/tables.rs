@@ -44,7 +44,7 @@ fn input(job: &Job) -> Option<String> {
     job.input.as_deref().map(one_line).or(encoded)
 }
 
-pub(super) fn describe(job: &Job) -> String {
+pub(super) fn describe(job: &Job, details: bool) -> String {
     let fields = [
         ("Job", Some(job.id.to_string())),
         ("Key", key(job)),
@@ -55,11 +55,13 @@ pub(super) fn describe(job: &Job) -> String {
         ("Progress", job.progress.as_deref().map(one_line)),
         ("Result", job.result.as_deref().map(one_line)),
     ];
-    // A block of their own leaves the lines above as scripts know them, padding included.
+    if !details {
+        return present(fields);
+    }
     let expired = job
         .result_expired
         .then_some("retention has deleted its result");
-    let details = [
+    let more = [
         ("Expired", expired.map(str::to_owned)),
         (
             "Retried as",
@@ -70,7 +72,7 @@ pub(super) fn describe(job: &Job) -> String {
         ("Ended", job.ended_at.map(output::time)),
         ("Input", input(job).as_deref().map(escaped)),
     ];
-    let mut blocks = vec![present(fields), present(details)];
+    let mut blocks = vec![present(fields), present(more)];
     if let Some(stack) = &job.stack {
         let lines = Vec::from_iter(stack.lines().map(escaped));
         blocks.push(format!("Stack trace\n  {}", lines.join("\n  ")));
