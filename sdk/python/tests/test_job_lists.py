@@ -1,10 +1,12 @@
 """An app lists its jobs, follows their states and retries them."""
 
 import asyncio
+import dataclasses
 import json
+import pickle
 
 import pytest
-from pilgrimage import AsyncClient, Client, ConflictError, InvalidError
+from pilgrimage import AsyncClient, Client, ConflictError, InvalidError, Job
 from support import TIMEOUT, running, serving, wait_until
 
 
@@ -29,6 +31,14 @@ def test_jobs_are_listed_by_state_and_key_newest_first(client, name):
     assert done.submitted_at <= done.started_at <= done.ended_at
     with pytest.raises(InvalidError):
         jobs.list(state="finished")
+
+
+def test_the_details_of_a_job_are_no_fields_but_outlast_pickling(relay):
+    relay.intercept = lambda _: (200, {"id": "q:0:0:1", "state": "dead", "last_error": "no", "stack": "a secret", "ended_at": 5})
+    with Client(relay.url) as own:
+        job = pickle.loads(pickle.dumps(own.jobs("q").get("q:0:0:1")))
+    values = ("q:0:0:1", "dead", None, None, None, None, None, False, "no")
+    assert (dataclasses.astuple(job), job, job.stack, job.ended_at, Job(*values).stack) == (values, Job(*values), "a secret", 5, None)
 
 
 @pytest.mark.parametrize("options", [{}, {"state": "all"}])

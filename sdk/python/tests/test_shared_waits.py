@@ -110,6 +110,25 @@ def test_a_proxy_that_buffers_holds_up_one_submission(relay, name):
     assert [request.query.get("wait") for request in relay.of("jobs")] == [None, ["1000ms"], None, None]
 
 
+def test_a_submission_that_is_cancelled_while_it_is_held_up_spares_the_next(relay, name, monkeypatch):
+    monkeypatch.setattr("pilgrimage._job_lines._LATE", 0)
+
+    async def main():
+        async with AsyncClient(relay.url) as caller:
+            jobs = caller.jobs(name)
+            await jobs.get((await jobs.cancel(await jobs.submit(0))).id, wait=TIMEOUT)
+            has_come, may_go = relay.hold_first("jobs")
+            held = asyncio.create_task(jobs.submit(1))
+            await asyncio.to_thread(has_come.wait, TIMEOUT)
+            held.cancel()
+            await asyncio.wait([held])
+            may_go.set()
+            await jobs.submit(2)
+
+    asyncio.run(main())
+    assert [request.query.get("wait") for request in relay.of("jobs")] == [None, ["1000ms"], None]
+
+
 @pytest.mark.parametrize("buffers", [False, True])
 def test_many_waiters_share_a_few_requests_and_each_has_its_own_fate(relay, client, name, buffers):
     relay.buffers = buffers
@@ -179,12 +198,13 @@ def test_waiting_threads_outlast_a_killed_node():
             assert [result.result(TIMEOUT) for result in results] == list(range(20))
 
 
-def test_callers_and_workers_serve_each_other_through_an_older_node(relay, name, monkeypatch):
-    relay.intercept, relay.is_old = as_version_7, True
+@pytest.mark.parametrize(("names_level", "completes"), [(False, 0), (True, 1)])
+def test_callers_and_workers_serve_each_other_through_an_older_node(relay, name, monkeypatch, names_level, completes):
+    relay.intercept, relay.is_old = as_version_7, not names_level
     monkeypatch.setattr("pilgrimage._worker._CARRY_BACKOFF", 10 * TIMEOUT)
     with Client(relay.url) as older, running(older.jobs(name).work, lambda job: job.value), ThreadPoolExecutor(16) as pool:
         assert list(pool.map(lambda n: call(older.jobs(name), n), range(32))) == list(range(32))
-    assert (len(relay.of("result")), sum("complete" in request.verdicts for request in relay.seen)) == (32, 1)
+    assert (len(relay.of("result")), sum("complete" in request.verdicts for request in relay.seen)) == (32, completes)
 
 
 UNHEARD = """

@@ -1,6 +1,8 @@
 """Concurrent calls of `publish` and `submit` share requests, and each keeps its own fate."""
 
 import asyncio
+import functools
+import pkgutil
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -75,6 +77,27 @@ def test_a_burst_is_stored_after_its_topic_was_deleted(node, client, name):
 def test_a_mock_with_a_fixed_response_serves_concurrent_calls(relay, name):
     relay.intercept = lambda _: (200, {"records": [{"partition": 0, "offset": 7, "timestamp": 1}]})
     assert together(relay.url, lambda shared: [shared.publish(name, n, key="k") for n in range(3)]) == [(0, 7, 1)] * 3
+
+
+@pytest.mark.parametrize(
+    "target",
+    ["httpx.AsyncClient.send", "httpx.AsyncHTTPTransport.handle_async_request", "httpcore.AsyncConnectionPool.handle_async_request", "time.monotonic"],
+)
+def test_a_mock_or_a_tracer_gets_the_requests_of_version_7_one_for_each_call(relay, client, name, monkeypatch, target):
+    id = client.jobs(name).cancel(client.jobs(name).submit(0)).id
+    real = pkgutil.resolve_name(target)
+    monkeypatch.setattr(target, functools.wraps(real)(lambda *arguments, **options: real(*arguments, **options)))
+    together(relay.url, lambda own: [call for n in range(12) for call in (own.publish(name, n, key="k"), own.jobs(name).submit(n), own.jobs(name).get(id, wait=TIMEOUT))])
+    assert sorted((request.method, len(request.body.get("records", ()))) for request in relay.seen) == [("GET", 0)] * 12 + [("POST", 1)] * 24
+
+
+def test_the_option_share_decides(relay, name, monkeypatch):
+    together(relay.url, lambda own: [own.jobs(name).submit(n) for n in range(2)], share=False)
+    monkeypatch.setattr("httpx.Client.send", None)
+    together(relay.url, lambda own: [own.jobs(name).submit(n) for n in range(2)], share=True)
+    assert [request.route for request in relay.seen] == ["records", "records", "jobs"]
+    with pytest.raises(TypeError, match="share must be"):
+        Client(relay.url, share="no")
 
 
 def test_threads_gather_behind_a_request(relay, client, name, patient, joined):

@@ -3,9 +3,13 @@
 import { type Fetch, fetchHttp, type Http } from "./http.js";
 import { builtinLoader } from "./node_builtins.js";
 import { nodeHttp } from "./node_http.js";
+import { hasOpenTelemetry } from "./trace.js";
 
 /** Where Node.js and the package undici keep the dispatcher of `fetch`, in the two versions of its interface. */
 const DISPATCHERS = [Symbol.for("undici.globalDispatcher.1"), Symbol.for("undici.globalDispatcher.2")];
+/** Where instrumentations observe requests. */
+const FETCH_CHANNEL = "undici:request:create";
+const HTTP_CHANNEL = "http.client.request.created";
 
 function remembered(check: (value: object) => boolean): (value: object) => boolean {
   const known = new WeakMap<object, boolean>();
@@ -17,6 +21,7 @@ function remembered(check: (value: object) => boolean): (value: object) => boole
 const builtIn = (source: RegExp) => remembered((value) => value instanceof Function && source.test(Function.prototype.toString.call(value)));
 const isFetchOfNode = builtIn(/^function fetch\([^]*require\('internal\/deps\/undici\/undici'\)/);
 const isRequestOfNode = builtIn(/^function request\([^]*\bClientRequest\b/);
+const isTimerOfNode = builtIn(/^function setTimeout\([^]*\bnew Timeout\(/);
 
 /** Whether it is an `Agent` without options or interceptors, as the first use of `fetch` creates it. */
 const isPlainAgent = remembered((agent) => {
@@ -37,6 +42,9 @@ function hasPlainDispatcher(): boolean {
 
 const hasPlainFetch = (): boolean => typeof fetch === "function" && isFetchOfNode(fetch) && hasPlainDispatcher();
 
+let channels: { hasSubscribers(name: string): boolean } | undefined;
+const isObserved = (channel: string): boolean => (channels ??= builtinLoader()?.("node:diagnostics_channel"))?.hasSubscribers(channel) ?? false;
+
 let isUntouched: ((isSecure: boolean) => boolean) | undefined;
 /** All clients share its connections, as they would those of `fetch`. */
 let standIn: Http | undefined;
@@ -46,29 +54,33 @@ function canStandIn(url: string): boolean {
   const load = builtinLoader();
   if (!load || !hasPlainFetch()) return false;
   if (!isUntouched) {
-    const [http, channels] = [load("node:http"), load("node:diagnostics_channel")];
-    // Instrumentations observe `fetch` on this channel, and a mock of `node:http` has never seen our requests.
-    isUntouched = (isSecure) => !channels.hasSubscribers("undici:request:create") && isRequestOfNode((isSecure ? load("node:https") : http).request);
+    const http = load("node:http");
+    // A mock of `node:http` has never seen our requests.
+    isUntouched = (isSecure) => !isObserved(FETCH_CHANNEL) && isRequestOfNode((isSecure ? load("node:https") : http).request);
   }
   return isUntouched(url.startsWith("https:"));
 }
+
+/** A tracer gives each request its caller's context, which a record can carry itself only with OpenTelemetry. Fake timers would stall shared waits. */
+const isUnaffected = (channel: string): boolean => isTimerOfNode(setTimeout) && (!isObserved(channel) || hasOpenTelemetry());
 
 export interface HttpChoice {
   send: Http;
   /** Whether the program may have limited the number of connections. */
   mayBeLimited(): boolean;
-  /** Whether something other than a server may respond. */
-  mayBeMocked(): boolean;
+  /** Whether nothing in the program can depend on a request for each call, as a mock does, or a wrapper that adds each caller's credentials. */
+  isPlain(): boolean;
 }
 
 export function chooseHttp(options: { fetch?: Fetch | undefined; nodeHttp?: boolean | undefined }): HttpChoice {
   if (typeof (options.nodeHttp ?? false) !== "boolean") throw new TypeError("nodeHttp must be true or false");
   if (options.nodeHttp && options.fetch) throw new TypeError("give either fetch or nodeHttp");
-  if (options.fetch) return { send: fetchHttp(options.fetch), mayBeLimited: () => true, mayBeMocked: () => true };
+  if (options.fetch) return { send: fetchHttp(options.fetch), mayBeLimited: () => true, isPlain: () => false };
   if (options.nodeHttp) {
-    const isLimited = (name: "node:http" | "node:https") => builtinLoader()!(name).globalAgent.maxSockets !== Infinity;
-    const mayBeMocked = () => !isRequestOfNode(builtinLoader()!("node:http").request);
-    return { send: nodeHttp("global"), mayBeLimited: () => isLimited("node:http") || isLimited("node:https"), mayBeMocked };
+    const send = nodeHttp("global");
+    const modules = [builtinLoader()!("node:http"), builtinLoader()!("node:https")];
+    const isPlain = () => modules.every(({ request }) => isRequestOfNode(request)) && isUnaffected(HTTP_CHANNEL);
+    return { send, mayBeLimited: () => modules.some(({ globalAgent }) => globalAgent.maxSockets !== Infinity), isPlain };
   }
   const mayStandIn = options.nodeHttp !== false;
   return {
@@ -78,6 +90,6 @@ export function chooseHttp(options: { fetch?: Fetch | undefined; nodeHttp?: bool
       return fetchHttp(fetch)(url, request);
     },
     mayBeLimited: () => !hasPlainDispatcher(),
-    mayBeMocked: () => !hasPlainFetch(),
+    isPlain: () => hasPlainFetch() && isUnaffected(FETCH_CHANNEL),
   };
 }

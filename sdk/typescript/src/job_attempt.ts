@@ -97,7 +97,8 @@ export class Attempt<T = unknown> {
   interrupt(error: unknown, reason: StopReason | undefined): void {
     if (this.#running.size === 0 || this.isInterrupted) return;
     this.isInterrupted = true;
-    this.job.stopReason = reason;
+    // The handler may have frozen its job, for which an assignment would throw.
+    Reflect.set(this.job, "stopReason", reason);
     this.#cancelStop = after(STOP_TIMEOUT, () => this.#running.forEach((end) => end()));
     this.abort(error);
     this.held.controller.abort(error);

@@ -1,4 +1,4 @@
-// The route that submits jobs and streams their endings. Nodes before 0.8.0 lack it, and so may a gateway or a mock.
+// The route that submits jobs and streams their endings. Nodes before 0.8.0 lack it, and so may a gateway or a mock server.
 
 import { hasCode, PilgrimageError } from "./errors.js";
 import type { Lines } from "./lines.js";
@@ -15,18 +15,17 @@ export interface JobResponse {
 }
 
 export class JobRoute {
-  #missingUntil = 0;
-  #hasAnswered = false;
+  #missingUntil = -Infinity;
 
   constructor(private readonly transport: Transport) {}
 
-  get isMissing(): boolean {
-    return performance.now() < this.#missingUntil;
+  get isUsable(): boolean {
+    return this.#missingUntil <= performance.now() && this.transport.mayShare();
   }
 
   /** Returns at the response's first line, or with nothing if the older routes must be used. */
   async post(queuePath: string, call: Call): Promise<JobResponse | undefined> {
-    if (this.isMissing) return undefined;
+    if (!this.isUsable) return undefined;
     const onFailure = (error: PilgrimageError) => {
       if (!this.#showsAbsence(error)) return call.onFailure?.(error) ?? false;
       // The older route continues this call, so its retries must know of a possible effect.
@@ -36,10 +35,7 @@ export class JobRoute {
     try {
       const { lines } = await this.transport.send("POST", `${queuePath}/jobs`, { ...call, onFailure, streams: "lines" });
       const ids = lines && idsIn(await lines.first);
-      if (ids) {
-        this.#hasAnswered = true;
-        return { ids, lines };
-      }
+      if (ids) return { ids, lines };
       lines?.abort();
     } catch (error) {
       if (!(error instanceof PilgrimageError && this.#showsAbsence(error))) throw error;
@@ -50,9 +46,7 @@ export class JobRoute {
 
   #showsAbsence(error: PilgrimageError): boolean {
     if (error.problem) return hasCode(error, "route_not_found", "method_not_allowed");
-    if (error.status === 501 || (!error.retryable && error.status !== 413)) return true;
-    // For a request that it does not expect, a mock throws, responds with 500, or tries a node that does not exist.
-    return !this.#hasAnswered && (error.code === "connection_failed" || error.status === 500) && this.transport.mayBeMocked();
+    return error.status === 501 || (!error.retryable && error.status !== 413);
   }
 }
 

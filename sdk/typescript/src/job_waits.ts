@@ -134,7 +134,7 @@ export class JobWaits {
     else {
       this.#waitsAtOnce ||= performance.now() - this.#lastSubmit.at < CLAIM_TIME && this.#lastSubmit.ids.includes(id);
       // A short wait is likely to run out, and would then take two requests.
-      if (timeout <= SHORT_WAIT || this.route.isMissing || !CANONICAL.test(id)) return "alone";
+      if (timeout <= SHORT_WAIT || !this.route.isUsable || !CANONICAL.test(id)) return "alone";
       found = this.#follow(id, this.#pending);
       this.#schedule();
     }

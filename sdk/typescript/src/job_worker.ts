@@ -245,7 +245,8 @@ export class JobWorker<T> extends Worker {
     const { id, held } = attempt;
     const storeAlone = () => attempt.output.store(result).then(() => undefined, (error) => this.#verdictAfter(error, held));
     const bytes = byteLength(result);
-    if (bytes > SHARED_RESULT_BYTES) return storeAlone;
+    // What has named no level is an older node, or a mock of one.
+    if (bytes > SHARED_RESULT_BYTES || this.level === 0) return storeAlone;
     const entry = `{"token":${JSON.stringify(held.token)},"id":"${id}","value":${result},"has_progress":${attempt.hasOutput}}`;
     const onLost = () => this.#verdictAfter(lockLost(`the job ${id} has lost its lock, so its result is not stored`), held);
     return new Result(entry, bytes + entry.length - result.length, storeAlone, onLost);

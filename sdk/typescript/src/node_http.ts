@@ -50,8 +50,8 @@ export function nodeHttp(agents: "own" | "global"): Http {
     let fail: (error: Error) => void;
     const response = new Promise<HttpResponse>((resolve, reject) => {
       fail = reject;
-      // Some firewalls refuse a request that names no user agent.
-      request = module.request(url, { method, agent, headers: { "user-agent": "node", ...headers } }, (incoming) => resolve(responseOf(incoming)));
+      // Some firewalls refuse a request that lacks one of these headers, which `fetch` sends too.
+      request = module.request(url, { method, agent, headers: { accept: "*/*", "user-agent": "node", ...headers } }, (incoming) => resolve(responseOf(incoming)));
       if (agent && !request.reusedSocket) limitConnecting(request, name === "node:https" ? "secureConnect" : "connect");
       request.on("error", reject).end(body);
     });

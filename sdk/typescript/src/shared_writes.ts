@@ -28,7 +28,7 @@ export interface Destination<T> {
   /** Stores serialised records, and returns a value for each. */
   append(records: string[], call: Call): Promise<T[]>;
   valueAt(position: Position): T;
-  mayBeMocked(): boolean;
+  mayShare(): boolean;
   /** Jobs have none, because a queue delivers those of one partition side by side. */
   spread?: Spread;
 }
@@ -141,16 +141,11 @@ export class SharedWrites<T> {
   #cancelTimer: (() => void) | undefined;
   #separateUntil = 0;
   #canShare = true;
-  /** A mock expects a request for each call, so nothing is shared until two responses have differed. */
-  #mayBeMocked: boolean;
-  #firstValue: string | undefined;
 
-  constructor(private readonly destination: Destination<T>) {
-    this.#mayBeMocked = destination.mayBeMocked();
-  }
+  constructor(private readonly destination: Destination<T>) {}
 
   add(write: Write): Promise<T> {
-    if (write.sharedText === undefined || !this.#canShare || this.#mayBeMocked) return this.#sendAlone(write);
+    if (write.sharedText === undefined || !this.#canShare || !this.destination.mayShare()) return this.#sendAlone(write);
     const spread = write.placement === undefined ? this.destination.spread : undefined;
     if (spread && !spread.isKnown) return spread.learn(() => this.#sendAlone(write), () => this.add(write));
     return new Promise((resolve, reject) => {
@@ -165,7 +160,6 @@ export class SharedWrites<T> {
 
   async #sendAlone(write: Write): Promise<T> {
     const [value] = await this.destination.append([write.text], write.call());
-    if (this.#mayBeMocked) this.#mayBeMocked = JSON.stringify(value) === (this.#firstValue ??= JSON.stringify(value));
     return value!;
   }
 
@@ -209,7 +203,7 @@ export class SharedWrites<T> {
       this.#isSlow = performance.now() - request.sentAt > GATHER_MAX;
       if (batch.length === 1 || values.length === batch.length) batch.forEach((entry, index) => entry.resolve(values[index]!));
       else {
-        // No node responds like this, but a mock that expects one record does.
+        // No node responds like this, but a mock server that expects one record does.
         this.#canShare = false;
         for (const entry of batch) void this.#send([entry]);
       }

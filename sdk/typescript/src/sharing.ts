@@ -32,7 +32,7 @@ export class Sharing {
       const spread = new Spread();
       const onResponse: Call["onResponse"] = (headers) => spread.onResponse(headers.get("pilgrimage-partition-count"));
       const append = (records: string[], call: Call) => this.append(path, records, { ...call, token, query: { encode }, onResponse });
-      return new SharedWrites({ append, spread, valueAt: (position) => position, mayBeMocked: () => this.transport.mayBeMocked() });
+      return new SharedWrites({ append, spread, valueAt: (position) => position, mayShare: () => this.transport.mayShare() });
     });
   }
 
@@ -51,7 +51,7 @@ export class Sharing {
         waits.onSubmitted(response, sentAt, wait);
         return response.ids;
       };
-      return new SharedWrites({ append, valueAt, mayBeMocked: () => this.transport.mayBeMocked() });
+      return new SharedWrites({ append, valueAt, mayShare: () => this.transport.mayShare() });
     });
   }
 

@@ -24,6 +24,8 @@ const setter = {
 };
 const getter = { keys: Object.keys, get: (carrier: Carrier, name: string) => carrier[name] };
 
+export const hasOpenTelemetry = (): boolean => registered().context !== undefined && registered().propagation !== undefined;
+
 /** The headers of the active span. */
 export function currentTrace(): Carrier {
   const { context, propagation } = registered();

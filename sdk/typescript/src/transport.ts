@@ -34,6 +34,11 @@ export interface ClientOptions {
    * Default: `node:http` with agents of its own, unless the program has replaced or configured `fetch`.
    */
   nodeHttp?: boolean | undefined;
+  /**
+   * Whether concurrent calls share requests, and `submit` takes the route that also streams endings and checks the topic.
+   * Default: yes in Node.js, unless the program has supplied, replaced or configured `fetch`, or has fake timers.
+   */
+  share?: boolean | undefined;
 }
 
 export interface Call {
@@ -137,7 +142,7 @@ export class Transport {
   #current = 0;
 
   constructor(urls: string | readonly string[], options: ClientOptions) {
-    onlyOptions(options, ["token", "user", "password", "timeout", "retryFor", "closeTimeout", "compress", "onError", "fetch", "nodeHttp"]);
+    onlyOptions(options, ["token", "user", "password", "timeout", "retryFor", "closeTimeout", "compress", "onError", "fetch", "nodeHttp", "share"]);
     this.#urls = baseUrls(urls);
     if ((options.user === undefined) !== (options.password === undefined)) throw new TypeError("give user and password together");
     if (options.token !== undefined && options.user !== undefined) throw new TypeError("give either a token, or user and password");
@@ -149,6 +154,7 @@ export class Transport {
     if (this.#timeout === 0) throw new RangeError("timeout must be greater than 0; Infinity turns it off");
     this.#compress = options.compress ?? !this.#urls.every((url) => isLoopback(new URL(url).hostname));
     if (typeof this.#compress !== "boolean") throw new TypeError("compress must be true or false");
+    if (typeof (options.share ?? false) !== "boolean") throw new TypeError("share must be true or false");
     this.report = (error) => {
       try {
         (options.onError ?? console.warn)(error);
@@ -167,8 +173,9 @@ export class Transport {
     return this.#http.mayBeLimited();
   }
 
-  mayBeMocked(): boolean {
-    return this.#http.mayBeMocked();
+  /** Ask for each call, because a test can install a mock at any time. */
+  mayShare(): boolean {
+    return this.#options.share ?? this.#http.isPlain();
   }
 
   /** Calls the option `token` if it is a function. */

@@ -52,6 +52,30 @@ describe("the choice of fetch or node:http", { skip: !process.getBuiltinModule }
     });
   }
 
+  const tracer = "(await import('node:diagnostics_channel')).subscribe('undici:request:create', () => {})";
+  const telemetry = `new (createRequire(${JSON.stringify(`${process.env.OPENTELEMETRY}/`)})("@opentelemetry/sdk-trace-node").NodeTracerProvider)().register()`;
+  for (const [name, [change, sizes]] of Object.entries({
+    nothing: ["", [2]],
+    OpenTelemetry: [`${tracer}; ${telemetry}`, [2]],
+    "another tracer": [tracer, [1, 1]],
+    "a spy on fetch": [changes["a spy on fetch"][0], [1, 1]],
+    "an interceptor": [changes["an interceptor"][0], [1, 1]],
+    "fake timers": ["globalThis.setTimeout = () => {}", [1, 1]],
+  })) {
+    test(`calls ${sizes.length > 1 ? "go alone" : "share a request"} after the program has installed ${name}`, async (t) => {
+      const seen = [];
+      const url = await serve(t, (_request, body, response) => (seen.push(JSON.parse(body).records.length), response.end(body)));
+      await run(`import { Client } from "pilgrimage-client"; const client = new Client("${url}"), write = () => client.publish("a", 1, { key: "k" });
+        await write(); await fetch("data:,"); ${change}; await Promise.all([write(), write()])`);
+      assert.deepEqual(seen, [1, ...sizes]);
+    });
+  }
+
+  test("a request has the headers that firewalls ask for", async (t) => {
+    const url = await serve(t, ({ headers }, _body, response) => response.end(JSON.stringify({ result: [headers.accept, headers["user-agent"]] })));
+    assert.deepEqual(await resultAt(url), ["*/*", "node"]);
+  });
+
   test("the options decide", async (t) => {
     const url = await serve(t, nameSender);
     assert.deepEqual(await Promise.all([{ nodeHttp: false }, { fetch }, { nodeHttp: true }].map((options) => resultAt(url, options))), ["fetch", "fetch", "node:http"]);

@@ -15,7 +15,7 @@ describe("jobs", { concurrency: 8 }, () => {
   const work = (...parameters) => startWorker(node, ...parameters);
 
   test("a job has all its progress in order and then its result, although responses are lost", async (t) => {
-    const jobs = new Client(node.url, { fetch: losingResponses(/jobs$/) }).jobs("words");
+    const jobs = new Client(node.url, { fetch: losingResponses(/jobs$/), share: true }).jobs("words");
     const id = await jobs.submit({ count: 2500 }, { key: "ada" });
     const absent = { attempt: undefined, due: undefined, progress: undefined, result: undefined, lastError: undefined };
     assert.deepEqual(await jobs.get(id, { wait: 10 }), { id, key: "ada", state: "not_reached", ended: false, ...absent });
@@ -32,6 +32,24 @@ describe("jobs", { concurrency: 8 }, () => {
     assert.deepEqual(await events, [{ type: "start", attempt: 1 }, ...range(2500).map((value) => ({ type: "progress", value })), { type: "end", job }]);
     await close();
     assert.deepEqual([errors, (await collect(client.read("words"))).length], [[], 1]);
+  });
+
+  test("a result takes its job's own route if no response has named a level", async (t) => {
+    const [jobs, routes] = [client.jobs("unnamed"), []];
+    const id = await jobs.submit(7);
+    const fetch = (url, init) => (init.body?.includes('"value"') && routes.push(url.split("/").at(-1)), withoutLevel(url, init));
+    work(t, "unnamed", ({ value }) => value, {}, { fetch });
+    assert.deepEqual([(await ended(jobs, id)).result, routes], [7, ["result"]]);
+  });
+
+  test("a handler that has frozen its job is stopped", async (t) => {
+    const jobs = client.jobs("frozen");
+    const id = await jobs.submit(1);
+    let signal;
+    work(t, "frozen", (job) => (({ signal } = Object.freeze(job)), untilStopped(job)));
+    await until("the handler", () => signal);
+    await jobs.cancel(id);
+    await until("its stop", () => signal.aborted);
   });
 
   test("a handler that awaits only its progress lets it be sent, also if it is cut inside an emoji", async (t) => {

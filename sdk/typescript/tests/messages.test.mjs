@@ -172,9 +172,9 @@ describe("single messages and trace context", () => {
       propagation.inject(context.active(), init.headers);
       return fetch(url, init);
     };
-    const own = new Client(node.url, { fetch: instrumented });
+    const own = new Client(node.url, { fetch: instrumented, share: true });
     const publish = (value, options) => () => own.publish("together", value, options);
-    // A client with its own fetch shares requests only after two different responses.
+    // Records without a key share requests only once the number of partitions is known.
     for (const value of ["a", "b"]) await own.publish("together", value);
     const [first, , second] = await Promise.all([traced(publish(1)), publish(2)(), traced(publish(3)), traced(publish(4, { headers: { traceparent: "00-own" } }))]);
     assert.equal(sizes.splice(0).at(-1), 4);

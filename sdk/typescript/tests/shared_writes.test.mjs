@@ -147,32 +147,40 @@ describe("shared writes", () => {
     assert.deepEqual([settled.map(({ reason }) => reason?.status), sorted(await values(client, "gateway")).length], [[undefined, 403, undefined, undefined], 3]);
   });
 
-  const position = { partition: 0, offset: 1, timestamp: 2 };
-  test("a mock with a fixed response gets a request for each call, and a wrapper around a node gets shared ones", async () => {
-    await client.publish("wrapped", "creates the topic");
-    for (const [respond, expected] of [[() => Response.json({ records: [position] }), [1, 1, 1, 1, 1, 1]], [fetch, [1, 1, 1, 3]]]) {
-      const counts = [];
-      const own = new Client(node.url, { fetch: async (url, init) => (counts.push(JSON.parse(init.body).records.length), respond(url, init)) });
-      const burst = () => Promise.all(range(3).map((value) => own.publish("wrapped", value)));
-      await burst().then(burst);
-      assert.deepEqual(counts, expected);
-    }
+  test("a mock of fetch gets the requests of version 0.7.0, one for each call", async () => {
+    const seen = [];
+    const fetch = async (url, { method }) => {
+      const offset = seen.push(`${method} ${new URL(url).pathname}`);
+      return Response.json(method === "GET" ? { state: "done", result: 7 } : { records: [{ partition: 0, offset, timestamp: 2 }] });
+    };
+    const own = new Client(node.url, { fetch });
+    for (const _ of range(2)) await Promise.all(range(3).map((value) => own.publish("q", value, { key: "k" })));
+    assert.deepEqual(await Promise.all([own.jobs("q").submit(1), own.jobs("q").submit(2)]), ["q:0:7:2", "q:0:8:2"]);
+    assert.equal((await own.jobs("q").get("q:0:8:2", { wait: "1m" })).result, 7);
+    assert.deepEqual(seen, [...range(8).map(() => "POST /v1/topics/q/records"), "GET /v1/queues/q/jobs/q:0:8:2"]);
   });
 
-  for (const [name, unknown] of Object.entries({
-    "gives every request the same response": () => Response.json({ records: [position] }),
-    "refuses other routes": () => new Response("<html>", { status: 403 }),
-    "throws for other routes": () => assert.fail("unexpected request"),
-    "passes other routes on to no node": () => Promise.reject(new TypeError("fetch failed", { cause: { code: "ECONNREFUSED" } })),
-  })) {
-    test(`a mock of the older routes still serves concurrent calls if it ${name}`, async () => {
-      const fetch = async (url, { method }) => {
-        if (method === "GET") return Response.json({ state: "done", result: 7 });
-        return url.endsWith("/records") ? Response.json({ records: [position] }) : unknown();
-      };
-      const jobs = new Client(node.url, { fetch }).jobs("q");
-      assert.deepEqual(await Promise.all([jobs.submit(1), jobs.submit(2)]), ["q:0:1:2", "q:0:1:2"]);
-      assert.equal((await new Client(node.url, { fetch }).jobs("q").get("q:0:1:2", { wait: "1m" })).result, 7);
-    });
-  }
+  test("a wrapper of fetch runs in the context of each call", async () => {
+    const [user, seen] = [new AsyncLocalStorage(), []];
+    const wrapper = (url, init) => (seen.push([user.getStore(), ...JSON.parse(init.body).records.map(({ value }) => value)]), fetch(url, init));
+    const own = new Client(node.url, { fetch: wrapper });
+    for (const _ of range(3)) await Promise.all(["ada", "bob"].map((name) => user.run(name, () => own.publish("wrapped", name, { key: "k" }))));
+    assert.deepEqual(seen, range(3).flatMap(() => [["ada", "ada"], ["bob", "bob"]]));
+  });
+
+  test("the option share decides", async (t) => {
+    const { url, seen } = await proxy(t, node);
+    for (const options of [{ fetch, share: true }, { share: false }]) {
+      const jobs = new Client(url, options).jobs("chosen");
+      await Promise.all([jobs.submit(1), jobs.submit(2)]);
+    }
+    assert.deepEqual([seen.map(({ route }) => route), sizes(seen)], [["jobs", "records", "records"], [2, 1, 1]]);
+    assert.throws(() => new Client(url, { share: "no" }), /share must be true or false/);
+  });
+
+  test("a mock server that gives every request the same response still serves concurrent calls", async (t) => {
+    const { url } = await proxy(t, node, ({ response }) => response.end(JSON.stringify({ records: [{ partition: 0, offset: 1, timestamp: 2 }] })));
+    const jobs = new Client(url).jobs("q");
+    assert.deepEqual(await Promise.all([jobs.submit(1), jobs.submit(2)]), ["q:0:1:2", "q:0:1:2"]);
+  });
 });

@@ -2,8 +2,8 @@
 
 import re
 from base64 import b64decode
-from dataclasses import KW_ONLY, dataclass, field
-from typing import Any, Literal
+from dataclasses import dataclass, fields
+from typing import Any, Literal, NamedTuple
 
 from . import _wire
 from ._errors import InvalidError
@@ -14,9 +14,64 @@ _UNFINISHED = {"not_reached", "delayed", "in_flight", "retrying"}
 JobFilter = Literal["all", "waiting", "delayed", "running", "retrying", "done", "dead", "cancelled", "not_reached", "in_flight"]
 
 
+class _Details(NamedTuple):
+    stack: str | None = None
+    input: Any = None
+    submitted_at: int | None = None
+    started_at: int | None = None
+    ended_at: int | None = None
+    result_expired: bool = False
+    retried_as: str | None = None
+
+
+class _WithDetails:
+    """These are no fields, because programs compare whole jobs, or send them to browsers, which must not get a stack trace."""
+
+    __slots__ = ("_stored",)
+
+    @property
+    def _details(self) -> _Details:
+        return _Details(*getattr(self, "_stored", ()))
+
+    @property
+    def stack(self) -> str | None:
+        """The stack trace of `last_error`. Lists leave it out."""
+        return self._details.stack
+
+    @property
+    def input(self) -> Any:
+        """The submitted value, in a filtered list and after `get(id, input=True)`."""
+        return self._details.input
+
+    @property
+    def submitted_at(self) -> int | None:
+        """In milliseconds since the epoch, as all times are."""
+        return self._details.submitted_at
+
+    @property
+    def started_at(self) -> int | None:
+        """When its latest attempt began."""
+        return self._details.started_at
+
+    @property
+    def ended_at(self) -> int | None:
+        """When it ended."""
+        return self._details.ended_at
+
+    @property
+    def result_expired(self) -> bool:
+        """Whether it had a result, which retention has deleted."""
+        return self._details.result_expired
+
+    @property
+    def retried_as(self) -> str | None:
+        """The id of the job that retries it."""
+        return self._details.retried_as
+
+
 @dataclass(frozen=True, slots=True)
-class Job:
-    """A job at one moment. What does not apply is `None`. Equality ignores the fields after `last_error`, which not every response has."""
+class Job(_WithDetails):
+    """A job at one moment. What does not apply is `None`."""
 
     id: str
     state: _wire.MessageState
@@ -31,24 +86,19 @@ class Job:
     has_result: bool
     """Tells a `result` of `None` from none at all."""
     last_error: str | None
-    _: KW_ONLY
-    stack: str | None = field(default=None, compare=False, repr=False)
-    """The stack trace of `last_error`. Lists leave it out."""
-    input: Any = field(default=None, compare=False)
-    """The submitted value, in a filtered list and after `get(id, input=True)`."""
-    submitted_at: int | None = field(default=None, compare=False)
-    started_at: int | None = field(default=None, compare=False)
-    """When its latest attempt began. All times are in milliseconds since the epoch."""
-    ended_at: int | None = field(default=None, compare=False)
-    result_expired: bool = field(default=False, compare=False)
-    """Whether it had a result, which retention has deleted."""
-    retried_as: str | None = field(default=None, compare=False)
-    """The id of the job that retries it."""
 
     @property
     def ended(self) -> bool:
         """Whether its state is final."""
         return self.state not in _UNFINISHED
+
+    def __getstate__(self) -> list[Any]:
+        return [*(getattr(self, field.name) for field in fields(self)), tuple(self._details)]
+
+    def __setstate__(self, state: list[Any]) -> None:
+        # A job that version 0.7.0 has pickled has no details.
+        for name, value in zip([*(field.name for field in fields(self)), "_stored"], state, strict=False):
+            object.__setattr__(self, name, value)
 
 
 class JobPage(list[Job]):
@@ -64,16 +114,8 @@ class JobPage(list[Job]):
 
 def decode_job(job: _wire.Job) -> Job:
     key = job.get("key") if (binary := job.get("key_base64")) is None else b64decode(binary)
-    return Job(
-        job["id"],
-        job["state"],
-        key,
-        job.get("attempt"),
-        job.get("due"),
-        job.get("progress"),
-        job.get("result"),
-        "result" in job,
-        job.get("last_error"),
+    decoded = Job(job["id"], job["state"], key, job.get("attempt"), job.get("due"), job.get("progress"), job.get("result"), "result" in job, job.get("last_error"))
+    details = _Details(
         stack=job.get("stack"),
         input=job.get("input") if (binary := job.get("input_base64")) is None else b64decode(binary),
         submitted_at=job.get("submitted_at"),
@@ -82,6 +124,8 @@ def decode_job(job: _wire.Job) -> Job:
         result_expired=bool(job.get("result_expired")),
         retried_as=job.get("retried_as"),
     )
+    object.__setattr__(decoded, "_stored", tuple(details))
+    return decoded
 
 
 def job_id(topic: str, partition: int, offset: int, timestamp: int) -> str:

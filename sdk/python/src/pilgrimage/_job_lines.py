@@ -18,8 +18,8 @@ _BUFFERED_FOR = 300.0
 _LATE = 0.1
 
 
-def has_route(transport: Transport) -> bool:
-    return transport.findings.no_job_route_until <= time.monotonic()
+def uses_route(transport: Transport) -> bool:
+    return transport.findings.no_job_route_until <= time.monotonic() and transport.may_share()
 
 
 def is_buffered(transport: Transport) -> bool:
@@ -55,7 +55,13 @@ class JobLines:
     async def open(self, transport: Transport, wait: float, request: Request) -> httpx.Response:
         """One attempt, up to the first line. The request asks the node to `wait`."""
         began, self._lines, self._partial = time.monotonic(), [], []
-        stream = self._stream = await transport.open(request)
+        try:
+            stream = self._stream = await transport.open(request)
+        except BaseException:
+            # Behind a proxy that buffers, a caller whose own timeout is shorter than the wait never sees a response.
+            if time.monotonic() - began >= _LATE:
+                transport.findings.buffered_until = time.monotonic() + _BUFFERED_FOR
+            raise
         if not stream.response.is_success:
             return stream.response
         if not await self._fill(stream):

@@ -8,7 +8,7 @@ from typing import Any
 from ._errors import PilgrimageError
 from ._job_feeds import SHORT_WAIT, Feeds
 from ._job_info import job_id
-from ._job_lines import first_ids, has_route, is_buffered, note_missing_route
+from ._job_lines import first_ids, is_buffered, note_missing_route, uses_route
 from ._records import Draft, decode_position, json_list
 from ._scopes import Scope
 from ._sender import append
@@ -40,7 +40,7 @@ class _Submission:
             nonlocal is_missing
             return (is_missing := note_missing_route(transport, error)) or gives_up(error)
 
-        if has_route(transport):
+        if uses_route(transport):
             try:
                 return await self._post(b'{"jobs":%b}' % json_list(records), idempotency_key=key, has_records=True, gives_up=stops, **options)
             except PilgrimageError as error:

@@ -10,7 +10,7 @@ from ._errors import PilgrimageError, UnavailableError
 from ._http import Request
 from ._job_feeds import SHORT_WAIT, Feed, Feeds, Listener, Next, until_merge
 from ._job_info import Job, decode_job, job_route
-from ._job_lines import first_ids, has_route, is_buffered, note_missing_route
+from ._job_lines import first_ids, is_buffered, note_missing_route, uses_route
 from ._scopes import Scope
 from ._time import duration_text
 from ._transport import STOP_CHECK_INTERVAL, Query, Transport
@@ -42,7 +42,7 @@ class Wait:
         while self._left():
             self._transport.check_open()
             with self._mutex:
-                feed = self._feeds.join(self._route, listener, may_gather and has_route(self._transport), time.monotonic())
+                feed = self._feeds.join(self._route, listener, may_gather and uses_route(self._transport), time.monotonic())
             if feed is None:
                 try:
                     job = await self._ask_alone()

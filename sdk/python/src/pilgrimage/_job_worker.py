@@ -62,7 +62,7 @@ class JobWorker(Worker):
         # The tokens of the handlers that still run, but have lost their places. `_mutex` guards it.
         self._replaced: set[str] = set()
         self._is_watching = True
-        self._has_details = False
+        self._has_details = self._has_level = False
         self._last_begin = self._caught_up_at = -math.inf
         # Whether the handlers' event loop owes a response, and whether a handler was given up meanwhile. `_mutex` guards both.
         self._awaits_loop = self._loop_hangs = False
@@ -81,8 +81,10 @@ class JobWorker(Worker):
         super()._acquire_all()
 
     def _note_level(self, response: httpx.Response) -> None:
-        if not self._has_details and (level := response.headers.get("pilgrimage-cluster-level", "")).isdecimal() and int(level) >= _DETAILS_LEVEL:
-            self._has_details = True
+        if not self._has_details and (level := response.headers.get("pilgrimage-cluster-level", "")).isdecimal():
+            self._has_level = True
+            if int(level) >= _DETAILS_LEVEL:
+                self._has_details = True
 
     def _node_timeout(self) -> float | None:
         return node_timeout() if self._has_details else None
@@ -313,8 +315,10 @@ class JobWorker(Worker):
         if attempt.outcome is not None:
             self._settle(attempt, attempt.outcome, frees_place=True)
             return
+        # What has named no level is an older node, or a mock of one.
+        can_complete = self._has_level and self._completes_from <= time.monotonic()
         with self._mutex:
-            is_verdict = attempt.token in self._attempts and len(attempt.result) <= MAX_RESULT_BYTES and self._completes_from <= time.monotonic()
+            is_verdict = can_complete and attempt.token in self._attempts and len(attempt.result) <= MAX_RESULT_BYTES
             if is_verdict:
                 self._locks.handled(attempt.token, Result(attempt.id, attempt.result, attempt.has_progress))
                 self._places.running -= 1

@@ -29,6 +29,7 @@ class Cluster:
     retry_for: float
     current: int = 0
     compress: bool = False
+    share: bool | None = None
     findings: Findings = field(default_factory=Findings)
 
 

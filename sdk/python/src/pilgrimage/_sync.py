@@ -118,6 +118,7 @@ class Client(RecordCalls):
     `timeout` bounds the wait for one response, and `retry_for` the time in which a request is retried on the `urls` in turn.
     `compress` says whether large writes and responses are compressed. By default they are, unless all `urls` are loopback.
     `close_timeout` bounds the wait of `close` for running handlers, unless it is `None`.
+    `share` says whether concurrent calls share requests. By default they do, unless a mock or a tracer has patched httpx.
     """
 
     def __init__(
@@ -132,8 +133,9 @@ class Client(RecordCalls):
         tls: ssl.SSLContext | None = None,
         compress: bool | None = None,
         close_timeout: Duration | None = CLOSE_TIMEOUT,
+        share: bool | None = None,
     ) -> None:
-        cluster = cluster_of(urls, timeout, retry_for, compress)
+        cluster = cluster_of(urls, timeout, retry_for, compress, share)
         self._http = BlockingHttp(client_options(cluster.urls, token, user, password, tls))
         self._transport = Transport(cluster, self._http, Lifetime(close_timeout))
         super().__init__(AsyncRecordCalls(self._transport))

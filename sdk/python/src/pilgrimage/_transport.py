@@ -21,6 +21,7 @@ from ._errors import (
 )
 from ._forks import halt_if_inherited
 from ._http import Http, Request
+from ._interception import is_intercepted
 from ._lifetime import Lifetime
 from ._records import from_json, to_json
 from ._retries import Attempts, Cluster
@@ -89,7 +90,7 @@ def parse(response: httpx.Response) -> Any:
         raise from_status(f"{response.request.method} {response.url}", response.status_code, response.text) from None
 
 
-def cluster_of(urls: str | Sequence[str], timeout: Duration, retry_for: Duration, compress: bool | None) -> Cluster:
+def cluster_of(urls: str | Sequence[str], timeout: Duration, retry_for: Duration, compress: bool | None, share: bool | None = None) -> Cluster:
     cluster = Cluster([base_url(url.strip()) for url in (urls.split(",") if isinstance(urls, str) else urls)], seconds(timeout), seconds(retry_for))
     if not cluster.urls:
         raise ValueError("a client needs at least one URL")
@@ -97,6 +98,9 @@ def cluster_of(urls: str | Sequence[str], timeout: Duration, retry_for: Duration
         raise ValueError("timeout must be greater than 0")
     if not isinstance(compress, bool | None):
         raise TypeError(f"compress must be True, False or None, not {compress!r}")
+    if not isinstance(share, bool | None):
+        raise TypeError(f"share must be True, False or None, not {share!r}")
+    cluster.share = share
     cluster.compress = not all(is_loopback(httpx.URL(url).host) for url in cluster.urls) if compress is None else compress
     return cluster
 
@@ -122,6 +126,10 @@ class Transport:
     def check_open(self) -> None:
         if self.closed:
             raise RuntimeError("the client is closed")
+
+    def may_share(self) -> bool:
+        """Ask for each call, because a test can install a mock at any time."""
+        return not is_intercepted() if self._cluster.share is None else self._cluster.share
 
     def lasting(self) -> "Transport":
         """A transport that stays open when the client closes, so that work in progress can be finished."""

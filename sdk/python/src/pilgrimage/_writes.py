@@ -68,7 +68,7 @@ async def write(transport: Transport, scope: Scope, name: Hashable | None, send:
     if key is not None and not (key and key.isascii() and key.isprintable() and key == key.strip()):
         raise ValueError("an idempotency key must be printable ASCII, without white space around it")
     transport.check_open()
-    if key is not None or name is None:
+    if key is not None or name is None or not transport.may_share():
         return await _send_alone(send, call, key)
     if spread is not None and not spread.partitions:
         with scope.mutex:
