@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 
@@ -38,6 +39,10 @@ func franzProduce(topic string) {
 
 func franzConsume(topics string) {
 	options := []kgo.Opt{kgo.ConsumerGroup(settings["group.id"]), kgo.ConsumeTopics(strings.Split(topics, ",")...), kgo.Rack(settings["client.rack"])}
+	if partition := settings["partition"]; partition != "" {
+		start := map[int32]kgo.Offset{int32(must(strconv.Atoi(partition))): kgo.NewOffset().AtStart()}
+		options = []kgo.Opt{kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topics: start})}
+	}
 	if settings["group.protocol"] == "consumer" {
 		options = append(options, kgo.ServerSideBalancer())
 	}

@@ -81,6 +81,8 @@ final class Client {
       var names = List.of(topics.split(","));
       if (settings.get("owners") instanceof String directory) {
         consumer.subscribe(names, new Owners(directory));
+      } else if (settings.get("partition") instanceof String partition) {
+        consumer.assign(List.of(new TopicPartition(topics, Integer.parseInt(partition))));
       } else {
         consumer.subscribe(names);
       }

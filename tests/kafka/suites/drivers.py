@@ -2,6 +2,7 @@
 
 produce  Sends each line of its input as key and value, with the header source=test, and prints it once it is acknowledged.
 consume  Prints the values of the topics as a member of `group.id`, from the earliest offset, until its input ends.
+         With `partition`, the Java client and franz-go read that partition and join no group.
 admin    Makes admin calls and prints their results.
 transact Runs each line of its input, and prints `ok`, a result or `error ...`. The commands are `init`, `begin`, `commit`, `abort`,
          `send PARTITION VALUE`, which prints the offset, and `take`, which reads a record of `inputs` and adds its offset to the transaction.

@@ -8,6 +8,7 @@ from drivers import (
     CLIENTS,
     MODERN,
     NEW_PROTOCOL,
+    Settings,
     catches_up,
     consumer,
     for_each,
@@ -40,10 +41,10 @@ def survives_a_kill(client: str) -> None:
         catches_up(cluster.node, group)
 
 
-def notices(client: str, address: str, node: Node, lose: Callable[[], Node], loses_group: bool = False) -> None:
+def notices(client: str, address: str, node: Node, lose: Callable[[], Node], settings: Settings | None = None, loses_group: bool = False) -> None:
     """The log loses the offsets 5 to 9, and grows past the consumer's position before the consumer looks again."""
     node.produce("orders", numbered(5, 10))
-    reader = consumer(client, address, "orders")
+    reader = consumer(client, address, "orders", settings)
     prints(reader, numbered(0, 10))
     reader.process.send_signal(signal.SIGSTOP)
     node = lose()
@@ -76,7 +77,7 @@ def notices_an_unclean_election(client: str) -> None:
     notices(client, cluster.address, leader, lose)
 
 
-def notices_a_restore(client: str) -> None:
+def notices_a_restore(client: str, settings: Settings | None = None) -> None:
     node = Node()
     node.produce("orders", numbered(0, 5))
     node.cli("backup", "backup")
@@ -88,7 +89,12 @@ def notices_a_restore(client: str) -> None:
         node.start()
         return node
 
-    notices(client, node.address, node, lose, loses_group=True)
+    notices(client, node.address, node, lose, settings, loses_group=not settings)
 
 
-main(**for_each(CLIENTS, survives_a_kill), **for_each(MODERN, notices_an_unclean_election, notices_a_restore))
+def notices_a_restore_without_a_group(client: str) -> None:
+    """It has no membership to lose, so it must detect the truncation."""
+    notices_a_restore(client, {"partition": 0})
+
+
+main(**for_each(CLIENTS, survives_a_kill), **for_each(MODERN, notices_an_unclean_election, notices_a_restore, notices_a_restore_without_a_group))
