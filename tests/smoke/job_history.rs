@@ -353,6 +353,20 @@ async fn a_stream_outlasts_its_queue_but_not_its_topic() {
 }
 
 #[tokio::test]
+async fn a_stream_ends_with_its_topic_although_a_new_queue_never_had_its_job() {
+    let (_node, api) = start(json!({})).await;
+    let job = path(&running(&api, 1).await[0]);
+    let mut stream = api.caller.events(&job).await;
+    stream.receive("event: start").await;
+    api.delete(QUEUE).await;
+    // This wait lasts for several polls of the stream.
+    api.get(&format!("{job}?wait=1s")).await;
+    api.put(QUEUE, json!({"topics": ["other"]})).await;
+    api.delete("/v1/topics/ai").await;
+    stream.receive("record_not_found").await;
+}
+
+#[tokio::test]
 async fn the_retry_of_one_queue_is_no_job_of_another() {
     let (_node, api) = start(json!({})).await;
     api.put("/v1/queues/other", json!({"topics": ["ai"]})).await;

@@ -71,7 +71,7 @@ pub(super) enum News {
     ),
     /// The job has ended, has begun or failed an attempt, or has entered or left its queue. None if there is no such queue.
     Polled(Option<Reading>),
-    /// The job's record was deleted while there was no such queue.
+    /// The job's record was deleted while no queue of that name consumed it.
     Deleted,
 }
 
@@ -219,8 +219,8 @@ impl Line {
         {
             job.status = Status::Ended(Outcome::Expired);
         }
-        let is_gone = is_deleted && reading.is_none();
         let status = reading.as_ref().and_then(|it| it.status.as_ref());
+        let is_gone = is_deleted && status.is_none();
         let (has_ended, attempt) = (
             is_gone || status.is_some_and(|it| is_final(it.status)),
             status.map(|it| (it.token, it.status.phase())),
