@@ -66,6 +66,11 @@ pub(crate) enum Likeness {
     Other,
 }
 
+/// Where an event's id is, if the settings or the scheme name a place.
+fn id_source(verify: SourceScheme, id_from: Option<&str>) -> Option<&str> {
+    id_from.or((verify == SourceScheme::Standard).then_some("header:webhook-id"))
+}
+
 impl Reading {
     pub(crate) fn new(topic: &TopicName, settings: &Settings) -> Self {
         Self {
@@ -94,9 +99,8 @@ impl Reading {
             .headers
             .iter()
             .filter(|(name, _)| is_kept(self.verify, name));
-        let own_id = (self.verify == SourceScheme::Standard).then_some("header:webhook-id");
         let read = [
-            (self.id_from.as_deref().or(own_id), "event-id"),
+            (id_source(self.verify, self.id_from.as_deref()), "event-id"),
             (self.event_type_from.as_deref(), "event-type"),
         ];
         let read = read.into_iter().filter_map(|(from, name)| {
@@ -127,11 +131,14 @@ impl Reading {
         let (known, mut assumed) = (self.headers_of(stored), headers.clone());
         assumed.extend(known.clone());
         let has_same_body = stored.value == event.record.value;
+        let id_from = id_source(present.verify, present.id_from.as_deref());
+        let id_header = id_from.and_then(|it| it.strip_prefix("header:"));
+        let lacks_id = id_header.is_some_and(|name| !known.contains_key(name));
         match event.identity {
             _ if !agrees(&assumed) => Likeness::Other,
             Some(_) if agrees(&known) => Likeness::Retry,
-            // Under a new `id_from`, an equal body may well be another event, and a duplicate is better than a loss.
-            Some(_) if has_same_body && self.id_from == present.id_from => Likeness::SameBody,
+            // Without an id to compare, an equal body may well be another event, and a duplicate is better than a loss.
+            Some(_) if has_same_body && !lacks_id => Likeness::SameBody,
             // An owner who removes `id_from: body` has events with equal bodies.
             None if has_same_body && self.id_from.as_deref() != Some(WHOLE_BODY) => Likeness::Retry,
             _ => Likeness::Other,
