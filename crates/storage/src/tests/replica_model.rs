@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::replica::{follow, open, replicated, stored};
 use super::sim::SimDisk;
 use super::*;
-use pilgrimage_core::record::Batch;
+use pilgrimage_core::record::{Batch, StoredRecord};
 
 #[derive(Debug, Clone)]
 enum Op {
@@ -42,6 +42,12 @@ fn cases() -> u32 {
         .ok()
         .and_then(|n| n.parse().ok())
         .unwrap_or(24)
+}
+
+fn records_from(batch: &Batch, from: Offset) -> Vec<StoredRecord> {
+    let unpacked = batch.unpack().unwrap();
+    let records = unpacked.records().map(|it| it.unwrap().to_stored());
+    records.filter(|it| from <= it.offset).collect()
 }
 
 /// A log and what it should hold.
@@ -120,7 +126,19 @@ proptest! {
                     let have = stored(log);
                     let theirs = stored(&other.log);
                     let common = have.len().min(theirs.len());
-                    prop_assert_eq!(&have[have.len() - common..], &theirs[theirs.len() - common..]);
+                    let pairs = have[have.len() - common..].iter().zip(&theirs[theirs.len() - common..]);
+                    for (index, (own, leaders)) in pairs.enumerate() {
+                        let starts = [own, leaders].map(|it| it.header.base_offset);
+                        if index == 0 && starts[0] != starts[1] {
+                            // A log that begins within a batch with gaps has only the rest of it.
+                            let from = starts[0].max(starts[1]);
+                            prop_assert!(own.header.is_rewritten() && leaders.header.is_rewritten());
+                            prop_assert_eq!(own.header.end_offset(), leaders.header.end_offset());
+                            prop_assert_eq!(records_from(own, from), records_from(leaders, from));
+                        } else {
+                            prop_assert_eq!(own, leaders);
+                        }
+                    }
                     (*batches, *end) = (have, other.end);
                     *start = log.log_start().0;
                 }

@@ -493,6 +493,8 @@ fn a_rewritten_batch_has_the_documented_fields_and_cannot_be_produced() {
     );
     assert_eq!(bytes[124..], [1, 0, 0, 0]);
     assert!(empty.check(1_000, None).is_err());
-    let appended = log.append(vec![BytesMut::from(bytes.as_ref())], EPOCH, Timestamp(0));
-    assert!(appended.is_err());
+    // A mirror appends such a batch for a gap.
+    let end = log.log_end();
+    commit(&mut log, BytesMut::from(bytes.as_ref()), EPOCH.0, 0);
+    assert_eq!((log.log_end().0, offsets(&log)), (end.0 + 2, vec![]));
 }
