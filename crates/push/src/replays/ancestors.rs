@@ -20,7 +20,7 @@ pub(super) struct Descendant {
     pub(super) contents: Option<Record>,
     /// Only replays of this generation or a later one take its place.
     pub(super) from_generation: u64,
-    /// With `latest_per_key`, the queue may have dropped an ancestor for it.
+    /// With `latest_per_key`, the queue may have dropped an earlier copy for it, but no record that a client wrote.
     pub(super) may_replace: bool,
 }
 
@@ -42,7 +42,7 @@ struct Ancestor {
     replayed: Replayed,
     is_admitted: bool,
     is_copy: bool,
-    may_be_replaced: bool,
+    has_latest_per_key: bool,
 }
 
 impl Ancestor {
@@ -51,7 +51,7 @@ impl Ancestor {
         let has_met_filter = self.is_copy || filter_changed_at < Some(self.replayed.at);
         match self.replayed.progress {
             ReplayProgress::Sent => Some(Takeover::Complete),
-            _ if !self.is_admitted || self.may_be_replaced => None,
+            _ if !self.is_admitted || (self.is_copy && self.has_latest_per_key) => None,
             ReplayProgress::Pending => Some(Takeover::Pending),
             // An ancestor of its own has taken its place.
             ReplayProgress::Excluded => self.is_copy.then_some(Takeover::Complete),
@@ -134,7 +134,7 @@ impl Subscriptions {
                         replayed,
                         is_admitted: endpoint.selection.admits(key, &stored, &view),
                         is_copy: RedrivenCopy::of_record(key.topic, &stored.record).is_some(),
-                        may_be_replaced: descendant.may_replace,
+                        has_latest_per_key: descendant.may_replace,
                     };
                     found.push((index, ancestor));
                 }
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn a_record_that_may_never_be_sent_takes_no_letters_place() {
         use ReplayProgress::{Excluded, Forgotten, Pending, Sent, Withdrawn};
-        let takeovers = |is_admitted, may_be_replaced, filter_changed_at| {
+        let takeovers = |is_admitted, is_copy, filter_changed_at| {
             [Sent, Pending, Forgotten, Excluded, Withdrawn].map(|progress| {
                 let replayed = Replayed {
                     generation: 1,
@@ -161,8 +161,8 @@ mod tests {
                 let ancestor = Ancestor {
                     replayed,
                     is_admitted,
-                    is_copy: false,
-                    may_be_replaced,
+                    is_copy,
+                    has_latest_per_key: true,
                 };
                 ancestor.takeover(Some(Timestamp(filter_changed_at)))
             })
