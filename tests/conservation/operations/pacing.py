@@ -55,6 +55,8 @@ def overtake_backlog(world: World, queue: str, which: int, count: int) -> object
     acknowledged(urgent, post(world.http, urgent))
     world.update_model()
     lost_acquires, order = model.lost_acquires, []
+    # With the test's small bounds, this backlog fills a queue, and one with `latest_per_key` must then deliver some of it first.
+    has_room = not model.settings.get("latest_per_key")
 
     def take_next() -> None:
         leases = acquire(world, model, "http", count, LOCK)
@@ -62,7 +64,7 @@ def overtake_backlog(world: World, queue: str, which: int, count: int) -> object
         order.extend(it.record for it in leases)
         waiting = [it for it in urgent if model.owes(it)]
         # An acquire whose response was lost may hold an urgent message.
-        if waiting and model.lost_acquires == lost_acquires:
+        if waiting and model.lost_acquires == lost_acquires and has_room:
             require(all(it.topic == topic for it in order), "a message overtook an urgent one", queue, order, waiting)
         expect(not waiting, "urgent messages are not delivered", queue, waiting)
 

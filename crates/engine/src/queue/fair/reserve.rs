@@ -59,8 +59,11 @@ impl Queue {
             return Vec::new();
         }
         if self.latest_per_key {
-            let mut looks = self.looks_by_turn(max);
-            self.add_scans(&mut looks);
+            let mut looks = self.urgent_scans();
+            if looks.is_empty() {
+                looks = self.looks_by_turn(max);
+                self.add_scans(&mut looks);
+            }
             return looks;
         }
         let mut looks = self.looks_ahead_in(&self.agenda.unread_urgent());

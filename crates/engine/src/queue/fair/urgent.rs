@@ -51,6 +51,10 @@ impl Agenda {
             .is_some_and(|it| it.urgent_topics().contains(&slot.0))
     }
 
+    pub(crate) fn has_urgent_line(&self) -> bool {
+        self.turns.as_ref().is_some_and(|it| it.has_urgent_line())
+    }
+
     /// Whether an urgent partition may read further ahead than `more` messages, whatever the other topics have taken.
     pub(crate) fn has_urgent_room(&self, slot: Slot, more: usize) -> bool {
         let turns = self.turns.as_ref().filter(|_| self.is_urgent(slot));
@@ -59,7 +63,7 @@ impl Agenda {
 
     /// The urgent partitions to read before any delivery. There are none while many urgent messages can be delivered, so
     /// that a flood of them does not hold up itself.
-    pub(super) fn unread_urgent(&self) -> Vec<Slot> {
+    pub(crate) fn unread_urgent(&self) -> Vec<Slot> {
         let Some(turns) = self.turns.as_ref().filter(|it| {
             !it.has_urgent_line() || it.urgent_waiting() < self.shortest_read_ahead() / 2
         }) else {

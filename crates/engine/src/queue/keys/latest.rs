@@ -123,6 +123,17 @@ impl Queue {
         looks.splice(..0, self.scans(slots, fresh));
     }
 
+    /// The scans that must come before any delivery, because they may find an urgent message and have room to keep it.
+    pub(crate) fn urgent_scans(&mut self) -> Vec<Look> {
+        // A delivery of an urgent message scans its partition anyway.
+        if self.room() == 0 || self.agenda.has_urgent_line() {
+            return Vec::new();
+        }
+        let mut slots = self.agenda.unread_urgent();
+        slots.retain(|slot| self.share(*slot).is_some_and(SharePartition::has_unscanned));
+        self.scans(BTreeSet::new(), slots)
+    }
+
     /// Scans of the partitions `to_the_end`, and of the `fresh` ones as far as they may have new messages.
     fn scans(&mut self, to_the_end: BTreeSet<Slot>, fresh: Vec<Slot>) -> Vec<Look> {
         let (has_room, is_filtered, mut looks) = (0 < self.room(), self.is_filtered, Vec::new());

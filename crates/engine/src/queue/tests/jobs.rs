@@ -242,6 +242,15 @@ fn the_latest_errors_are_remembered_until_their_jobs_end() {
 #[test]
 fn an_urgent_job_goes_before_the_backlog_of_its_own_key_although_that_fills_the_queue() {
     shrink([("queue_messages", 32), ("scan_messages", 8)]);
+    assert_urgent_jobs_go_first(false, 1_000, 100);
+}
+
+#[test]
+fn an_urgent_job_goes_first_in_a_queue_with_latest_per_key() {
+    assert_urgent_jobs_go_first(true, 20, 5);
+}
+
+fn assert_urgent_jobs_go_first(latest_per_key: bool, backlog: u64, urgent_jobs: usize) {
     let urgent = TopicId(Uuid::from_u128(2));
     let mut topics = shapes(TOPIC, 1);
     topics.insert(
@@ -255,7 +264,8 @@ fn an_urgent_job_goes_before_the_backlog_of_its_own_key_although_that_fills_the_
         topics: topics.keys().cloned().collect(),
         ..settings()
     };
-    let mut queue = Queue::new(1, settings, &topics, &[]).unwrap();
+    let queue = Queue::new(1, settings, &topics, &[]).unwrap();
+    let mut queue = queue.with_latest_per_key(latest_per_key);
     queue.allow_parking(&budget(64, 4), LEVEL);
     queue.set_fairness(Fairness {
         has_urgent: true,
@@ -290,10 +300,10 @@ fn an_urgent_job_goes_before_the_backlog_of_its_own_key_although_that_fills_the_
         }
         worked
     };
-    assert_eq!(work(TOPIC, 1_000, 3), [TOPIC; 3]);
+    assert_eq!(work(TOPIC, backlog, 3), [TOPIC; 3]);
     assert_eq!(
-        work(urgent, 100, 101),
-        [&[urgent; 100][..], &[TOPIC]].concat()
+        work(urgent, urgent_jobs as u64, urgent_jobs + 1),
+        [vec![urgent; urgent_jobs], vec![TOPIC]].concat()
     );
 }
 
