@@ -220,6 +220,8 @@ def await_jobs(world: World, queue: str, route: str, count: int, kills: bool) ->
     awaited, told = {it.lease.job for it, answer in completion.answers.items() if answer == STORED} & followed.keys(), {}
     with suppress(NotYet):
         listen(world, lines, awaited, told)
+    # A running job whose record is gone is not found until it has a result, so its caller must ask again.
+    told = {name: job for name, job in told.items() if job or name not in followed or not followed[name].removable}
     if kills:
         kill_all(world)
     settle(completion, results)
