@@ -29,6 +29,7 @@ def replay(world: World, queue: str, since: str | int, is_drained: bool = False)
     except Refused as refusal:
         causes = {
             "their keys have moved": model.settings.get("latest_per_key") and any(world.logs[it].has_grown for it in model.topics),
+            "which earlier messages were cancelled": bool(model.cancelled),
             "older than give_up_after": model.settings.get("give_up_after", "never") != "never",
             "change of the filter are still pending": model.has_changed_filter and not is_drained,
         }
