@@ -154,7 +154,7 @@ describe("shared writes", () => {
       return Response.json(method === "GET" ? { state: "done", result: 7 } : { records: [{ partition: 0, offset, timestamp: 2 }] });
     };
     const own = new Client(node.url, { fetch });
-    for (const _ of range(2)) await Promise.all(range(3).map((value) => own.publish("q", value, { key: "k" })));
+    for (let round = 0; round < 2; round++) await Promise.all(range(3).map((value) => own.publish("q", value, { key: "k" })));
     assert.deepEqual(await Promise.all([own.jobs("q").submit(1), own.jobs("q").submit(2)]), ["q:0:7:2", "q:0:8:2"]);
     assert.equal((await own.jobs("q").get("q:0:8:2", { wait: "1m" })).result, 7);
     assert.deepEqual(seen, [...range(8).map(() => "POST /v1/topics/q/records"), "GET /v1/queues/q/jobs/q:0:8:2"]);
@@ -164,7 +164,7 @@ describe("shared writes", () => {
     const [user, seen] = [new AsyncLocalStorage(), []];
     const wrapper = (url, init) => (seen.push([user.getStore(), ...JSON.parse(init.body).records.map(({ value }) => value)]), fetch(url, init));
     const own = new Client(node.url, { fetch: wrapper });
-    for (const _ of range(3)) await Promise.all(["ada", "bob"].map((name) => user.run(name, () => own.publish("wrapped", name, { key: "k" }))));
+    for (let round = 0; round < 3; round++) await Promise.all(["ada", "bob"].map((name) => user.run(name, () => own.publish("wrapped", name, { key: "k" }))));
     assert.deepEqual(seen, range(3).flatMap(() => [["ada", "ada"], ["bob", "bob"]]));
   });
 
