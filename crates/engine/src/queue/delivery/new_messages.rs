@@ -208,7 +208,8 @@ impl PartitionEditor<'_> {
             if end <= offset {
                 break;
             }
-            if offset < next || self.share.is_finished(offset..offset + 1) {
+            // A look leads across parked messages, and another consumer may have got one of them since.
+            if offset < next || !self.share.unseen.contains(offset) {
                 continue;
             }
             if !sorter.place(self, message) {

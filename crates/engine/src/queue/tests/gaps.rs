@@ -95,3 +95,30 @@ fn messages_may_be_removed_at_every_stage() {
     bed.say(last[0].token, Action::Accept).unwrap();
     assert_eq!(bed.counts(), json!({"done": 6}));
 }
+
+#[test]
+fn a_read_across_a_parked_message_leaves_it_to_the_consumer_that_has_got_it_since() {
+    let mut bed = Bed::new(settings(), 1);
+    bed.queue.allow_parking(&parking::budget(1_000, 1), LEVEL);
+    let wall = bed.wall;
+    let hours = |count: i64| Timestamp(wall.0 + count * 3_600_000);
+    let append = |bed: &mut Bed, due| {
+        let offset = bed.logs[0].append(None, due);
+        bed.queue.grown(TOPIC, Partition(0), Offset(offset + 1));
+    };
+    // The first is tracked, so that the third is parked.
+    append(&mut bed, Some(hours(9)));
+    assert_eq!(bed.taken(1), []);
+    append(&mut bed, None);
+    let abandoned = reserve(&mut bed, 1);
+    append(&mut bed, Some(hours(1)));
+    assert_eq!(bed.taken(1), []);
+    assert!(bed.queue.has_parked());
+    bed.queue.abandon(&abandoned);
+    append(&mut bed, None);
+
+    let slow = reserve(&mut bed, 3);
+    bed.wall = hours(1);
+    assert_eq!(bed.taken(1), [(2, 1)]);
+    assert_eq!(offsets(&acquire(&mut bed, &slow)), [1, 3]);
+}
