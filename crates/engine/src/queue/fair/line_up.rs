@@ -97,6 +97,18 @@ impl Queue {
         }
     }
 
+    /// Lines up the messages that were just parked out of their lanes. Otherwise one could be tracked and parked again
+    /// before each of its turns, and would join the next round every time.
+    pub(crate) fn return_to_lanes(&mut self, slot: Slot, messages: Vec<Waiting>) {
+        if let Some(mut editor) = self.edit(slot).filter(|it| it.agenda.turns.is_some()) {
+            for message in messages {
+                editor.share.parked.index.line_up(message.offset);
+                editor.join_lane(message, false);
+            }
+            editor.settle();
+        }
+    }
+
     /// Whether due messages wait because there is no room for their keys, or to track them.
     pub(crate) fn has_keys_without_turn(&self) -> bool {
         let agenda = &self.agenda;

@@ -27,6 +27,10 @@ impl SharePartition {
             .map(|(first, last)| first..last + 1);
     }
 
+    pub(crate) fn has_unread_key(&self, offset: u64) -> bool {
+        (self.unread_keys.as_ref()).is_some_and(|it| it.contains(&offset))
+    }
+
     /// Where the next read for those keys begins.
     fn next_unread_key(&self) -> Option<u64> {
         let unread = self.unread_keys.clone()?;
@@ -52,8 +56,8 @@ impl Queue {
     }
 
     pub(crate) fn has_unread_key(&self, id: MessageId) -> bool {
-        let unread = self.share(id.slot).and_then(|it| it.unread_keys.as_ref());
-        unread.is_some_and(|it| it.contains(&id.offset.0))
+        self.share(id.slot)
+            .is_some_and(|it| it.has_unread_key(id.offset.0))
     }
 
     /// Whether no slot can be granted, because the queue does not know yet whose slots some locks take.

@@ -88,10 +88,14 @@ impl Queue {
                 continue;
             };
             let (mut draft, mut with_state) = (Draft::default(), Ranges::default());
+            let mut in_lanes = Vec::new();
             for (message, form) in editor.parkable(left).into_iter().rev() {
                 // First, so that the fold does not let a later message of its key fall due.
                 let is_blocked = !editor.share.is_first_of_key(message.offset, message.key);
                 editor.index_waiting(message, is_blocked);
+                if !is_blocked && editor.share.live.ready.contains(message.offset) {
+                    in_lanes.push(message);
+                }
                 match form {
                     Form::Offset => draft.extend([(slot.message(message.offset), Step::Parked)]),
                     Form::State => with_state.insert(message.offset..message.offset + 1),
@@ -102,6 +106,7 @@ impl Queue {
             if with_state.first().is_some() {
                 changes.push(self.change_parking(slot, Parking::WithState(with_state)));
             }
+            self.return_to_lanes(slot, in_lanes);
         }
         self.update_claim();
         if 0 < left || changes.is_empty() {
@@ -171,9 +176,11 @@ impl PartitionEditor<'_> {
         if !waits || marks.iter().any(|it| it.contains(&offset)) {
             return None;
         }
+        // A queue that has become fair learns the missing keys only of messages that have a state.
+        let lacks_key = entry.key.is_none() && share.has_unread_key(offset);
         match entry.stage {
             // With `latest_per_key`, it may have the due time of an original, or a hash from before the salt.
-            Stage::Kept { .. } if !self.latest_per_key => Some(Form::Offset),
+            Stage::Kept { .. } if !self.latest_per_key && !lacks_key => Some(Form::Offset),
             _ => is_first.then_some(Form::State),
         }
     }

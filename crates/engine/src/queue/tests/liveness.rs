@@ -82,7 +82,14 @@ fn run(seed: u64) {
 
 #[test]
 fn each_due_message_is_delivered_within_a_bounded_number_of_steps() {
-    (0..sim::number("PILGRIMAGE_SIM_RUNS").unwrap_or(24)).for_each(run);
+    let all = 0..sim::number("PILGRIMAGE_SIM_RUNS").unwrap_or(24);
+    let seeds = sim::number("PILGRIMAGE_SIM_SEED").map_or(all, |it| it..it + 1);
+    seeds.for_each(run);
+}
+
+#[test]
+fn a_retry_that_is_parked_before_each_of_its_turns_is_delivered() {
+    run(1632);
 }
 
 #[test]

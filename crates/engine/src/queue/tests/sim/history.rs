@@ -420,7 +420,9 @@ impl History {
         {
             return Err(format!("{lease:?} of {message:?}"));
         }
-        let mut is_in_run = false;
+        let is_before =
+            |of: &(u32, u64)| before.iter().any(|it| (it.partition.0, it.offset.0) == *of);
+        let (mut is_in_run, mut overtaken) = (false, Vec::new());
         for (of, other) in &self.messages {
             if *of == place || other.key != message.key || !other.is_open() {
                 continue;
@@ -428,13 +430,17 @@ impl History {
             let (is_here, is_earlier) = (of.0 == place.0, of.0 == place.0 && of.1 < place.1);
             let is_blocker = if !self.settings.key_ordered {
                 false
+            } else if is_earlier && other.is_trimmed && other.attempt == 0 && !is_before(of) {
+                // The log has lost it, so it holds nothing up. It must then never be delivered.
+                overtaken.push(*of);
+                false
             } else if other.may_be_replaced() {
                 // Nothing tells when a replaced message is finished, but not while it is locked.
                 other.truth == Truth::Held
                     || matches!(other.truth, Truth::Promised(until) if at < until)
             } else if self.has_runs && is_here {
                 is_in_run |= is_earlier;
-                is_earlier && !before.iter().any(|it| (it.partition.0, it.offset.0) == *of)
+                is_earlier && !is_before(of)
             } else {
                 0 < other.attempt || is_earlier
             };
@@ -444,6 +450,11 @@ impl History {
             if is_blocker || outdates {
                 return Err(format!("{lease:?} beside {of:?}: {other:?}"));
             }
+        }
+        for of in overtaken {
+            self.messages
+                .entry(of)
+                .and_modify(|it| it.truth = Truth::Gone);
         }
         if is_in_run {
             self.saw("delivered a run");

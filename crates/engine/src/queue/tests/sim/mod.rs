@@ -164,6 +164,11 @@ fn a_fair_queue_with_full_tables_keeps_its_turns_and_limits() {
 }
 
 #[test]
+fn a_message_that_is_parked_before_its_key_is_learnt_keeps_to_that_key_s_rate() {
+    World::new(4284, None).crowded().run().unwrap();
+}
+
+#[test]
 fn a_job_is_cancelled_or_accepted_and_a_snooze_costs_no_delivery() {
     run_all(World::with_jobs, 100, &JOB_PATHS);
 }
