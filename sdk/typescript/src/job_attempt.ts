@@ -44,6 +44,7 @@ export class Attempt<T = unknown> {
     private readonly queuePath: string,
     message: wire.Message,
     readonly held: Held,
+    private readonly stopping: AbortSignal,
     private readonly onProgressFailure: (error: unknown) => Promise<void>,
   ) {
     this.id = jobId(message.topic, message);
@@ -54,7 +55,7 @@ export class Attempt<T = unknown> {
   /** Created on first use, because most jobs need no request of their own. */
   get output(): JobOutput {
     if (!this.#output) {
-      this.#output = new JobOutput(this.transport, `${this.queuePath}/jobs/${this.id}`, this.held.token, this.onProgressFailure);
+      this.#output = new JobOutput(this.transport, `${this.queuePath}/jobs/${this.id}`, this.held, this.stopping, this.onProgressFailure);
       if (this.#aborted) this.#output.abort(this.#aborted.reason);
     }
     return this.#output;

@@ -1,5 +1,6 @@
 // Sends the progress of one attempt in batches, and then its result.
 
+import type { Held } from "./acknowledgements.js";
 import { byteLength, randomId } from "./bytes.js";
 import { stringify } from "./json.js";
 import { Condition, sleep } from "./time.js";
@@ -38,7 +39,9 @@ export class JobOutput {
   constructor(
     private readonly transport: Transport,
     private readonly path: string,
-    private readonly token: string,
+    private readonly held: Held,
+    /** Aborts when the worker's shutdown begins. */
+    private readonly stopping: AbortSignal,
     /** Called if progress cannot be stored, and awaited before any call rejects. */
     private readonly onFailure: (error: unknown) => Promise<void>,
   ) {}
@@ -110,8 +113,19 @@ export class JobOutput {
     this.#sending = undefined;
   }
 
-  #post(action: string, field: string, headers?: Call["headers"]): Promise<unknown> {
-    const body = `{"token":${JSON.stringify(this.token)},${field}}`;
-    return this.transport.send("POST", `${this.path}/${action}`, { body, headers, hasRecords: true, signal: this.#aborted.signal });
+  /** Outlasts `retryFor` until the node reports the lock as lost, because the job would otherwise run again. */
+  async #post(action: string, field: string, headers?: Call["headers"]): Promise<unknown> {
+    const { signal } = this.#aborted;
+    const body = `{"token":${JSON.stringify(this.held.token)},${field}}`;
+    for (;;) {
+      // A shutdown must end even if `grace` is unlimited.
+      const isLast = this.stopping.aborted;
+      try {
+        return await this.transport.send("POST", `${this.path}/${action}`, { body, headers, hasRecords: true, signal });
+      } catch (error) {
+        if (isLast || this.held.loss || signal.aborted) throw error;
+        await this.transport.survive(error, signal);
+      }
+    }
   }
 }

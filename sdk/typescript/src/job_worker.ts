@@ -139,7 +139,7 @@ export class JobWorker<T> extends Worker {
       if (held.loss || this.#stopping.signal.aborted) return new Snooze();
     }
     held.movesDeadline = false;
-    const attempt: Attempt<T> = new Attempt(this.transport, this.path, message, held, (error) => this.#onProgressFailure(attempt, error));
+    const attempt: Attempt<T> = new Attempt(this.transport, this.path, message, held, this.#stopping.signal, (error) => this.#onProgressFailure(attempt, error));
     this.#attempts.set(held, attempt);
     const cancel = this.#timeout === Infinity ? undefined : after(this.#timeout, () => attempt.interrupt(this.#timeoutError(), "timeout"));
     const { result } = await inTraceOf(attempt.job, () => (this.#around ? this.#runHook(attempt, this.#around) : this.#runHandler(attempt)));

@@ -141,8 +141,12 @@ export abstract class Worker {
     });
   }
 
+  #isStopping(): boolean {
+    return this.#options.signal?.aborted || this.#failure !== undefined;
+  }
+
   #dispatch(): void {
-    const isStopping = this.#options.signal?.aborted || this.#failure !== undefined;
+    const isStopping = this.#isStopping();
     if (isStopping && this.#held === 0 && this.#acquires === 0) return this.#onEnd();
     const now = performance.now();
     if (now < this.#sharesResultsFrom) for (const held of this.#ready) if (isResult(held)) this.#sendAgain(held);
@@ -228,11 +232,13 @@ export abstract class Worker {
       const call = { body: acknowledgements(batch), timeout: timeoutFor(batch), retryFor: hasResults ? 0 : Infinity };
       this.#onAcknowledged(batch, await this.transport.json<wire.Acknowledged>("POST", `${this.path}/acknowledge`, call));
     } catch (error) {
-      // Without results, the retries are over. The messages are delivered again once their locks expire.
+      const mayRetry = error instanceof PilgrimageError && error.retryable;
       if (hasResults) this.#blameResults(batch, error);
+      else if (mayRetry) await this.transport.survive(error, this.#options.signal);
       else this.transport.report(error);
       for (const held of batch) {
-        if (hasResults) this.#sendAgain(held);
+        // A verdict is worth sending for as long as its lock lasts, but must not hold up a shutdown.
+        if (hasResults || (mayRetry && !held.loss && performance.now() < held.expiresAt && !this.#isStopping())) this.#sendAgain(held);
         else this.#finish(held);
       }
     }

@@ -4,6 +4,7 @@ import { writeFileSync } from "node:fs";
 import { before, describe, test } from "node:test";
 import { Client, Reject, Retry, Snooze } from "pilgrimage-client";
 import { ended, forever, startWorker, untilStopped, withoutLevel } from "./job_support.mjs";
+import { proxy, refuse } from "./proxy.mjs";
 import { collect, intercepting, range, start, stopClock, stopNodesAfterwards, until } from "./support.mjs";
 
 let node, client;
@@ -154,6 +155,55 @@ describe("stopped and failed jobs", { concurrency: 8 }, () => {
     await close();
     assert.deepEqual([begun, (await jobs.list()).map(({ state }) => state)], [[1], Array(3).fill("retrying")]);
     await assert.rejects(jobs.work(forever, { around: "hook" }), /around must be a function/);
+  });
+});
+
+describe("outages that outlast retryFor", { concurrency: 8 }, () => {
+  withNode();
+
+  /** A worker whose node is unavailable from the start of the handler until `end` is called. */
+  async function cutOff(t, name, kind, handler, options) {
+    let [isDown, hasEnded] = [false, false];
+    const { url, seen } = await proxy(t, node, ({ response, forward }) => (isDown && !hasEnded ? refuse(response, 503, "not_ready") : forward()));
+    const stop = new AbortController();
+    const own = new Client(url, { retryFor: 0, onError() {} });
+    const working = own[kind](name).work((job) => ((isDown = true), handler(job)), { signal: stop.signal, ...options });
+    const close = () => (stop.abort(), working);
+    t.after(close);
+    await until("the handler", () => isDown);
+    seen.length = 0;
+    return { seen, close, end: () => (hasEnded = true) };
+  }
+
+  Object.entries({
+    "a result": ["jobs", () => "paid", ({ route }) => route === "result", ["done", "paid"]],
+    progress: ["jobs", (job) => job.progress("x".repeat(1 << 20)).then(() => "paid"), ({ route }) => route === "progress", ["done", "paid"]],
+    "a job's verdict": ["jobs", () => Promise.reject(new Reject("no")), ({ body }) => body.reject, ["dead", "no"]],
+    "a message's verdict": ["queue", () => Promise.reject(new Reject("no")), ({ body }) => body.reject, ["dead", "no"]],
+  }).forEach(([name, [kind, handler, carriesIt, expected]], index) => {
+    test(`${name} is kept while the lock lasts`, async (t) => {
+      const { endings } = await filled(`kept-${index}`, [1]);
+      const { seen, end } = await cutOff(t, `kept-${index}`, kind, handler);
+      await until("a second attempt", () => seen.filter(carriesIt).length >= 2).finally(end);
+      const [{ state, result, lastError }] = await endings();
+      assert.deepEqual([state, result ?? lastError], expected);
+    });
+
+    test(`${name} holds up no shutdown`, async (t) => {
+      await filled(`left-${index}`, [1]);
+      const { seen, close } = await cutOff(t, `left-${index}`, kind, handler, kind === "jobs" && { grace: Infinity });
+      await until("an attempt", () => seen.some(carriesIt));
+      await close();
+    });
+  });
+
+  test("a result that is always refused gives up its place once its job is cancelled", async (t) => {
+    const { jobs, ids } = await filled("hopeless", [1]);
+    const { url, seen } = await proxy(t, node, ({ route, response, forward }) => (route === "result" ? refuse(response, 429, "overloaded") : forward()));
+    startWorker({ url }, t, "hopeless", () => "x".repeat(40_000), {}, { retryFor: 0 });
+    await until("a second attempt", () => seen.filter(({ route }) => route === "result").length >= 2);
+    await jobs.cancel(ids[0]);
+    await until("its verdict", () => seen.some(({ body }) => (body?.acknowledge ?? body)?.release));
   });
 });
 
