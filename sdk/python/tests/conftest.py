@@ -1,4 +1,5 @@
 import asyncio
+import logging
 import uuid
 
 import httpx
@@ -49,6 +50,19 @@ def slow_stops(monkeypatch):
     """On a busy machine, a worker can take so long to stop a handler that the job is given up first."""
     monkeypatch.setattr("pilgrimage._job_deadlines._MARGIN", TIMEOUT)
     monkeypatch.setattr("pilgrimage._job_worker._STOP_TIMEOUT", TIMEOUT)
+
+
+@pytest.fixture
+def trusting(monkeypatch):
+    """On a busy machine, the thread that sends for others can seem blocked."""
+    monkeypatch.setattr("pilgrimage._scopes._THREAD_PATIENCE", TIMEOUT)
+
+
+@pytest.fixture
+def log_lock(caplog):
+    """The lock of a handler that gets httpx's line for each response."""
+    with caplog.at_level(logging.INFO, "httpx"):
+        yield caplog.handler.lock
 
 
 @pytest.fixture

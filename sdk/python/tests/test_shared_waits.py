@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from pilgrimage import AsyncClient, Client, NotFoundError
+from pilgrimage._job_waits import Wait
 from pilgrimage.testing import Node
 from relay import as_version_7, problem
 from support import TIMEOUT, running, wait_until
@@ -14,7 +15,7 @@ from test_lifecycle import GEVENT, run
 
 
 @pytest.fixture
-def unhurried(monkeypatch):
+def unhurried(monkeypatch, trusting):
     """On a busy machine, a job can outlast the short wait of its submission, and a first line can seem late."""
     monkeypatch.setattr("pilgrimage._job_submits.SHORT_WAIT", 15)
     monkeypatch.setattr("pilgrimage._job_feeds._KEEP_SUBMISSION", TIMEOUT)
@@ -185,6 +186,29 @@ def test_waiters_are_served_whatever_becomes_of_their_round(relay, client, name,
     with running(client.jobs(name).work, lambda job: job.value):
         assert asyncio.run(main()) == [0, 1, 2]
     assert {request.method for request in relay.seen[1:]} == {"GET" if trouble in ("older", "forbidden") else "POST"}
+
+
+def test_a_thread_that_blocks_the_reader_of_its_round_asks_itself_and_then_shares_no_more(relay, client, name, log_lock, monkeypatch):
+    monkeypatch.setattr("pilgrimage._job_feeds._MAX_DIRECT", 0)
+    monkeypatch.setattr("pilgrimage._scopes._THREAD_PATIENCE", 0.2)
+    id, gather, listeners = client.jobs(name).cancel(client.jobs(name).submit(0)).id, Wait._gather, []
+
+    async def gather_both(wait, feed, due):
+        listeners.append(wait)
+        wait_until(lambda: len(feed.listeners) == 2 or listeners[1:])
+        await gather(wait, feed, due)
+
+    def wait_as_a_handler():
+        with log_lock:
+            return [caller.jobs(name).get(id, wait=TIMEOUT).state for _ in range(2)]
+
+    monkeypatch.setattr(Wait, "_gather", gather_both)
+    with Client(relay.url) as caller, ThreadPoolExecutor(2) as pool:
+        # The one that stays longest reads.
+        reader = pool.submit(caller.jobs(name).get, id, wait=10 * TIMEOUT)
+        wait_until(lambda: listeners)
+        assert (pool.submit(wait_as_a_handler).result(TIMEOUT), reader.result(TIMEOUT).state) == (["cancelled"] * 2, "cancelled")
+    assert listeners[0]._scope is not listeners[1]._scope
 
 
 def test_waiting_threads_outlast_a_killed_node():

@@ -2,7 +2,9 @@
 
 import asyncio
 import functools
+import math
 import pkgutil
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -35,7 +37,7 @@ def unhurried(monkeypatch):
 
 
 @pytest.fixture
-def patient(monkeypatch):
+def patient(monkeypatch, trusting):
     """Calls gather for as long as a request is in flight."""
     monkeypatch.setattr("pilgrimage._gathering._PATIENCE", TIMEOUT)
     monkeypatch.setattr("pilgrimage._spread._FIRST_RESPONSE_TIMEOUT", TIMEOUT)
@@ -110,6 +112,61 @@ def test_threads_gather_behind_a_request(relay, client, name, patient, joined):
         may_go.set()
         assert {n: future.result(TIMEOUT) for n, future in enumerate(futures)} == stored(client, name)
     assert [len(request.body["records"]) for request in relay.seen] == [1, 16]
+
+
+@pytest.fixture
+def pair(monkeypatch, joined):
+    """Starts two calls in threads, of which the first sends for both."""
+    monkeypatch.setattr("pilgrimage._scopes.ThreadSignal.tick", lambda _: both_have_joined())
+
+    async def both_have_joined():
+        wait_until(lambda: len(joined) >= 2)
+
+    def start(leader, follower):
+        first = pool.submit(leader)
+        wait_until(lambda: joined)
+        return first, pool.submit(follower)
+
+    with ThreadPoolExecutor(2) as pool:
+        yield start
+
+
+@pytest.mark.parametrize("is_job", [False, True])
+def test_a_thread_that_blocks_the_sender_of_its_request_sends_it_itself_and_then_shares_no_more(relay, client, name, pair, joined, log_lock, is_job):
+    def write(value):
+        return shared.jobs(name).submit(value, key="k") if is_job else shared.publish(name, value, key="k")
+
+    def write_as_a_handler():
+        with log_lock:
+            return write("log"), write("later")
+
+    client.topics.create(name)
+    with Client(relay.url) as shared:
+        first, second = pair(lambda: write("order"), write_as_a_handler)
+        assert len({*second.result(TIMEOUT), first.result(TIMEOUT)}) == 3
+    assert values(client, name) == ["order", "log", "later"]
+    original, again, _ = relay.seen
+    assert (again.body, again.headers["idempotency-key"]) == (original.body, original.headers["idempotency-key"])
+    assert joined[2].overdue == math.inf, "the later call has a scope of its own"
+
+
+def test_a_refusal_proves_nothing_once_another_thread_has_sent_the_same_request(relay, client, name, pair, monkeypatch):
+    monkeypatch.setattr("pilgrimage._scopes._THREAD_PATIENCE", 0.05)
+    may_go = threading.Event()
+    relay.intercept = lambda request: may_go.wait(TIMEOUT) and problem(403, "forbidden") if request is relay.seen[0] else None
+    with Client(relay.url) as shared:
+        calls = pair(lambda: shared.publish(name, 0, key="k"), lambda: shared.publish(name, 1, key="k"))
+        wait_until(lambda: any(call.done() for call in calls))
+        may_go.set()
+        assert [error.outcome for call in calls if (error := call.exception(TIMEOUT))] == ["unknown"]
+    assert values(client, name) == [0, 1]
+
+
+def test_threads_whose_request_is_refused_retry_alone(relay, name, pair, trusting):
+    relay.intercept = lambda _: problem(429, "overloaded")
+    with Client(relay.url, retry_for=0) as shared:
+        assert [call.exception(TIMEOUT).outcome for call in pair(*[lambda: shared.publish(name, 0, key="k")] * 2)] == ["refused"] * 2
+    assert [len(request.body["records"]) for request in relay.seen] == [2, 1, 1]
 
 
 def test_a_slow_request_holds_up_no_other_call(relay, client, name):
@@ -264,8 +321,8 @@ def test_a_retry_that_meets_an_older_node_stores_nothing_twice(relay, client, na
 def test_greenlets_share_requests_and_survive_each_others_timeouts(relay, client, name):
     has_come, may_go = relay.hold_first("records")
     program = """
-import gevent, pilgrimage._gathering as g
-g._PATIENCE = g._STUCK_AFTER = 600
+import gevent, pilgrimage._gathering as g, pilgrimage._scopes as s
+g._PATIENCE = g._STUCK_AFTER = s._THREAD_PATIENCE = 600
 client = Client(url)
 first, killed, *others = [gevent.spawn(client.publish, name, n, partition=0) for n in range(10)]
 gevent.idle()

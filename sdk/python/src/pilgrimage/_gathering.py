@@ -28,6 +28,8 @@ _MAX_BAD_RECORDS = 4
 # A node cuts a larger context, or leaves it out, but only if it comes in a request's headers.
 _MAX_TRACED_HEADERS = 32
 _MAX_TRACESTATE = 512
+# Bytes a second, so that the copies of a large batch do not swamp a node that is only slow.
+_COPY_RATE = 2**22
 
 ALONE: Final = object()
 """The result of a call that has surely stored nothing, and must send a request of its own."""
@@ -52,7 +54,9 @@ class Call:
 class Batch:
     """Calls that share a request. Once it has left, its records change only if one of them is refused."""
 
-    def __init__(self) -> None:
+    def __init__(self, overdue: float) -> None:
+        # From then on, a call no longer relies on the leader.
+        self.overdue = overdue
         # The calls that wait for a result.
         self.calls: dict[Call, None] = {}
         self.leader: Call | None = None
@@ -68,6 +72,15 @@ class Batch:
         self.began, self._sent, self._is_lone = now, list(self.calls), len(self.calls) == 1
         self.trace = self._sent[0].trace if self._is_lone else {}
         self.records = [call.draft.encoded(None) if self._is_lone else call.shared_record() for call in self._sent]
+
+    def copy_for(self, call: Call) -> "Batch":
+        """The same request, which this call alone sends and waits for. Under the same key, the node stores each record once."""
+        del self.calls[call]
+        self.uncertain = True
+        self.overdue += self.size / _COPY_RATE
+        own = copy.copy(self)
+        own.calls, own.leader, own._sent = {call: None}, call, list(self._sent)
+        return own
 
     def stored(self, results: Sequence[object]) -> bool:
         """Returns whether each record has a result. Otherwise the response is that of a mock, which expects a request for each call."""
@@ -85,6 +98,8 @@ class Batch:
         if self._is_lone:
             return False
         self.uncertain = self.uncertain or error.outcome != "refused"
+        if self.uncertain and error.outcome == "refused":
+            error.outcome = "unknown"
         if error.problem is not None:
             for position in error.problem.get("stored") or ():
                 self._settle(self._sent[position["record"]], position)
@@ -92,7 +107,8 @@ class Batch:
             if bad is not None and not error.retryable and (self.uncertain or self._bad_records < _MAX_BAD_RECORDS):
                 self._drop(bad, error)
                 return True
-        if not self.uncertain and (not error.retryable or _may_concern_a_partition(error)):
+        # Calls that would send copies during the retries could no longer tell that nothing is stored.
+        if not self.uncertain and (not error.retryable or _may_concern_a_partition(error) or self.overdue < math.inf):
             for call in list(self.calls):
                 self._settle(call, ALONE)
         return self.leader not in self.calls and (error.retryable or not self.calls)
@@ -126,8 +142,8 @@ def _can_share(call: Call) -> bool:
 class Lane:
     """The batches of one topic and route."""
 
-    def __init__(self) -> None:
-        self.spread, self.is_mocked = Spread(), False
+    def __init__(self, patience: float) -> None:
+        self.spread, self.is_mocked, self._patience = Spread(), False, patience
         self._gathering: Batch | None = None
         self._latest: Batch | None = None
         # When each has left, oldest first.
@@ -138,7 +154,7 @@ class Lane:
         """Returns `None` if the call must go alone."""
         if self.is_mocked or not _can_share(call) or ((call.draft.is_bound or call.partition is not None) and self._is_troubled(now)):
             return None
-        batch = self._gathering = self._gathering or Batch()
+        batch = self._gathering = self._gathering or Batch(now + self._patience)
         batch.calls[call], batch.leader = None, batch.leader or call
         batch.size += call.draft.size
         if len(batch.calls) >= _MAX_RECORDS or batch.size >= _MAX_BYTES:
@@ -149,12 +165,12 @@ class Lane:
     def _is_troubled(self, now: float) -> bool:
         return now < self._failed_at + _TROUBLE or next(iter(self._in_flight.values()), now) + _STUCK_AFTER < now
 
-    def turn(self, batch: Batch, call: Call, now: float) -> float | None:
-        """How long a call waits before it asks again, or `None` until it is woken. With 0, it must send the batch."""
-        if batch.leader is not call:
-            return None
+    def turn(self, batch: Batch, call: Call, now: float) -> float:
+        """How long a call waits before it asks again, unless it is woken. With 0, it must send the batch, or a copy if it does not lead."""
+        if batch.leader is not call and now < batch.overdue:
+            return batch.overdue - now
         if batch is self._gathering:
-            if self._latest in self._in_flight and (pause := self._in_flight[self._latest] + _PATIENCE - now) > 0:
+            if batch.leader is call and self._latest in self._in_flight and (pause := self._in_flight[self._latest] + _PATIENCE - now) > 0:
                 return pause
             self._gathering = None
         if batch.began is None:

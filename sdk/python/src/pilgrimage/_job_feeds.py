@@ -84,6 +84,10 @@ class Feed:
                 listener.news = Next.ASK_AGAIN
         return self.reader is listener
 
+    def expected_end(self, since: float) -> float:
+        """By when a reader that nothing holds up has news for a listener that came at `since`, or has sent the request again."""
+        return max(since, self.ends or since)
+
     def tell(self, line: Any, size: int) -> None:
         if "job" in line:
             self._announce(line["job"]["id"], line["job"], size)

@@ -27,7 +27,7 @@ class Wait:
 
     def __init__(self, transport: Transport, scope: Scope, route: str, id: str, wait: float) -> None:
         self._transport, self._route, self._mutex, self._feeds = transport, route, scope.mutex, scope.part(Feeds)
-        self._listener = Listener(id, time.monotonic() + wait, scope.signal())
+        self._scope, self._listener = scope, Listener(id, time.monotonic() + wait, scope.signal())
         # A shorter wait could not read a submission's response.
         if wait >= SHORT_WAIT:
             with self._mutex:
@@ -39,6 +39,7 @@ class Wait:
     async def run(self) -> Job | None:
         """Returns `None` if the time is over, and the job's state is unknown."""
         listener, backoff, may_gather = self._listener, STOP_CHECK_INTERVAL, bool(_PLAIN_ID.fullmatch(self._listener.id))
+        overdue: Feed | None = None
         while self._left():
             self._transport.check_open()
             with self._mutex:
@@ -48,6 +49,9 @@ class Wait:
                     job = await self._ask_alone()
                 except UnavailableError:
                     break
+                # If only the node had hung, the reader would have left or asked again by now.
+                if overdue is not None and overdue.reader is not None and overdue.expected_end(0) + self._scope.patience < time.monotonic():
+                    self._scope.note_blocked_caller()
                 if job.ended or not self._left():
                     return job
                 # A node that shuts down responds at once.
@@ -56,7 +60,8 @@ class Wait:
             await self._listen(feed)
             if isinstance(listener.news, dict):
                 return decode_job(listener.news)
-            may_gather = may_gather and listener.news is not Next.GO_ALONE
+            overdue = feed if listener.news is None else None
+            may_gather = may_gather and listener.news not in (None, Next.GO_ALONE)
             if listener.news is Next.BACK_OFF:
                 await self._transport.sleep(min(self._left(), backoff))
                 backoff = min(2 * backoff, _MAX_BACKOFF)
@@ -74,8 +79,8 @@ class Wait:
                 self._feeds.direct -= 1
 
     async def _listen(self, feed: Feed) -> None:
-        """Returns once the listener has news, or at its deadline."""
-        listener, can_wait = self._listener, True
+        """Returns once the listener has news, at its deadline, or when the one that reads for it is overdue."""
+        listener, can_wait, began = self._listener, True, time.monotonic()
         try:
             while left := self._left():
                 with self._mutex:
@@ -85,9 +90,10 @@ class Wait:
                     continue
                 if must_read:
                     await self._read(feed)
-                if listener.news is not None:
+                patience = feed.expected_end(began) + self._scope.patience - time.monotonic()
+                if listener.news is not None or patience <= 0:
                     return
-                await listener.signal.wait(left)
+                await listener.signal.wait(min(left, patience))
         except GeneratorExit:
             can_wait = False
             raise

@@ -1,12 +1,19 @@
 """The calls that may share requests: those of one event loop, or those of a process's threads.
 
 Sharing needs no thread or task of its own. One of the callers sends or reads for the others, and another takes over when it leaves.
+A thread that does so runs its program's logging handlers, which may need a lock that a waiting thread holds. So threads have limited patience.
 """
 
 import asyncio
+import math
 import threading
+import time
 from collections.abc import Callable
 from typing import Any, Protocol, TypeVar
+
+# Longer than a node holds a shared write for a partition that is in trouble.
+_THREAD_PATIENCE = 2.0
+_APART_FOR = 600.0
 
 
 class Signal(Protocol):
@@ -14,7 +21,7 @@ class Signal(Protocol):
 
     def set(self) -> None: ...
 
-    async def wait(self, timeout: float | None) -> None: ...
+    async def wait(self, timeout: float) -> None: ...
 
     async def tick(self) -> None:
         """Lets the other calls of this turn of an event loop begin."""
@@ -27,8 +34,8 @@ class ThreadSignal:
     def set(self) -> None:
         self._event.set()
 
-    async def wait(self, timeout: float | None) -> None:
-        self._event.wait(None if timeout is None else min(timeout, threading.TIMEOUT_MAX))
+    async def wait(self, timeout: float) -> None:
+        self._event.wait(min(timeout, threading.TIMEOUT_MAX))
         self._event.clear()
 
     async def tick(self) -> None:
@@ -44,9 +51,9 @@ class TaskSignal:
         if self._future is not None and not self._future.done() and not self._future.get_loop().is_closed():
             self._future.set_result(None)
 
-    async def wait(self, timeout: float | None) -> None:
+    async def wait(self, timeout: float) -> None:
         loop = asyncio.get_running_loop()
-        self._future, timer = loop.create_future(), None if timeout is None else loop.call_later(timeout, self.set)
+        self._future, timer = loop.create_future(), None if timeout == math.inf else loop.call_later(timeout, self.set)
         try:
             await self._future
         finally:
@@ -67,13 +74,20 @@ P = TypeVar("P", bound=Part)
 class Scope:
     """`mutex` guards the parts, and is never held across I/O or logging. No part refers to the client, which could then not become garbage."""
 
-    def __init__(self, signal: Callable[[], Signal]) -> None:
+    def __init__(self, signal: Callable[[], Signal], patience: float = math.inf) -> None:
         self.signal, self.mutex = signal, threading.RLock()
+        # How long a caller waits for another that is overdue, before it sends a request itself.
+        self.patience = patience
+        self.apart_until = -math.inf
         self._parts: dict[object, Any] = {}
 
     def part(self, kind: Callable[["Scope"], P]) -> P:
         part: P = self._parts.get(kind) or self._parts.setdefault(kind, kind(self))
         return part
+
+    def note_blocked_caller(self) -> None:
+        """A caller has overtaken the one that it waited for. In a program whose threads block each other, that would recur at once."""
+        self.apart_until = time.monotonic() + _APART_FOR
 
     def leave(self) -> None:
         """Ends a call."""
@@ -85,7 +99,7 @@ class Scope:
 
 class _ThreadScope(Scope):
     def __init__(self) -> None:
-        super().__init__(ThreadSignal)
+        super().__init__(ThreadSignal, _THREAD_PATIENCE)
         self.callers: set[int] = set()
 
     def leave(self) -> None:
@@ -101,8 +115,8 @@ class ThreadScopes:
     def enter(self) -> Scope:
         thread = threading.get_ident()
         scope = self._main if thread == threading.main_thread().ident else self._others
-        if thread in scope.callers:
-            # A signal handler, a logging handler or an unpatched greenlet would wait for the call that it has interrupted.
+        # A signal handler, a logging handler or an unpatched greenlet would wait for the call that it has interrupted.
+        if thread in scope.callers or time.monotonic() < scope.apart_until:
             return Scope(ThreadSignal)
         scope.callers.add(thread)
         return scope

@@ -21,7 +21,8 @@ Append = Callable[..., Awaitable[list[Any]]]
 
 
 class _Lanes:
-    def __init__(self, _: Scope) -> None:
+    def __init__(self, scope: Scope) -> None:
+        self._patience = scope.patience
         self._lanes: dict[Hashable, Lane] = {}
 
     def get(self, name: Hashable) -> Lane:
@@ -29,7 +30,7 @@ class _Lanes:
             if len(self._lanes) >= _MAX_LANES:
                 # Its calls keep it until they end.
                 del self._lanes[next(iter(self._lanes))]
-            self._lanes[name] = Lane()
+            self._lanes[name] = Lane(self._patience)
         return self._lanes[name]
 
     async def close(self) -> None:
@@ -96,6 +97,7 @@ async def _send_alone(send: Append, call: Call, key: str | None, **options: Any)
 
 
 async def _take_part(transport: Transport, scope: Scope, lane: Lane, batch: Batch, call: Call, send: Append) -> None:
+    own = batch
     try:
         if batch.leader is call:
             await call.signal.tick()
@@ -103,12 +105,17 @@ async def _take_part(transport: Transport, scope: Scope, lane: Lane, batch: Batc
             with scope.mutex:
                 if call.result is not None:
                     return
-                now, began = time.monotonic(), batch.began
-                pause = lane.turn(batch, call, now)
-            if pause == 0:
-                await _lead(scope, lane, batch, send, None if began is None else max(began + transport.retry_for - now, 0))
-            else:
+                now, began = time.monotonic(), own.began
+                pause = lane.turn(own, call, now)
+                if pause == 0 and own.leader is not call:
+                    own = batch.copy_for(call)
+            if pause:
                 await call.signal.wait(pause)
+                continue
+            await _lead(scope, lane, own, send, None if began is None else max(began + transport.retry_for - now, 0))
+            # After a stall of the node, the leader has its response as soon as a copy has.
+            if own is not batch and batch.calls and isinstance(call.result, dict | str) and time.monotonic() - now < scope.patience / 2:
+                scope.note_blocked_caller()
     finally:
         with scope.mutex:
             lane.leave(batch, call)
