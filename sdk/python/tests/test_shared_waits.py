@@ -67,6 +67,21 @@ def test_concurrent_callers_need_less_than_a_request_for_a_job(relay, name, unhu
     assert len(relay.seen) <= 4
 
 
+def test_callers_with_requests_of_their_own_all_wait_on_their_submissions(relay, name, unhurried, echo):
+    async def main():
+        async with AsyncClient(relay.url) as caller:
+            jobs = caller.jobs(name)
+
+            async def calls(first):
+                return [(await jobs.get(await jobs.submit(n, idempotency_key=str(n)), wait=TIMEOUT)).result for n in range(first, first + 3)]
+
+            await call_async(jobs, 0)
+            relay.seen.clear()
+            return await asyncio.gather(*(calls(first) for first in range(0, 24, 3)))
+
+    assert ([n for results in asyncio.run(main()) for n in results], len(relay.seen)) == (list(range(24)), 24)
+
+
 def test_an_ending_is_used_once_and_only_by_a_wait(relay, name, unhurried, echo):
     with Client(relay.url) as caller:
         call(jobs := caller.jobs(name), 0)
@@ -96,9 +111,9 @@ def test_a_program_that_stops_waiting_opens_no_further_streams(relay, name, unhu
     with Client(relay.url) as caller:
         jobs = caller.jobs(name)
         jobs.get(jobs.cancel(jobs.submit(0)).id, wait=TIMEOUT)
-        for number in range(40):
+        for number in range(10):
             jobs.submit(number)
-    assert ["wait" in request.query for request in relay.of("jobs")] == [False] + [True] * 32 + [False] * 8
+    assert ["wait" in request.query for request in relay.of("jobs")] == [False] + [True] * 2 + [False] * 8
 
 
 def test_a_proxy_that_buffers_holds_up_one_submission(relay, name):

@@ -22,6 +22,8 @@ _MAX_IDS = 10_000
 # Rounds that are not full leave at most this often.
 _PACE = 0.05
 _MAX_SUBMISSIONS = 32
+# Each that nobody reads holds a connection, and gateways limit those of a client.
+_MAX_IDLE_SUBMISSIONS = 2
 _KEEP_SUBMISSION = 5.0
 # For the endings in one submission's feed that nobody waits for yet.
 _MAX_UNCLAIMED_BYTES = 2**20
@@ -150,16 +152,15 @@ class Feeds:
         return [feed for feed, expiry in self._submissions.items() if expiry < math.inf and feed.is_idle()]
 
     def sweep(self, now: float) -> list[Feed]:
-        """Gives up the submissions that have expired, and one more if that makes room. Their program seems not to wait any more."""
-        idle = self._idle()
-        dropped = [feed for feed in idle if self._submissions[feed] <= now] or (idle[:1] if len(self._submissions) >= _MAX_SUBMISSIONS else [])
+        """Gives up the submissions that have expired. Their program seems not to wait any more."""
+        dropped = [feed for feed in self._idle() if self._submissions[feed] <= now]
         for feed in dropped:
             self.drop(feed)
             self._awaited.discard(feed.route)
         return dropped
 
     def begin_submission(self, route: str) -> Feed | None:
-        if route not in self._awaited or len(self._submissions) >= _MAX_SUBMISSIONS:
+        if route not in self._awaited or len(self._submissions) >= _MAX_SUBMISSIONS or len(self._idle()) >= _MAX_IDLE_SUBMISSIONS:
             return None
         feed = Feed(route)
         self._submissions[feed] = math.inf
