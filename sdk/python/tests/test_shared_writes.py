@@ -300,7 +300,7 @@ def test_submit_refuses_a_topic_that_its_queue_does_not_read(node, client, name)
     assert [type(result) for result in results] == [InvalidError, InvalidError, str, str]
 
 
-@pytest.mark.parametrize("refusal", [problem(405, "method_not_allowed"), problem(404, "route_not_found"), (403, b"<html>"), (501, b"<html>")])
+@pytest.mark.parametrize("refusal", [problem(405, "method_not_allowed"), problem(404, "route_not_found"), *((status, b"<html>") for status in (200, 302, 401, 403, 501))])
 def test_submit_takes_the_older_route_for_a_while(relay, client, name, refusal):
     relay.intercept = lambda request: refusal if request.route == "jobs" else None
     with Client(relay.url) as older:

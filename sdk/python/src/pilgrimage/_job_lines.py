@@ -29,7 +29,11 @@ def is_buffered(transport: Transport) -> bool:
 
 def note_missing_route(transport: Transport, error: PilgrimageError) -> bool:
     """Returns whether the error comes from an older node, or from a gateway that does not know the route."""
-    is_missing = error.status in (403, 404, 405, 501) if error.problem is None else error.code in ("method_not_allowed", "route_not_found")
+    if error.problem is not None:
+        is_missing = error.code in ("method_not_allowed", "route_not_found")
+    else:
+        # A gateway may also ask for a login, redirect to one, or show a page.
+        is_missing = error.status == 501 or (not error.retryable and error.status not in (None, 413))
     if is_missing:
         transport.findings.no_job_route_until = time.monotonic() + _MISSING_FOR
     return is_missing

@@ -34,17 +34,16 @@ class _Submission:
 
     async def send(self, records: list[bytes], key: str, gives_up: Callable[[PilgrimageError], object] = lambda _: False, **options: Any) -> list[Any]:
         """Returns ids, or the positions from an older node. Both routes recognise a retry of the other."""
-        transport, is_missing = self._transport, False
+        transport = self._transport
 
         def stops(error: PilgrimageError) -> object:
-            nonlocal is_missing
-            return (is_missing := note_missing_route(transport, error)) or gives_up(error)
+            return note_missing_route(transport, error) or gives_up(error)
 
         if uses_route(transport):
             try:
                 return await self._post(b'{"jobs":%b}' % json_list(records), idempotency_key=key, has_records=True, gives_up=stops, **options)
             except PilgrimageError as error:
-                if not is_missing:
+                if not note_missing_route(transport, error):
                     raise
                 options["uncertain"] = error.outcome != "refused"
         return await append(transport, self._topic_route, records, self._encode, key, gives_up=gives_up, **options)
