@@ -274,6 +274,7 @@ before = count()
         "with (client := Client(url)): use(client)",
         "use(Client(url)); gc.collect()",
         "asyncio.run(closing())",
+        "loop = asyncio.new_event_loop(); loop.run_until_complete(closing()); loop.close(); gc.collect()",
         "client = AsyncClient(url)\nfor _ in range(3): asyncio.run(use_async(client))",
     ],
 )

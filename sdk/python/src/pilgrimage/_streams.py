@@ -1,6 +1,7 @@
 """Responses that are read while they arrive. One that is read to its end leaves its connection for the next request."""
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Protocol
 
 import httpx
@@ -79,5 +80,12 @@ class AsyncStream:
 
     async def close(self) -> None:
         client, self._client = self._client, None
-        if client is not None:
-            await client.aclose()
+        if client is None:
+            return
+        await client.aclose()
+        # Only a failed read ends all of httpx's nested generators. asyncio would start a task for each that is left, which its loop may never run.
+        # A mock's response has no connection, so its reads would go on.
+        if "network_stream" in self.response.extensions:
+            with suppress(Exception):
+                async for _ in self._chunks:
+                    pass
