@@ -1,5 +1,6 @@
 """Retries, failover and credentials."""
 
+import asyncio
 import json
 import os
 import socket
@@ -9,7 +10,7 @@ import time
 
 import httpx
 import pytest
-from pilgrimage import AuthError, Client, PilgrimageError, UnavailableError
+from pilgrimage import AsyncClient, AuthError, Client, PilgrimageError, UnavailableError
 from pilgrimage.testing import Node
 from support import TIMEOUT, fill, first_of_each, proxy, serving, values
 
@@ -43,6 +44,19 @@ def test_a_dead_node_is_passed_over(node, name, port, hangs):
     with Client([url, node.url], timeout=1) as client:
         client.publish(name, 1)
         assert values(client, name) == [1]
+
+
+def test_a_request_chooses_its_node_when_its_turn_comes(node, name, monkeypatch):
+    monkeypatch.setattr("pilgrimage._http._MAX_QUEUED_REQUESTS", 1)
+    lost = []
+
+    async def main(url):
+        async with AsyncClient([url, node.url]) as client:
+            await asyncio.gather(*(client.topics.list(name) for _ in range(5)))
+
+    with serving(lambda *request: lost.append(request)) as url:
+        asyncio.run(main(url))
+    assert len(lost) == 1
 
 
 def test_without_a_connection_a_write_is_refused(port):

@@ -10,7 +10,7 @@ import time
 import weakref
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from functools import partial
 from importlib import import_module
 from typing import Any, NamedTuple, Protocol
@@ -37,8 +37,6 @@ class Request(NamedTuple):
     content: bytes | None
     headers: dict[str, str]
     timeout: float
-    queued: bool
-    """Whether it takes turns with others under asyncio. Long polls, heartbeats and acknowledgements do not."""
 
     def arguments(self) -> dict[str, Any]:
         timeout = httpx.Timeout(self.timeout, connect=min(self.timeout, _CONNECT_TIMEOUT))
@@ -47,6 +45,9 @@ class Request(NamedTuple):
 
 class Http(Protocol):
     """All the I/O of a request."""
+
+    def turn(self, timeout: float) -> AbstractAsyncContextManager[None]:
+        """Limits the requests that are in flight under asyncio."""
 
     async def send(self, request: Request) -> httpx.Response: ...
 
@@ -119,6 +120,9 @@ class BlockingHttp:
         self._connections = PerProcess(_Connections)
         weakref.finalize(self, lambda connections: connections.get().close(), self._connections).atexit = False
 
+    def turn(self, timeout: float) -> AbstractAsyncContextManager[None]:
+        return nullcontext()
+
     async def send(self, request: Request) -> httpx.Response:
         connections = self._connections.get()
         client = connections.take(self.options.get())
@@ -184,6 +188,24 @@ class _LoopConnections:
             await self._trim()
 
 
+class _Turn:
+    """No generator, because asyncio would close that when its loop ends, in the middle of a request."""
+
+    def __init__(self, connections: Callable[[], Awaitable[_LoopConnections]], timeout: float) -> None:
+        self._connections, self._timeout = connections, timeout
+
+    async def __aenter__(self) -> None:
+        self._turns = (await self._connections()).turns
+        try:
+            async with asyncio.timeout(self._timeout):
+                await self._turns.acquire()
+        except TimeoutError:
+            raise httpx.PoolTimeout("too many requests are in flight") from None
+
+    async def __aexit__(self, *_: object) -> None:
+        self._turns.release()
+
+
 async def _send(_: _LoopConnections, client: httpx.AsyncClient, request: Request) -> Stream:
     return WholeStream(await client.request(**request.arguments()))
 
@@ -226,26 +248,16 @@ class AsyncHttp:
         return (await self._connections()).scope
 
     async def send(self, request: Request) -> httpx.Response:
-        return (await self._in_turn(request, _send)).response
+        return (await self._exchange(request, _send)).response
 
     async def open(self, request: Request) -> Stream:
-        return await self._in_turn(request, _open)
+        return await self._exchange(request, _open)
 
-    async def _in_turn(self, request: Request, exchange: _Exchange) -> Stream:
+    def turn(self, timeout: float) -> AbstractAsyncContextManager[None]:
+        return _Turn(self._connections, timeout)
+
+    async def _exchange(self, request: Request, exchange: _Exchange) -> Stream:
         connections = await self._connections()
-        if not request.queued:
-            return await self._exchange(connections, request, exchange)
-        try:
-            async with asyncio.timeout(request.timeout):
-                await connections.turns.acquire()
-        except TimeoutError:
-            raise httpx.PoolTimeout("too many requests are in flight") from None
-        try:
-            return await self._exchange(connections, request, exchange)
-        finally:
-            connections.turns.release()
-
-    async def _exchange(self, connections: _LoopConnections, request: Request, exchange: _Exchange) -> Stream:
         client = connections.idle.pop() if connections.idle else httpx.AsyncClient(**self._blocking.options.get())
         try:
             stream = await exchange(connections, client, request)

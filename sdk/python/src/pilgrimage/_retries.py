@@ -44,6 +44,12 @@ class Attempts:
         self.node, self.timeout = cluster.current, timeout or cluster.timeout
         self.uncertain = False
 
+    def begin(self) -> str:
+        """The URL for the next attempt. While the first waited for its turn, other requests may have left a node that hangs."""
+        if not self._failures:
+            self.node = self._cluster.current
+        return self._cluster.urls[self.node]
+
     def succeeded(self) -> None:
         if self._failures:
             self._cluster.current = self.node

@@ -6,6 +6,7 @@ import ssl
 import time
 import uuid
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import nullcontext
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -213,9 +214,11 @@ class Transport:
                 self.check_open()
             admitted = False
             url, began, retry_after = self._cluster.urls[attempts.node], time.monotonic(), ""
-            target = _target(route, query() if callable(query) else query)
             try:
-                response = await (send or self._http.send)(Request(method, url + target, content, headers, attempts.timeout, queued=timeout is None))
+                # Long polls, heartbeats and acknowledgements have timeouts of their own, and wait for no turn.
+                async with self._http.turn(attempts.timeout) if timeout is None else nullcontext():
+                    url, target = attempts.begin(), _target(route, query() if callable(query) else query)
+                    response = await (send or self._http.send)(Request(method, url + target, content, headers, attempts.timeout))
             except (httpx.RequestError, ssl.SSLError) as cause:
                 error = _from_exception(f"{method} {url}{route}", cause)
             else:
