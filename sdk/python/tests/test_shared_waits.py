@@ -36,6 +36,10 @@ async def call_async(jobs, value):
     return (await jobs.get(await jobs.submit(value), wait=TIMEOUT)).result
 
 
+def submissions(relay):
+    return [request for request in relay.of("jobs") if "jobs" in request.body]
+
+
 def rounds(relay):
     return [request for request in relay.of("jobs") if "ids" in request.body]
 
@@ -48,7 +52,7 @@ def test_a_job_costs_its_caller_one_request(relay, name, unhurried, echo, is_asy
 
     with Client(relay.url) as caller:
         assert (asyncio.run(main()) if is_async else [call(caller.jobs(name), n) for n in range(10)]) == list(range(10))
-    assert [(request.method, "wait" in request.query) for request in relay.seen] == [("POST", False), ("GET", True), *[("POST", True)] * 9]
+    assert [(request.method, "wait" in request.query) for request in relay.seen] == [("POST", False), *[("POST", True)] * 10]
 
 
 @pytest.mark.parametrize("is_async", [False, True])
@@ -113,17 +117,17 @@ def test_a_program_that_stops_waiting_opens_no_further_streams(relay, name, unhu
         jobs.get(jobs.cancel(jobs.submit(0)).id, wait=TIMEOUT)
         for number in range(10):
             jobs.submit(number)
-    assert ["wait" in request.query for request in relay.of("jobs")] == [False] + [True] * 2 + [False] * 8
+    assert ["wait" in request.query for request in submissions(relay)] == [False] + [True] * 2 + [False] * 8
 
 
-def test_a_proxy_that_buffers_holds_up_one_submission(relay, name):
+def test_a_proxy_that_buffers_holds_up_no_submission(relay, name):
     relay.buffers = True
     with Client(relay.url) as caller:
         jobs = caller.jobs(name)
         jobs.get(jobs.cancel(jobs.submit(0)).id, wait=TIMEOUT)
         for number in range(3):
             jobs.submit(number)
-    assert [request.query.get("wait") for request in relay.of("jobs")] == [None, ["1000ms"], None, None]
+    assert [request.query.get("wait") for request in submissions(relay)] == [None] * 4
 
 
 def test_a_submission_that_is_cancelled_while_it_is_held_up_spares_the_next(relay, name, monkeypatch):
@@ -142,7 +146,7 @@ def test_a_submission_that_is_cancelled_while_it_is_held_up_spares_the_next(rela
             await jobs.submit(2)
 
     asyncio.run(main())
-    assert [request.query.get("wait") for request in relay.of("jobs")] == [None, ["1000ms"], None]
+    assert [request.query.get("wait") for request in submissions(relay)] == [None, ["1000ms"], None]
 
 
 @pytest.mark.parametrize("buffers", [False, True])
@@ -280,7 +284,7 @@ before = count()
 )
 def test_a_stream_that_nobody_listens_to_leaves_nothing_behind(relay, name, program):
     assert run(f"{UNHEARD}{program}\nassert count() == before", relay.url, name).stderr == ""
-    assert any("wait" in request.query for request in relay.of("jobs"))
+    assert any("wait" in request.query for request in submissions(relay))
 
 
 @pytest.mark.parametrize("before", ["", GEVENT])

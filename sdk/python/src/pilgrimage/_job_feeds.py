@@ -140,6 +140,7 @@ class Feeds:
         self._by_id: dict[tuple[str, str], Feed] = {}
         # By route and topic, because a node checks the rights for all ids together.
         self._gathering: dict[tuple[str, str], Feed] = {}
+        self._probe: Feed | None = None
         self._last_round = -math.inf
         self._is_closed = False
 
@@ -181,10 +182,17 @@ class Feeds:
             if self._by_id.get((feed.route, id)) is feed:
                 del self._by_id[feed.route, id]
 
-    def join(self, route: str, listener: Listener, may_gather: bool, now: float) -> Feed | None:
-        """Returns `None` if the listener must send a request of its own, which it then counts in `direct`."""
+    def join(self, route: str, listener: Listener, may_gather: bool, probes: bool, now: float) -> Feed | None:
+        """Returns `None` if the listener must send a request of its own, which it then counts in `direct`.
+
+        One that `probes` gets a round to itself, which shows whether a proxy buffers, and ends with its job in any case.
+        """
         feed = self._by_id.pop((route, listener.id), None)
         if feed is not None and now < self._submissions[feed]:
+            feed.add(listener)
+            return feed
+        if may_gather and probes and self._probe is None:
+            feed = self._probe = Feed(route)
             feed.add(listener)
             return feed
         if not may_gather or self.direct < _MAX_DIRECT:
@@ -212,6 +220,8 @@ class Feeds:
 
     def leave(self, feed: Feed, listener: Listener) -> list[Feed]:
         feed.remove(listener)
+        if feed is self._probe:
+            self._probe = None
         if not feed.is_idle() or (feed.unclaimed and not self._is_closed):
             return []
         self._stop_gathering(feed)

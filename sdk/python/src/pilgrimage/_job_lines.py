@@ -12,19 +12,13 @@ from ._records import from_json
 from ._streams import Stream
 from ._transport import Transport
 
-# A cluster is upgraded node by node, and a proxy may be replaced, so both findings expire.
+# A cluster is upgraded node by node, so the route is tried again.
 _MISSING_FOR = 60.0
-_BUFFERED_FOR = 300.0
 _LATE = 0.1
 
 
 def uses_route(transport: Transport) -> bool:
     return transport.findings.no_job_route_until <= time.monotonic() and transport.may_share()
-
-
-def is_buffered(transport: Transport) -> bool:
-    """Whether a proxy seems to hold back each response until it is complete."""
-    return time.monotonic() < transport.findings.buffered_until
 
 
 def note_missing_route(transport: Transport, error: PilgrimageError) -> bool:
@@ -62,9 +56,9 @@ class JobLines:
         try:
             stream = self._stream = await transport.open(request)
         except BaseException:
-            # Behind a proxy that buffers, a caller whose own timeout is shorter than the wait never sees a response.
+            # If a proxy has begun to buffer, a caller whose own timeout is shorter than the wait never sees a response.
             if time.monotonic() - began >= _LATE:
-                transport.findings.buffered_until = time.monotonic() + _BUFFERED_FOR
+                transport.findings.streams = False
             raise
         if not stream.response.is_success:
             return stream.response
@@ -73,9 +67,9 @@ class JobLines:
         self.first, now = self._lines.pop(0), time.monotonic()
         is_alone = not self._lines and not self._partial and "content-length" not in stream.response.headers
         if now - began >= max(wait if is_alone else 0, _LATE):
-            transport.findings.buffered_until = now + _BUFFERED_FOR
+            transport.findings.streams = False
         elif is_alone:
-            transport.findings.buffered_until = 0
+            transport.findings.streams = True
         return stream.response
 
     async def _fill(self, stream: Stream) -> bool:

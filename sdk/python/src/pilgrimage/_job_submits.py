@@ -8,7 +8,7 @@ from typing import Any
 from ._errors import PilgrimageError
 from ._job_feeds import SHORT_WAIT, Feeds
 from ._job_info import job_id
-from ._job_lines import first_ids, is_buffered, note_missing_route, uses_route
+from ._job_lines import first_ids, note_missing_route, uses_route
 from ._records import Draft, decode_position, json_list
 from ._scopes import Scope
 from ._sender import append
@@ -57,11 +57,13 @@ class _Submission:
         for old in expired:
             await old.lines.close()
         with mutex:
-            feed = None if is_buffered(transport) else feeds.begin_submission(self._route)
+            feed = feeds.begin_submission(self._route) if transport.findings.streams else None
         if feed is None:
             response = await post(query=query)
-            return first_ids(response, response.content.partition(b"\n")[0])
-        # Behind a proxy that buffers, the whole wait must fit into the timeout.
+            ids = first_ids(response, response.content.partition(b"\n")[0])
+            transport.findings.has_submitted = True
+            return ids
+        # If a proxy begins to buffer, the whole wait must fit into the timeout.
         wait, is_kept = min(SHORT_WAIT, transport.timeout / 2), False
         try:
             response = await post(query={**query, "wait": duration_text(wait)}, send=partial(feed.lines.open, transport, wait))

@@ -10,7 +10,7 @@ from ._errors import PilgrimageError, UnavailableError
 from ._http import Request
 from ._job_feeds import SHORT_WAIT, Feed, Feeds, Listener, Next, until_merge
 from ._job_info import Job, decode_job, job_route
-from ._job_lines import first_ids, is_buffered, note_missing_route, uses_route
+from ._job_lines import first_ids, note_missing_route, uses_route
 from ._scopes import Scope
 from ._time import duration_text
 from ._transport import STOP_CHECK_INTERVAL, Query, Transport
@@ -29,7 +29,8 @@ class Wait:
         self._transport, self._route, self._mutex, self._feeds = transport, route, scope.mutex, scope.part(Feeds)
         self._scope, self._listener = scope, Listener(id, time.monotonic() + wait, scope.signal())
         # A shorter wait could not read a submission's response.
-        if wait >= SHORT_WAIT:
+        self._is_long = wait >= SHORT_WAIT
+        if self._is_long:
             with self._mutex:
                 self._feeds.note_wait(route)
 
@@ -40,10 +41,14 @@ class Wait:
         """Returns `None` if the time is over, and the job's state is unknown."""
         listener, backoff, may_gather = self._listener, STOP_CHECK_INTERVAL, bool(_PLAIN_ID.fullmatch(self._listener.id))
         overdue: Feed | None = None
+        findings = self._transport.findings
+        # Submissions stay open only once a response has shown that no proxy would hold them up.
+        probes = self._is_long and findings.has_submitted and not findings.streams
         while self._left():
             self._transport.check_open()
             with self._mutex:
-                feed = self._feeds.join(self._route, listener, may_gather and uses_route(self._transport), time.monotonic())
+                feed = self._feeds.join(self._route, listener, may_gather and uses_route(self._transport), probes, time.monotonic())
+            probes = False
             if feed is None:
                 try:
                     job = await self._ask_alone()
@@ -133,7 +138,7 @@ class Wait:
     async def _send_round(self, feed: Feed) -> None:
         transport, wait = self._transport, 0.0
         with self._mutex:
-            is_short = feed.depart(time.monotonic()) or is_buffered(transport)
+            is_short = feed.depart(time.monotonic()) or not transport.findings.streams
             body = {"ids": list(feed.pending)}
 
         def query() -> Query:
