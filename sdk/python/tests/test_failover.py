@@ -61,6 +61,28 @@ def test_a_partition_without_a_leader_holds_up_no_other(in_use):
         assert by_key([record.value for record in client.read("in") if record.value >= 0]) == by_key(range(210))
 
 
+def test_a_call_returns_while_another_in_its_request_waits_for_a_leader():
+    async def main(url, dead):
+        async with AsyncClient(url, retry_for=2 * TIMEOUT) as shared:
+            calls = [asyncio.create_task(shared.publish("in", n, partition=n)) for n in range(3)]
+            stuck = calls.pop(dead)
+            await asyncio.gather(*calls)
+            assert not stuck.done()
+            await asyncio.to_thread(nodes["three"].start)
+            await stuck
+
+    with ExitStack() as stack:
+        nodes = cluster(stack)
+        client = stack.enter_context(Client(nodes["one"].url))
+        client.topics.create("in", partitions=3, replication_factor=1)
+        for partition in range(3):
+            client.publish("in", -1, partition=partition)
+        [dead] = [p["partition"] for p in get(nodes["one"], "/v1/topics/in/partitions")["partitions"] if p["leader"] == "three"]
+        nodes["three"].kill()
+        asyncio.run(main(nodes["one"].url, dead))
+        assert sorted(record.value for record in client.read("in")) == [-1, -1, -1, 0, 1, 2]
+
+
 def test_a_killed_node_loses_and_doubles_nothing():
     with ExitStack() as stack:
         nodes = cluster(stack)

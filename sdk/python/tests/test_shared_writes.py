@@ -234,6 +234,24 @@ def test_records_that_are_stored_do_not_wait_for_a_partition_that_fails(relay, n
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("is_job", [False, True])
+def test_only_the_first_attempt_of_a_shared_request_lets_the_node_cut_its_wait_short(relay, name, is_job):
+    script = [problem(429, "overloaded"), LOSE, None, None]
+    relay.intercept = lambda _: script.pop(0)
+    for count in (2, 1):
+        together(relay.url, lambda own: [own.jobs(name).submit(n) if is_job else own.publish(name, n, key="k") for n in range(count)])  # noqa: B023
+    assert [request.headers["pilgrimage-partial-wait"] for request in relay.seen] == ["1s", None, None, None]
+
+
+@pytest.mark.parametrize("quick", [0, 1])
+def test_a_slow_partition_gets_its_whole_time_without_retries(relay, client, name, quick):
+    client.topics.create(name, partitions=2)
+    cut_short = problem(503, "timeout", "unknown", stored=[{"record": quick, "partition": quick, "offset": 7, "timestamp": 1}])
+    relay.intercept = lambda request: cut_short if "pilgrimage-partial-wait" in request.headers else None
+    positions = together(relay.url, lambda shared: [shared.publish(name, n, partition=n) for n in range(2)], retry_for=0)
+    assert (positions[quick].offset, positions[1 - quick].offset, len(relay.seen)) == (7, 0, 2)
+
+
 def test_a_cancellation_affects_only_its_own_call(relay, client, name):
     has_come, may_go = relay.hold_first("records")
 

@@ -94,10 +94,12 @@ class Batch:
             self._settle(call, error if call is self.leader else copy.copy(error))
 
     def attempt_failed(self, error: PilgrimageError) -> bool:
-        """Returns whether the leader must end its retries, because it is settled or the request has changed."""
+        """Returns whether the leader must end its retries, because it is settled or must send the request anew."""
         if self._is_lone:
             return False
-        self.uncertain = self.uncertain or error.outcome != "refused"
+        # The node may have cut its wait short, so a partition that is only slow gets another attempt even without retries.
+        is_cut_short = not self.uncertain and error.retryable and error.problem is not None and bool(error.problem.get("stored"))
+        self.uncertain = self.uncertain or is_cut_short or error.outcome != "refused"
         if self.uncertain and error.outcome == "refused":
             error.outcome = "unknown"
         if error.problem is not None:
@@ -111,7 +113,7 @@ class Batch:
         if not self.uncertain and (not error.retryable or _may_concern_a_partition(error) or self.overdue < math.inf):
             for call in list(self.calls):
                 self._settle(call, ALONE)
-        return self.leader not in self.calls and (error.retryable or not self.calls)
+        return is_cut_short or (self.leader not in self.calls and (error.retryable or not self.calls))
 
     def _drop(self, bad: int, error: PilgrimageError) -> None:
         call, own = self._sent.pop(bad), copy.copy(error)

@@ -32,6 +32,7 @@ from ._time import Duration, seconds
 log = logging.getLogger("pilgrimage")
 
 _PARTITION_REFUSES = {"no_leader", "node_unreachable", "not_enough_replicas", "partition_offline"}
+_PARTIAL_WAIT = "1s"
 STOP_CHECK_INTERVAL = 0.2
 
 Query = Mapping[str, str | bytes | int | None]
@@ -187,6 +188,7 @@ class Transport:
         gives_up: Callable[[PilgrimageError], object] | None = None,
         admitted: bool = False,
         uncertain: bool = False,
+        shared: bool = False,
         send: Callable[[Request], Awaitable[httpx.Response]] | None = None,
         observe: Callable[[httpx.Response], None] | None = None,
     ) -> httpx.Response:
@@ -196,6 +198,7 @@ class Transport:
         A body that `has_records` may be compressed. A `query` that is a function is called for each attempt.
         `gives_up` sees each failure, and can end the retries. An `admitted` call began before any `close`, and still gets one attempt.
         An `uncertain` request may have had its effect already. `send` makes an attempt in another way. `observe` sees each response.
+        The first attempt of a `shared` write ends soon after one partition has stored its records.
         """
         content = body if body is None or isinstance(body, bytes) else to_json(body)
         headers = {} if content is None else {"content-type": "application/json"}
@@ -206,6 +209,8 @@ class Transport:
         headers.update(trace or {})
         if idempotency_key is not None:
             headers["idempotency-key"] = idempotency_key
+        if shared and not uncertain:
+            headers["pilgrimage-partial-wait"] = _PARTIAL_WAIT
         attempts = Attempts(self._cluster, writes=method != "GET", idempotent=idempotent, timeout=timeout, retry_for=retry_for, endless=until is not None)
         attempts.uncertain = uncertain
         while True:
@@ -234,6 +239,7 @@ class Transport:
             pause = attempts.failed(error, time.monotonic() - began, float(retry_after) if retry_after.isdecimal() else 0, random.random())
             if (gives_up is not None and gives_up(error)) or pause is None:
                 raise error
+            headers.pop("pilgrimage-partial-wait", None)
             if movable and error.code in _PARTITION_REFUSES and not attempts.uncertain:
                 headers["idempotency-key"] = uuid.uuid4().hex
             log.log(logging.WARNING if until else logging.INFO, "%s; retrying in %.2f s", error, pause)

@@ -132,7 +132,16 @@ async def _lead(scope: Scope, lane: Lane, batch: Batch, send: Append, retry_for:
         return is_handled
 
     try:
-        results = await send(batch.records, key=batch.key, trace=batch.trace, admitted=True, uncertain=batch.uncertain, retry_for=retry_for, gives_up=gives_up)
+        results = await send(
+            batch.records,
+            key=batch.key,
+            trace=batch.trace,
+            admitted=True,
+            uncertain=batch.uncertain,
+            shared=len(batch.records) > 1,
+            retry_for=retry_for,
+            gives_up=gives_up,
+        )
     except PilgrimageError as error:
         if not is_handled:
             with scope.mutex:
