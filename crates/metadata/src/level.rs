@@ -4,13 +4,16 @@
 use serde::{Deserialize, Serialize};
 
 use super::catalog::Catalog;
-use pilgrimage_core::types::{Capability, LevelTooLow};
+use pilgrimage_core::types::{Capability, LevelTooLow, Timestamp};
 
 /// The catalog entry that holds the level.
 pub const KEY: &str = "cluster/level";
 
 /// The catalog entry that holds the level at which the cluster was founded, if that was 7 or later.
 pub const FOUNDED_KEY: &str = "cluster/founded-level";
+
+/// The catalog entry that holds the time at which an older cluster got [`Capability::ExactSizeLimits`].
+pub const EXACT_SIZES_KEY: &str = "cluster/exact-sizes-since";
 
 /// The level of a cluster that has no such entry, and of a node that names none.
 const FIRST: u32 = 2;
@@ -77,6 +80,14 @@ impl Catalog {
     pub fn was_founded_with(&self, capability: Capability) -> bool {
         let level = self.get(FOUNDED_KEY).and_then(|level| level.parse().ok());
         capability.level() <= level.unwrap_or(FIRST)
+    }
+
+    /// Until when limits of size spared a partition's newest segment. None if they never did.
+    pub fn spared_segments_until(&self) -> Option<Timestamp> {
+        match self.allows(Capability::ExactSizeLimits) {
+            true => Some(Timestamp(self.get(EXACT_SIZES_KEY)?.parse().ok()?)),
+            false => Some(Timestamp(i64::MAX)),
+        }
     }
 }
 

@@ -165,7 +165,7 @@ impl PartitionLog {
             let position = active.len;
             for bytes in &mut batches[first..] {
                 let len = bytes.len() as u64;
-                if active.len != position && self.options.segment_limit() < active.len + len {
+                if active.len != position && self.overfills_segment(active.len + len) {
                     break;
                 }
                 let header = assign(
@@ -219,8 +219,7 @@ impl PartitionLog {
     ) -> Result<Active, Failure> {
         if self.active.as_ref().is_some_and(|active| {
             self.is_due(active, now)
-                || (FIRST < active.len
-                    && (falls || self.options.segment_limit() < active.len + len))
+                || (FIRST < active.len && (falls || self.overfills_segment(active.len + len)))
         }) {
             self.learn_marks();
             self.seal()?;

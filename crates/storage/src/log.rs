@@ -119,6 +119,8 @@ pub struct PartitionLog {
     /// The time that a caller told last.
     pub(super) now: Timestamp,
     pub(super) times_may_fall: bool,
+    /// See [`spare_segment_begun_by`](Self::spare_segment_begun_by).
+    pub(super) spared_until: Option<Timestamp>,
     /// The log's directory, from [`hold_dir`](Self::hold_dir) until the next sync.
     pub(super) held_dir: Option<Box<dyn DiskDir>>,
     /// Present while appends to the active segment may be journaled.

@@ -36,10 +36,16 @@ impl PartitionLog {
     #[doc(hidden)]
     pub fn reclaim(&mut self) -> Result<Deleted, StorageError> {
         self.check_poison()?;
+        // Either way of freeing space would seal it.
+        let is_spared = self.spares_active_segment();
+        if is_spared && self.shared.segments.load().len() == 1 {
+            return Ok(Deleted::default());
+        }
         // The segment may have reserved much before the limit was lowered.
         let reserved = self.active.as_ref();
         let reserved = reserved.map_or(0, |it| it.allocated.saturating_sub(it.len));
-        if (self.options.allowed_excess()).is_some_and(|most| most.max(MIB) < reserved) {
+        let most = self.options.allowed_excess().filter(|_| !is_spared);
+        if most.is_some_and(|most| most.max(MIB) < reserved) {
             self.roll_if_room()?;
         }
         if !self.is_worth_reclaiming()? {

@@ -179,6 +179,7 @@ pub(super) fn open(
         active: last.active,
         now: last.tail.append_time,
         times_may_fall: false,
+        spared_until: None,
         tail: last.tail,
         durable,
         generation: checkpoint.as_ref().map_or(0, |c| c.generation),

@@ -365,7 +365,7 @@ impl PartitionLog {
             let mut fit = 0;
             for batch in rest {
                 let end = active.len + batch.bytes().len() as u64;
-                let rolls = self.options.segment_limit() < end
+                let rolls = self.overfills_segment(end)
                     || self.is_due(&active, batch.header.append_time)
                     || self.falls(&batch.header);
                 if active.len != position && rolls {

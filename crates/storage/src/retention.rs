@@ -51,6 +51,26 @@ pub struct Deleted {
 }
 
 impl PartitionLog {
+    /// Exempts the active segment from `retention_bytes` if it was begun by this time, while the disk has room. Versions
+    /// up to 0.7.0 kept that segment whole, and an upgrade must not delete its records sooner.
+    #[doc(hidden)]
+    pub fn spare_segment_begun_by(&mut self, time: Option<Timestamp>) {
+        self.spared_until = time;
+    }
+
+    pub(super) fn spares_active_segment(&self) -> bool {
+        let begun = self.active.as_ref().and_then(|it| it.first_append_time);
+        self.options.retention_bytes.is_some()
+            && begun.is_some_and(|it| Some(it) <= self.spared_until)
+            && !self.is_short_of_space()
+    }
+
+    /// Whether the active segment must be sealed instead of growing to this length.
+    pub(super) fn overfills_segment(&self, len: u64) -> bool {
+        self.options.segment_limit() < len
+            && (self.options.segment_bytes < len || !self.spares_active_segment())
+    }
+
     /// Deletes all records before `before`, but none at or above the high watermark; returns where
     /// the log begins now. That is durable at once. Whole segments leave the disk at once too, and a large part of one
     /// with the next [`enforce_retention`](Self::enforce_retention).
@@ -150,7 +170,7 @@ impl PartitionLog {
             let is_spared = |next: &Arc<Segment>| self.spares_segments_before(next, bytes);
             if excess <= allowed
                 || keep <= self.log_start()
-                || segments.get(gone + 1).is_some_and(is_spared)
+                || (segments.get(gone + 1)).map_or_else(|| self.spares_active_segment(), is_spared)
             {
                 return None;
             }

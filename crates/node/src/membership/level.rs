@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::node::rpc::{Ask, ask};
 use crate::node::{CatalogError, Node};
 use pilgrimage_cluster::{PeerError, body_of, decode};
-use pilgrimage_core::types::NodeId;
+use pilgrimage_core::types::{Capability, NodeId};
 use pilgrimage_metadata::Catalog;
 use pilgrimage_metadata::level::{self, Levels};
 
@@ -62,7 +62,10 @@ async fn write_level(local: &Node, has_founded: bool) -> Result<(), CatalogError
             .into_iter()
             .chain(is_new.then_some(level::FOUNDED_KEY));
         let writes = keys.map(|key| (key.to_owned(), Some(Levels::OWN.max.to_string().into())));
-        std::future::ready(Ok((writes.collect(), ())))
+        let gets_exact_sizes = !is_new && !catalog.allows(Capability::ExactSizeLimits);
+        let now = local.now().0.to_string();
+        let since = gets_exact_sizes.then(|| (level::EXACT_SIZES_KEY.to_owned(), Some(now.into())));
+        std::future::ready(Ok((writes.chain(since).collect(), ())))
     };
     local.edit_catalog(level::KEY, decide).await
 }

@@ -197,7 +197,7 @@ pub(super) enum Message {
     TrimmedOn(Offset, oneshot::Sender<TrimmedOn>),
     /// Readers see more, though nothing was committed.
     Shown,
-    SetOptions(LogOptions),
+    SetOptions(LogOptions, Option<Timestamp>),
     /// The keys in the log are to be known across partitions.
     ShareKeys(oneshot::Sender<()>),
     Maintain {
@@ -554,7 +554,12 @@ impl PartitionHandle {
 
     /// Makes new settings of the topic known to the log.
     pub fn set_options(&self, options: LogOptions) {
-        self.tell(Message::SetOptions(options));
+        self.set_options_sparing(options, None);
+    }
+
+    /// The same with the time for [`PartitionLog::spare_segment_begun_by`].
+    pub(crate) fn set_options_sparing(&self, options: LogOptions, until: Option<Timestamp>) {
+        self.tell(Message::SetOptions(options, until));
     }
 
     /// Lets the log roll, delete and recompress what is due. `now` is the time by which records

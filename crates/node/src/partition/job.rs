@@ -349,7 +349,10 @@ fn maintain(
             }
             let _ = reply.send(());
         }
-        Message::SetOptions(options) => log.set_options(options),
+        Message::SetOptions(options, spared_until) => {
+            log.set_options(options);
+            log.spare_segment_begun_by(spared_until);
+        }
         Message::Maintain {
             cutoff,
             keep,

@@ -11,7 +11,9 @@ use crate::node::rpc::PartitionKey;
 use crate::node::{Topic, TopicMap};
 use crate::partition::{Assignment, PartitionHandle};
 use pilgrimage_core::replication::{PartitionView, Standing};
-use pilgrimage_core::types::{Incarnation, NodeId, Partition, PartitionRecord, TopicName};
+use pilgrimage_core::types::{
+    Incarnation, NodeId, Partition, PartitionRecord, Timestamp, TopicName,
+};
 use pilgrimage_metadata::{NodeEntry, NodeStatus, TopicEntry, View};
 
 /// What the partition tasks were last sent.
@@ -21,6 +23,7 @@ pub(super) struct Assignments {
     nodes: BTreeMap<NodeId, Standing>,
     /// The nodes that are held out for being slow.
     held: Arc<BTreeSet<NodeId>>,
+    spared_until: Option<Timestamp>,
     sent: BTreeMap<PartitionKey, Sent>,
     following: watch::Sender<Following>,
 }
@@ -28,6 +31,7 @@ pub(super) struct Assignments {
 struct Sent {
     record: Arc<PartitionRecord>,
     entry: Arc<TopicEntry>,
+    spared_until: Option<Timestamp>,
 }
 
 /// A partition, and its leader and local replica if this node follows it.
@@ -40,6 +44,7 @@ impl Assignments {
             incarnation: Incarnation::default(),
             nodes: BTreeMap::new(),
             held: Arc::default(),
+            spared_until: None,
             sent: BTreeMap::new(),
             following,
         }
@@ -61,8 +66,12 @@ impl Assignments {
             followed.push((*key, None));
         }
         let (nodes, held) = (standings(view), Arc::new(view.catalog.holds().nodes()));
-        let affects_all =
-            incarnation != self.incarnation || nodes != self.nodes || held != self.held;
+        let spared_until = view.catalog.spared_segments_until();
+        let affects_all = incarnation != self.incarnation
+            || nodes != self.nodes
+            || held != self.held
+            || spared_until != self.spared_until;
+        self.spared_until = spared_until;
         (self.incarnation, self.nodes, self.held) = (incarnation, nodes, held);
         let affected: Vec<&Arc<Topic>> = match affects_all {
             // N2: no replica leads or follows before the cluster knows this process.
@@ -80,6 +89,8 @@ impl Assignments {
     /// Sends a topic's replicas what is new, or their assignment in any case with `force`.
     fn assign(&mut self, view: &View, topic: &Topic, force: bool, followed: &mut Vec<Followed>) {
         let entry = &topic.entry;
+        // Who changes a topic after the upgrade asks for its limit as it is now.
+        let spared_until = self.spared_until.filter(|it| entry.changed_at <= *it);
         for (partition, place) in (0..).map(Partition).zip(&topic.partitions) {
             let (Some(handle), record) = (&place.hosted, &place.record) else {
                 continue;
@@ -91,9 +102,12 @@ impl Assignments {
             let sent = Sent {
                 record: record.clone(),
                 entry: entry.clone(),
+                spared_until,
             };
             let before = self.sent.insert(key, sent);
-            let before = before.as_ref().filter(|old| Arc::ptr_eq(&old.entry, entry));
+            let before = before
+                .as_ref()
+                .filter(|old| Arc::ptr_eq(&old.entry, entry) && old.spared_until == spared_until);
             if !force && before.is_some_and(|old| Arc::ptr_eq(&old.record, record)) {
                 continue;
             }
@@ -101,7 +115,7 @@ impl Assignments {
                 let mut options = log_options(&entry.settings, record);
                 let local_ms = view.catalog.tier_of(entry.id).local_retention_ms;
                 options.segment_ms = shortened(options.segment_ms, local_ms);
-                handle.set_options(options);
+                handle.set_options_sparing(options, spared_until);
             }
             let peers = record.replicas.iter().filter_map(|replica| {
                 let standing = self.nodes.get(&replica.node)?;

@@ -171,7 +171,7 @@ impl PartitionLog {
         let failed = |joined: &Joined| joined.lease.failed.load(Ordering::Acquire);
         bytes <= APPEND_BYTES
             && FIRST < active.len
-            && active.len + bytes as u64 <= self.options.segment_limit()
+            && !self.overfills_segment(active.len + bytes as u64)
             && !self.is_due(active, now)
             && self.durable_end() == self.log_end()
             && !(active.new || self.poisoned || self.joined.as_deref().is_some_and(failed))

@@ -121,6 +121,33 @@ fn retention_keeps_the_limit_and_little_more_whatever_the_segment_size() {
 }
 
 #[test]
+fn the_segment_of_an_older_version_stays_whole_until_it_is_full_or_the_disk_is() {
+    for is_disk_full in [false, true] {
+        let disk = SimDisk::default();
+        let options = LogOptions {
+            segment_bytes: 10 << 20,
+            ..limited(256 * KIB)
+        };
+        let (mut log, _) = open(&disk, options.clone());
+        write(&mut log, 500);
+        log.close().unwrap();
+        let (mut log, _) = open(&disk, options);
+        log.spare_segment_begun_by(Some(Timestamp(500)));
+        // Beyond the size at which a limit seals other segments.
+        write(&mut log, 700);
+        log.enforce_retention(NOW, ALL).unwrap();
+        assert_eq!(log.log_start(), Offset(0));
+        match is_disk_full {
+            true => drop(leave_free(&disk, 512 * KIB)),
+            false => write(&mut log, 200),
+        }
+        log.enforce_retention(NOW, ALL).unwrap();
+        assert!(log.log_end().0 - log.log_start().0 < 50, "{is_disk_full}");
+        assert_whole(&log, log.log_end().0);
+    }
+}
+
+#[test]
 fn a_large_limit_shortens_segments_so_that_none_is_split() {
     let mut options = limited(80 << 20);
     assert_eq!(options.segment_limit(), 10 << 20);

@@ -8,6 +8,7 @@ mod kafka;
 mod level;
 mod protocols;
 mod reminders;
+mod retention;
 mod secured;
 mod tiered;
 pub mod unfinalized;

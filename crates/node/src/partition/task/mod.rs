@@ -305,7 +305,7 @@ impl Task {
         }
         let own = self.own();
         // A change of settings may be acknowledged already, so no write may overtake it.
-        let has_options = (self.upkeep.iter()).any(|it| matches!(it, Message::SetOptions(_)));
+        let has_options = (self.upkeep.iter()).any(|it| matches!(it, Message::SetOptions(..)));
         let upkeep_is_due = has_options || (COMMITS <= self.commits && !self.upkeep.is_empty());
         let mut committed = None;
         let next = match &mut self.role {
