@@ -45,6 +45,11 @@ impl Catalog {
         self.topic_entry(topic, MIRRORED).is_some()
     }
 
+    /// Whether it is or was a mirror.
+    pub fn has_copied_records(&self, topic: TopicId) -> bool {
+        self.is_mirror(topic) || self.topic_entry(topic, MOVED).is_some()
+    }
+
     /// None for a topic that never was a mirror.
     pub fn mirror_of(&self, topic: TopicId) -> Option<MirrorEntry> {
         let stored = [MIRRORED, MOVED].map(|name| self.topic_entry(topic, name));

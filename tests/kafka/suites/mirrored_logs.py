@@ -183,6 +183,8 @@ class Mirror:
                 else:
                     headers = [[name, text.decode()] for name, text in it.headers()]
                     records.append(Record(it.partition(), it.offset(), it.timestamp()[1], it.key().decode(), it.value().decode(), headers))
+            # Quix Streams waits for its position to reach the end, which takes a marker in the last gap.
+            equal([it.offset for it in consumer.position([TopicPartition(self.name, it) for it in range(3)])], [ends[it] for it in range(3)])
         return sorted(records, key=lambda it: it.partition), [ends[it] for it in range(3)]
 
 

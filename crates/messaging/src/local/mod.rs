@@ -315,6 +315,12 @@ impl LedPartition {
         self.local.kafka_configs(self.topic.entry().id)
     }
 
+    /// Whether a gap in its log may be the marker of a transaction. Compaction removes markers, and a mirror copies none.
+    pub fn may_lack_markers(&self) -> bool {
+        let catalog = || self.local.node.store().catalog();
+        self.log().may_have_purged_markers() || catalog().has_copied_records(self.topic.entry().id)
+    }
+
     /// Its topic's name and its number.
     pub fn name(&self) -> &TopicPartition {
         self.handle.name()

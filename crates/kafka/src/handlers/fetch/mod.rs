@@ -463,8 +463,8 @@ impl Cursor {
         if !total.reserve(fetched.batches.len()) {
             return Ok(());
         }
-        // Compaction may have removed the marker at the log's end, which clients need to commit up to there.
-        let lacks_marker = self.end == next && self.partition.log().may_have_purged_markers();
+        // Clients need the marker at the log's end to commit up to there.
+        let lacks_marker = self.end == next && self.partition.may_lack_markers();
         // A compressed batch cannot be stretched over a gap behind it, so the client must take an empty one.
         let offer = if self.takes_empty_batch && largest_compressed(&fetched.batches) != 0 {
             let setting = self.partition.topic().entry().settings.compression;
