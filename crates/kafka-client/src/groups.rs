@@ -19,8 +19,8 @@ const GROUPS_PER_CALL: usize = 250;
 pub struct Group {
     /// Its `group.id`.
     pub id: String,
-    /// Whether it is a share group, whose topics and positions are not read.
-    pub is_share: bool,
+    /// The protocol of its members.
+    pub kind: GroupKind,
     /// Whether any consumer has joined it.
     pub has_members: bool,
     /// The topics that members subscribe to or are assigned. If the broker does not show them, as during a rebalance
@@ -30,6 +30,20 @@ pub struct Group {
     pub is_stable: bool,
     /// The committed offsets, by topic and partition.
     pub offsets: BTreeMap<String, BTreeMap<i32, Committed>>,
+}
+
+/// The protocol of a group's members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum GroupKind {
+    /// Either protocol of consumers.
+    Consumer,
+    /// That of `group.protocol=streams`.
+    Streams,
+    /// A share group, whose topics and positions are not read.
+    Share,
+    /// The workers of a Kafka Connect cluster, which commit no offsets.
+    Connect,
 }
 
 /// A committed offset.
@@ -55,7 +69,7 @@ pub(crate) async fn coordinated_by(link: &mut Link) -> Result<Vec<Group>, Error>
     let listed = link.call(&ListGroupsRequest::default()).await?;
     link.address.check(listed.error_code, "list its groups")?;
     let (mut groups, mut classic, mut modern) = (Groups::new(), Vec::new(), Vec::new());
-    let mut found = Vec::new();
+    let (mut found, mut streams) = (Vec::new(), BTreeSet::new());
     for group in listed.groups {
         let exist = !matches!(
             group.group_state.to_ascii_lowercase().as_str(),
@@ -65,11 +79,14 @@ pub(crate) async fn coordinated_by(link: &mut Link) -> Result<Vec<Group>, Error>
         match group.group_type.to_ascii_lowercase().as_str() {
             "" | "classic" if is_consumer => classic.push(group.group_id.clone()),
             "consumer" => modern.push(group.group_id.clone()),
-            "streams" => {}
-            "share" => {
+            "streams" => _ = streams.insert(group.group_id.clone()),
+            kind if kind == "share" || group.protocol_type == "connect" => {
                 found.push(Group {
                     id: group.group_id,
-                    is_share: true,
+                    kind: match kind {
+                        "share" => GroupKind::Share,
+                        _ => GroupKind::Connect,
+                    },
                     has_members: exist,
                     subscribed: BTreeSet::new(),
                     is_stable: true,
@@ -99,7 +116,11 @@ pub(crate) async fn coordinated_by(link: &mut Link) -> Result<Vec<Group>, Error>
     for ids in ids.chunks(GROUPS_PER_CALL) {
         for offsets in fetch_offsets(link, ids).await? {
             if let Some(members) = groups.remove(&offsets.group_id) {
-                found.push(combine(link, members, offsets)?);
+                let kind = match streams.contains(&offsets.group_id) {
+                    true => GroupKind::Streams,
+                    false => GroupKind::Consumer,
+                };
+                found.push(combine(link, kind, members, offsets)?);
             }
         }
     }
@@ -232,12 +253,13 @@ async fn fetch_offsets(
 
 fn combine(
     link: &Link,
+    kind: GroupKind,
     members: Members,
     response: OffsetFetchResponseGroup,
 ) -> Result<Group, Error> {
     let mut group = Group {
         id: response.group_id,
-        is_share: false,
+        kind,
         has_members: members.exist,
         subscribed: members.topics,
         is_stable: true,

@@ -23,5 +23,5 @@ pub use address::Address;
 pub use admin::{Admin, Config, Leader, Metadata, Topic, Which};
 pub use connection::Connection;
 pub use error::{Error, describe, is_retryable};
-pub use groups::{Committed, Group};
+pub use groups::{Committed, Group, GroupKind};
 pub use settings::{Settings, SettingsError};

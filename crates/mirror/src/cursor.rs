@@ -73,12 +73,15 @@ pub(crate) struct Origin {
     pub(crate) offsets: Range<u64>,
     /// None unless it is compacted.
     pub(crate) tombstone_retention: Option<Duration>,
+    /// Whether a group has moved, and so expects every later record, also of a partition that was empty.
+    pub(crate) has_moved_groups: bool,
 }
 
 impl Origin {
     /// The offsets that a copy which has begun can no longer get.
     pub(crate) fn deleted_before_copy(&self, copy: &MirrorPartition) -> Option<Range<u64>> {
-        Some(copy.end..self.offsets.start).filter(|it| it.start != 0 && !it.is_empty())
+        let has_begun = copy.end != 0 || self.has_moved_groups;
+        Some(copy.end..self.offsets.start).filter(|it| has_begun && !it.is_empty())
     }
 
     /// Where the copy must be trimmed, so that it starts as late as its origin did.
@@ -231,6 +234,7 @@ mod tests {
         Origin {
             offsets,
             tombstone_retention: is_compacted.then_some(DAY),
+            has_moved_groups: false,
         }
     }
 
@@ -263,6 +267,12 @@ mod tests {
         assert_eq!((cursor.verified_end(), cursor.lag(40)), (None, 0));
         assert_eq!(fetch(&mut cursor, &[]), Ok(Some(0..40)));
         assert_eq!(origin.late_start(&copy), None);
+        let awaited = Origin {
+            has_moved_groups: true,
+            ..origin.clone()
+        };
+        let stop = Cursor::resume(&copy, &awaited, None);
+        assert_eq!(stop, Err(Stop::Trimmed(0..40)));
         (copy.end, copy.leading_gap) = (42, 42);
         assert_eq!(origin.late_start(&copy), Some(40));
     }

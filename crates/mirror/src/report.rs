@@ -7,11 +7,12 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use crate::handover::rules::{reads_at_kafka, share_group, written_since_move};
+use crate::handover::state::connect_topics;
 use crate::survey::{Standing, Survey, Surveyor, origin_of};
 use crate::{Copier, Error, Mode, Patterns, Sides};
 use pilgrimage_api::v1::Mirror;
 use pilgrimage_core::types::{TopicName, kafka_group_name};
-use pilgrimage_kafka_client::{Group, Which};
+use pilgrimage_kafka_client::{Group, GroupKind, Which};
 
 /// How long `status` waits for partitions without a leader.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -159,6 +160,14 @@ impl Sides {
                 "ACLs are not copied, and were not counted: {error}"
             )),
         }
+        let clusters = connect_topics(survey.metadata.topics.keys()).into_iter();
+        for topics in clusters.filter(|all| !all.iter().all(|it| names.contains(it.as_str()))) {
+            notes.push(format!(
+                "Kafka Connect seems to keep its state in {}: copy and move those with its connectors, or its sources \
+                 start over",
+                topics.join(", ")
+            ));
+        }
         match surveyor.admin.groups(&survey.metadata).await {
             Ok(groups) => notes.extend(self.immovable(&groups, &names).await?),
             Err(error) => notes.push(format!("the groups were not checked: {error}")),
@@ -170,7 +179,7 @@ impl Sides {
         })
     }
 
-    /// A sentence for each group that cannot be moved, and may read these topics.
+    /// A sentence for each group that cannot be moved as it is, and may read these topics.
     async fn immovable(
         &self,
         groups: &[Group],
@@ -180,12 +189,16 @@ impl Sides {
         let queues = BTreeSet::from_iter(queues.map(|it| it.queue));
         let readers =
             (groups.iter()).filter(|it| it.offsets.keys().any(|it| topics.contains(&**it)));
-        let notes = readers.filter_map(|Group { id, .. }| match kafka_group_name(id) {
+        let notes = readers.filter_map(|Group { id, kind, .. }| match kafka_group_name(id) {
             Err(error) => Some(format!("group {id:?} cannot be moved: {error}")),
-            Ok(name) => (name.is_reserved() || queues.contains(name.as_str()))
-                .then(|| format!("group {id:?} cannot be moved: a queue has its name here")),
+            Ok(name) if name.is_reserved() || queues.contains(name.as_str()) => {
+                Some(format!("group {id:?} cannot be moved: a queue has its name here"))
+            }
+            Ok(_) => (*kind == GroupKind::Streams).then(|| {
+                format!("group {id:?} uses the streams protocol: start it here with group.protocol=classic")
+            }),
         });
-        let shares = groups.iter().filter(|it| it.is_share);
+        let shares = groups.iter().filter(|it| it.kind == GroupKind::Share);
         Ok(notes.chain(shares.map(|it| share_group(&it.id))).collect())
     }
 

@@ -300,6 +300,7 @@ impl Surveyor {
             let origin = Origin {
                 offsets: start?.cast_unsigned()..end?.cast_unsigned(),
                 tombstone_retention: pair.tombstone_retention,
+                has_moved_groups: !pair.mirror.moved_groups.is_empty(),
             };
             Ok((copy?, origin))
         });

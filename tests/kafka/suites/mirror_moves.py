@@ -184,6 +184,35 @@ def a_streams_application_moves_only_with_its_state(pair: Pair) -> None:
     assert is_writable(pair, "counter-sums-changelog")
 
 
+def the_state_of_another_application_does_not_move(pair: Pair) -> None:
+    mirrored(pair, "views", "ranker-top-changelog", "ranker-v2-top-changelog")
+    for group in ("ranker", "ranker-v2"):
+        pair.old.commit(group, "views", 5)
+    says(pair.mirror("move --group ranker --topic ranker-*", [1]).stderr, "ranker-v2-top-changelog holds state of group ranker-v2")
+    assert not is_writable(pair, "ranker-v2-top-changelog")
+    pair.mirror("move --group ranker --topic ranker-top-changelog")
+
+
+def a_sink_connector_moves_only_with_the_topics_of_its_workers(pair: Pair) -> None:
+    topics = ("workers-configs", "workers-offsets", "workers-status")
+    mirrored(pair, "lines", *topics)
+    pair.old.commit("connect-files", "lines", 5)
+    printed = pair.mirror("check lines")
+    says(printed.stdout + printed.stderr, "Kafka Connect", *topics)
+    refused(pair, "--group connect-files", "Kafka Connect", ",".join(topics))
+    pair.mirror(f"move --group connect-files --topic {','.join(topics)}")
+
+
+def a_moved_group_misses_no_record_of_a_partition_that_was_empty(pair: Pair) -> None:
+    pair.old.create("rare")
+    pair.old.commit("patient", "rare", 0)
+    pair.copy("rare")
+    pair.mirror("move --group patient")
+    pair.old.write("rare", numbered(0, 20))
+    pair.old.trim("rare", 10)
+    says(pair.mirror("run rare --until-caught-up", [1]).stderr, "deleted the offsets from 0 to 9")
+
+
 def a_moved_group_that_goes_on_at_kafka_reads_there_again(pair: Pair) -> None:
     mirrored(pair, "returned")
     pair.old.commit("undecided", "returned", 5)
@@ -243,6 +272,9 @@ def moves() -> None:
         a_topic_that_is_still_written_is_refused,
         an_open_transaction_is_refused,
         a_streams_application_moves_only_with_its_state,
+        the_state_of_another_application_does_not_move,
+        a_sink_connector_moves_only_with_the_topics_of_its_workers,
+        a_moved_group_misses_no_record_of_a_partition_that_was_empty,
         a_moved_group_that_goes_on_at_kafka_reads_there_again,
         a_mirror_that_keeps_less_than_kafka_needs_force,
         a_topic_that_is_recreated_at_kafka_after_its_move_is_reported,

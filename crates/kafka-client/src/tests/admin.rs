@@ -232,7 +232,7 @@ async fn a_group_whose_subscription_is_hidden_counts_as_reading_the_topics_of_it
         };
         Group {
             id: id.into(),
-            is_share: false,
+            kind: crate::GroupKind::Consumer,
             has_members: !subscribed.is_empty(),
             subscribed: subscribed.iter().map(ToString::to_string).collect(),
             is_stable,

@@ -1,6 +1,7 @@
 //! `mirror move`: waits until Kafka is quiet and the copies are complete, then hands groups and topics over.
 
 pub(crate) mod rules;
+pub(crate) mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,9 +17,8 @@ use pilgrimage_api::v1::{MirrorMoveFields, MovedGroup, MovedGroupFields, MovedOf
 use pilgrimage_core::types::{Partition, TopicName};
 use pilgrimage_kafka_client::{Group, Which};
 use pilgrimage_kafka_wire::ErrorCode;
-use rules::{
-    Here, Involved, Obstacle, Situation, holds_state_of, needs_offsets, written_since_move,
-};
+use rules::{Here, Involved, Obstacle, Situation, needs_offsets, written_since_move};
+use state::{connect_topics, is_sink, state_pattern};
 
 /// How long the offsets of the groups and the ends of the topics must stay the same. Clients commit this often.
 const QUIET: Duration = Duration::from_secs(5);
@@ -175,10 +175,12 @@ impl Handover {
         }
         let moving = groups.iter().filter(|it| self.groups.contains(&it.id));
         let read = moving.flat_map(|it| it.offsets.keys().map(String::as_str));
+        let connect_topics = connect_topics(metadata.topics.keys());
         let is_state = |topic: &&str| {
-            self.groups
-                .iter()
-                .any(|id| holds_state_of(id, topic, &groups))
+            self.groups.iter().any(|id| {
+                state_pattern(id, topic, &groups).is_some()
+                    || (is_sink(id) && connect_topics.iter().flatten().any(|it| it == topic))
+            })
         };
         let state = Vec::from_iter(metadata.topics.keys().map(String::as_str).filter(is_state));
         let all = read.chain(named.iter().chain(&state).copied());
@@ -208,6 +210,7 @@ impl Handover {
         Ok(Situation {
             may_lack_groups: denial == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
             left_state,
+            connect_topics,
             named_groups: self.groups.clone(),
             force: self.force,
             groups,

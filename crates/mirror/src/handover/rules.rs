@@ -2,17 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use super::state::{is_sink, state_pattern};
 use pilgrimage_api::v1::Mirror;
-use pilgrimage_kafka_client::{Committed, Group};
+use pilgrimage_kafka_client::{Committed, Group, GroupKind};
 
 /// The most group names in one message.
 const NAMED_GROUPS: usize = 10;
-const STREAMS_SUFFIXES: [&str; 4] = [
-    "-changelog",
-    "-repartition",
-    "-subscription-registration-topic",
-    "-subscription-response-topic",
-];
 
 /// Why the move does not happen now.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,8 +42,10 @@ pub(crate) struct Situation {
     /// All that the login may describe.
     pub(crate) groups: Vec<Group>,
     pub(crate) may_lack_groups: bool,
-    /// The topics with the Streams state of a named group that have not moved, and are not named.
+    /// The topics that may hold state of a named group, have not moved, and are not named.
     pub(crate) left_state: Vec<String>,
+    /// The topics of each Kafka Connect cluster.
+    pub(crate) connect_topics: Vec<[String; 3]>,
     pub(crate) topics: BTreeMap<String, Involved>,
 }
 
@@ -77,16 +74,6 @@ pub(crate) fn written_since_move(mirror: &Mirror, ends: &[u64]) -> Option<String
     ))
 }
 
-/// Whether Kafka Streams would have named a topic so for the application of this group, and of no longer-named one.
-pub(crate) fn holds_state_of(id: &str, topic: &str, groups: &[Group]) -> bool {
-    let has_prefix = |id: &str| topic.strip_prefix(id).is_some_and(|it| it.starts_with('-'));
-    has_prefix(id)
-        && STREAMS_SUFFIXES.iter().any(|it| topic.ends_with(it))
-        && !groups
-            .iter()
-            .any(|it| id.len() < it.id.len() && has_prefix(&it.id))
-}
-
 pub(crate) fn share_group(id: &str) -> String {
     format!(
         "group {id} is a share group, which cannot be moved: let it finish at Kafka, and use a queue here"
@@ -109,8 +96,15 @@ impl Situation {
 
     fn of_group(&self, id: &str) -> Result<(), Obstacle> {
         let group = self.groups.iter().find(|it| it.id == id);
-        if group.is_some_and(|it| it.is_share) {
-            return Err(Obstacle::Refuse(share_group(id)));
+        match group.map(|it| it.kind) {
+            Some(GroupKind::Share) => return Err(Obstacle::Refuse(share_group(id))),
+            Some(GroupKind::Connect) => {
+                return Err(Obstacle::Refuse(format!(
+                    "group {id} is that of Kafka Connect's workers, and has no offsets: name their topics and the \
+                     groups of their sinks instead"
+                )));
+            }
+            _ => {}
         }
         let Some(group) =
             group.filter(|it| it.has_members || !it.is_stable || !it.offsets.is_empty())
@@ -119,12 +113,8 @@ impl Situation {
                 "Kafka has no group {id} with committed offsets, or this login may not describe it"
             )));
         };
-        let mut state = self.left_state.iter();
-        if let Some(topic) = state.find(|it| holds_state_of(id, it, &self.groups) && !self.force) {
-            return Err(Obstacle::Refuse(format!(
-                "group {id} is a Streams application, and would lose its state in {topic}: copy its topics with \
-                 `pilgrimage mirror run '{id}-*'` and move them with --topic '{id}-*', or leave them with --force"
-            )));
+        if let Some(why) = self.leaves_state(id).filter(|_| !self.force) {
+            return Err(Obstacle::Refuse(why));
         }
         let missing = group
             .offsets
@@ -176,6 +166,48 @@ impl Situation {
         Ok(())
     }
 
+    /// Says so if the group's application would move without its state.
+    fn leaves_state(&self, id: &str) -> Option<String> {
+        for topic in &self.left_state {
+            if let Some(pattern) = state_pattern(id, topic, &self.groups) {
+                return Some(format!(
+                    "group {id} is a Streams application, and would lose its state in {topic}: copy its topics with \
+                     `pilgrimage mirror run '{pattern}'` and move them with --topic '{pattern}', or leave them with --force"
+                ));
+            }
+        }
+        // Nothing tells to which of several clusters a connector belongs.
+        let is_left = |topics: &[String; 3]| topics.iter().any(|it| self.left_state.contains(it));
+        let topics = self.connect_topics.first()?.join(",");
+        (is_sink(id) && self.connect_topics.iter().all(is_left)).then(|| {
+            format!(
+                "group {id} belongs to Kafka Connect, whose sources would start over without the topics of its \
+                 workers: copy them with `pilgrimage mirror run {topics}` and move them with --topic {topics}, or \
+                 leave them with --force"
+            )
+        })
+    }
+
+    /// Says so if the topic holds the state of an application that stays at Kafka.
+    fn takes_state(&self, topic: &str) -> Option<Obstacle> {
+        let mut others = (self.groups.iter()).filter(|it| !self.named_groups.contains(&it.id));
+        let is_of_connect = self.connect_topics.iter().flatten().any(|it| it == topic);
+        others.find_map(|group| match (group.kind, &group.id) {
+            (GroupKind::Connect, id) => (is_of_connect && group.has_members).then(|| {
+                Obstacle::Wait(format!(
+                    "the Kafka Connect workers of group {id} still run at Kafka, and may keep their state in {topic}: \
+                     stop them, or use --force if the topic is not theirs"
+                ))
+            }),
+            (_, id) => state_pattern(id, topic, &self.groups).map(|_| {
+                Obstacle::Refuse(format!(
+                    "{topic} holds state of group {id}, which does not move with it: leave the topic out, move that \
+                     group too, or go on with --force"
+                ))
+            }),
+        })
+    }
+
     fn of_topic(&self, topic: &Involved) -> Result<(), Obstacle> {
         let (mirror, name) = (&topic.mirror, &topic.mirror.topic);
         if mirror.moved_at.is_some() {
@@ -194,7 +226,10 @@ impl Situation {
                 readers.join(", ")
             )));
         }
-        let share = self.groups.iter().find(|it| it.is_share);
+        if topic.is_named && !self.force {
+            self.takes_state(name).map_or(Ok(()), Err)?;
+        }
+        let share = self.groups.iter().find(|it| it.kind == GroupKind::Share);
         if let Some(Group { id, .. }) = share.filter(|_| topic.is_named && !self.force) {
             return Err(Obstacle::Refuse(format!(
                 "the share group {id} may still read {name} at Kafka: delete it there, or go on with --force"
@@ -288,7 +323,7 @@ mod tests {
         let offsets = [(0, Committed { offset, metadata })].into();
         Group {
             id: id.into(),
-            is_share: false,
+            kind: GroupKind::Consumer,
             has_members: false,
             subscribed: Default::default(),
             is_stable: true,
@@ -324,6 +359,7 @@ mod tests {
             groups: vec![group("g", 5)],
             may_lack_groups: false,
             left_state: Vec::new(),
+            connect_topics: Vec::new(),
             topics: BTreeMap::new(),
         };
         let mut topic = topic();
@@ -375,7 +411,7 @@ mod tests {
         };
         assert_eq!([with_state("h"), with_state("g-2")], ["refuse", "move"]);
         let share = Group {
-            is_share: true,
+            kind: GroupKind::Share,
             offsets: BTreeMap::new(),
             ..group("share", 0)
         };
@@ -390,6 +426,43 @@ mod tests {
         assert_eq!(with_reader(false, false), "refuse");
         assert_eq!(with_reader(true, false), "move");
         assert_eq!(with_reader(false, true), "move");
+    }
+
+    #[test]
+    fn state_moves_with_its_own_application_only() {
+        let without_offsets = |id, kind, has_members| Group {
+            kind,
+            has_members,
+            offsets: BTreeMap::new(),
+            ..group(id, 0)
+        };
+        let moving = |name: &str, other: Group| {
+            outcome(|all, it| {
+                all.connect_topics = vec![["c-configs", "c-offsets", "c-status"].map(Into::into)];
+                let mut state = topic();
+                state.mirror.topic = name.into();
+                all.topics.insert(name.into(), state);
+                all.groups.push(other);
+                it.is_named = false;
+            })
+        };
+        let second = || without_offsets("g-v2", GroupKind::Consumer, false);
+        assert_eq!(moving("g-sums-changelog", second()), "move");
+        assert_eq!(moving("g-v2-sums-changelog", second()), "refuse");
+        let workers = |run| without_offsets("c", GroupKind::Connect, run);
+        assert_eq!(moving("c-offsets", workers(true)), "wait");
+        assert_eq!(moving("c-offsets", workers(false)), "move");
+        assert_eq!(moving("other", workers(true)), "move");
+
+        let sink = |left: &[&str]| {
+            outcome(|all, _| {
+                all.connect_topics = vec![["c-configs", "c-offsets", "c-status"].map(Into::into)];
+                all.left_state = left.iter().map(ToString::to_string).collect();
+                all.named_groups = vec!["connect-files".into()];
+                all.groups = vec![group("connect-files", 5)];
+            })
+        };
+        assert_eq!([sink(&["c-offsets"]), sink(&[])], ["refuse", "move"]);
     }
 
     #[test]
