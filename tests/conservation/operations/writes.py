@@ -53,6 +53,15 @@ def acknowledged(records: list[Record], positions: list[Any]) -> None:
         record.commit(time.time())
 
 
+def cut_short(http: Http, records: list[Record]) -> None:
+    """Posts them once, without a wait for any but the first partition. The retry must leave those that are stored where they are."""
+    content, headers = http.prepare([to_json(it) for it in records], f"write-{records[0].id}", "*/*")
+    with suppress(NotYet), http.transport("a write"):
+        url = f"{http.url()}/v1/topics/{records[0].topic}/records"
+        stored = http.pool.request("POST", url, content, headers=headers | {"pilgrimage-partial-wait": "0ms"}).json().get("stored", [])
+        acknowledged([records[it["record"]] for it in stored], stored)
+
+
 @operation(10, header=HEADERS, **SHAPE)
 def write_http(world: World, **shape: Any) -> object:
     records = new_records(world, **shape)
@@ -60,6 +69,8 @@ def write_http(world: World, **shape: Any) -> object:
     def send() -> None:
         acknowledged(records, post(world.http, records))
 
+    if records[0].id % 2:
+        cut_short(world.http, records)
     send()
     world.retries.append((records, send))
     return records[0]

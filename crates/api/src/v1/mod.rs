@@ -103,6 +103,8 @@ pub const CLOUDEVENT_BATCH: &str = "application/cloudevents-batch+json";
 pub const HEADER_REDIRECT: &str = "pilgrimage-redirect";
 /// Response header of that answer: the leader's epoch. Of two nodes that name each other, the higher one is right.
 pub const HEADER_LEADER_EPOCH: &str = "pilgrimage-leader-epoch";
+/// Request header of a JSON list of records: how long to wait for its other partitions once one has stored its records.
+pub const HEADER_PARTIAL_WAIT: &str = "pilgrimage-partial-wait";
 /// Response header: what the acknowledgement proves (see [`Ack`]).
 pub const HEADER_DURABILITY: &str = "pilgrimage-durability";
 /// Response header of a JSON list of records: the number of the topic's partitions.

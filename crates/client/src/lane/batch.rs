@@ -9,14 +9,31 @@ use tokio::time::{Instant, sleep};
 
 use super::Lane;
 use crate::{
-    ANSWER_BYTES_MAX, ClientError, Failed, Idempotency, PAUSE_MAX, PAUSE_MIN, ProduceOptions,
+    ANSWER_BYTES_MAX, Call, ClientError, Failed, Idempotency, PAUSE_MAX, PAUSE_MIN, ProduceOptions,
     REPEATED, collect, parse, records, unexpected,
 };
-use pilgrimage_api::v1::{Ack, Position, Produced, Published};
+use pilgrimage_api::v1::{Ack, HEADER_PARTIAL_WAIT, Position, Produced, Published};
 use pilgrimage_core::types::{Code, Outcome};
 
 /// What a response proves that does not name the topic's durability.
 pub(super) const LEAST_DURABILITY: Ack = Ack::Replicated;
+
+/// How a batch's attempt is identified, and whether the calls for healthy partitions may be answered first.
+#[derive(Clone)]
+pub(super) struct Attempt {
+    key: Option<String>,
+    is_first: bool,
+}
+
+impl Attempt {
+    pub(super) fn mark<'a>(&self, call: Call<'a>) -> Call<'a> {
+        let call = call.under(self.key.clone());
+        match self.is_first {
+            true => call.with(|it| it.header(HEADER_PARTIAL_WAIT, "1s")),
+            false => call,
+        }
+    }
+}
 
 /// A call that waits for its batch.
 pub(super) struct Gathered {
@@ -90,9 +107,13 @@ impl Lane {
         let nodes = self.client.nodes.urls().len() as u32;
         let mut left = self.client.options.attempts.max(1).saturating_mul(nodes);
         let (until, mut pause, mut uncertain) = (Instant::now() + REPEATED, PAUSE_MIN, false);
+        let mut attempt = Attempt {
+            key,
+            is_first: true,
+        };
         loop {
-            let attempt = self.attempt_batch(&records, count, key.clone());
-            let failed = match callers.await_for_them(attempt).await {
+            let sent = self.attempt_batch(&records, count, &attempt);
+            let failed = match callers.await_for_them(sent).await {
                 Some(Ok(produced)) => {
                     for (index, position) in produced.records.into_iter().enumerate() {
                         callers.on_stored(index, position, produced.durability);
@@ -115,8 +136,13 @@ impl Lane {
                 return callers.tell_all(|| Reply::Refused);
             }
             let partly: PartlyStored = serde_json::from_slice(&failed.body).unwrap_or_default();
+            // The node may have cut this attempt short for the calls that are stored, so it does not count.
+            let is_cut_short = std::mem::take(&mut attempt.is_first) && !partly.stored.is_empty();
             for stored in partly.stored {
                 callers.on_stored(stored.record, stored.position, LEAST_DURABILITY);
+            }
+            if is_cut_short && error.status() == Some(503) {
+                continue;
             }
             left -= 1;
             if left == 0 || until <= Instant::now() || !error.worth_repeating(true) {
@@ -136,9 +162,9 @@ impl Lane {
         &self,
         records: &[u8],
         count: usize,
-        key: Option<String>,
+        attempt: &Attempt,
     ) -> Result<Produced, Failed> {
-        match self.submit_batch(records, count, key.clone()).await {
+        match self.submit_batch(records, count, attempt).await {
             Some(Err(failed)) if self.lacks_route(&failed.error) => {}
             Some(submitted) => return submitted,
             None => {}
@@ -150,10 +176,12 @@ impl Lane {
             ..ProduceOptions::default()
         };
         let body = Bytes::from([&b"{\"records\":["[..], records, &b"]}"[..]].concat());
-        let call = client.request(Method::POST, &path).under(key).with(|it| {
-            let it = client.with_records(options.apply(client, it), body);
-            it.header(CONTENT_TYPE, "application/json")
-        });
+        let call = attempt
+            .mark(client.request(Method::POST, &path))
+            .with(|it| {
+                let it = client.with_records(options.apply(client, it), body);
+                it.header(CONTENT_TYPE, "application/json")
+            });
         let (what, timeout) = (call.what.clone(), call.timeout);
         let response = call.attempt().await?;
         self.spread.on_response(response.headers());

@@ -7,7 +7,7 @@ use reqwest::header::CONTENT_TYPE;
 use reqwest::{Method, Response};
 use tokio::time::{Instant, timeout};
 
-use super::batch::LEAST_DURABILITY;
+use super::batch::{Attempt, LEAST_DURABILITY};
 use super::lines::Lines;
 use super::waits::{Following, SHORT_WAIT};
 use super::{Lane, record};
@@ -62,9 +62,10 @@ impl Lane {
         &self,
         records: &[u8],
         count: usize,
-        key: Option<String>,
+        attempt: &Attempt,
     ) -> Option<Result<Produced, Failed>> {
-        let (call, mut following) = self.submission(records, key)?;
+        let (call, mut following) = self.submission(records, None)?;
+        let call = attempt.mark(call);
         let what = call.what.clone();
         Some(match call.attempt().await {
             Ok(response) => {

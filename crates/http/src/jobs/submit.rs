@@ -27,7 +27,7 @@ use crate::conn::response_budget::Desk;
 use crate::error::ApiError;
 use crate::extract::{Params, expect_json, group_name, parse, path_param, wait, within};
 use crate::produce::copies::place_list_by_key;
-use crate::produce::headers::{CommonHeaders, TraceHeaders};
+use crate::produce::headers::{CommonHeaders, PartialHeaders, TraceHeaders};
 use crate::produce::idempotency::{once, put_replayed};
 use crate::produce::publish::append;
 use pilgrimage_api::v1::{Addressed, JobId, JobLine, JobSubmission, NDJSON, Problem};
@@ -87,6 +87,7 @@ fn parse_ids(list: &RawValue) -> Result<Vec<JobId>, ApiError> {
         ("group" = String, Path, description = "Name of the queue"),
         SubmitParams,
         ("Idempotency-Key" = Option<String>, Header, description = "A retry with the same key and jobs stores nothing, and gets the same ids; 1 to 255 characters"),
+        PartialHeaders,
         TraceHeaders,
     ),
     request_body = JobSubmission,

@@ -1,4 +1,6 @@
-//! The request headers that become headers of every record of the request.
+//! The request headers that apply to every record of the request.
+
+use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;
@@ -6,7 +8,8 @@ use utoipa::IntoParams;
 
 use crate::codec::cloudevents;
 use crate::error::ApiError;
-use pilgrimage_api::v1::HEADER_PREFIX;
+use crate::extract::duration;
+use pilgrimage_api::v1::{HEADER_PARTIAL_WAIT, HEADER_PREFIX};
 use pilgrimage_broker::short_delays;
 use pilgrimage_core::record::{Record, TRACEPARENT, TRACESTATE, TraceContext, says_when};
 use pilgrimage_core::types::{Code, limits};
@@ -81,6 +84,24 @@ impl CommonHeaders {
         }
         record.headers.extend_from_slice(&self.0);
     }
+}
+
+/// For a sender that puts the records of several callers into one list.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+#[allow(dead_code, reason = "describes the header that `partial_wait` reads")]
+pub(crate) struct PartialHeaders {
+    /// For a JSON list: once one partition has stored its records, the node waits only this long for the others, such
+    /// as `1s` and at most `1m`. It then responds with 503, and lists the records that are `stored`.
+    #[param(rename = "Pilgrimage-Partial-Wait")]
+    partial_wait: Option<String>,
+}
+
+pub(crate) fn partial_wait(headers: &HeaderMap) -> Result<Option<Duration>, ApiError> {
+    let value = headers.get(const { HeaderName::from_static(HEADER_PARTIAL_WAIT) });
+    let text = value.map(|it| String::from_utf8_lossy(it.as_bytes()));
+    text.map(|it| duration("Pilgrimage-Partial-Wait", &it, Duration::from_secs(60)))
+        .transpose()
 }
 
 /// The W3C Trace Context.

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use super::forward::{Unnamed, pass_on};
-use super::headers::{CommonHeaders, TraceHeaders, trace};
+use super::headers::{CommonHeaders, TraceHeaders, partial_wait, trace};
 use super::idempotency::{OnceHeaders, once, put_replayed};
 use crate::AdmittedApp;
 use crate::codec::content_encoding::is_compressed;
@@ -84,6 +84,7 @@ pub(crate) async fn append(
     encode: bool,
     headers: &HeaderMap,
 ) -> Result<Produced, ApiError> {
+    let partial_wait = partial_wait(headers)?;
     app.count_written(|| records.iter().map(|(_, record)| record.size()).sum());
     let checked = app
         .enforcement
@@ -95,7 +96,7 @@ pub(crate) async fn append(
     let mut placed = Vec::new();
     let produced = app
         .writer
-        .produce_placing(topic, checked, how, None, &mut placed);
+        .produce_placing(topic, checked, how, None, partial_wait, &mut placed);
     (produced.await).map_err(|error| ApiError::from(error).with_stored(&placed))
 }
 

@@ -12,7 +12,7 @@ use utoipa::IntoParams;
 
 use super::copies::place_list_by_key;
 use super::forward::{Unnamed, pass_on};
-use super::headers::{CommonHeaders, TraceHeaders, trace};
+use super::headers::{CommonHeaders, PartialHeaders, TraceHeaders, trace};
 use super::idempotency::{OnceHeaders, once, put_replayed};
 use super::ndjson;
 use super::publish::{AcksParam, acknowledge, acknowledge_holding, append, position, proof};
@@ -81,7 +81,7 @@ pub(crate) struct ProduceParams {
 /// and appends nothing. A retried NDJSON stream with the same key appends only the lines that were not
 /// appended before.
 #[utoipa::path(post, path = "/v1/topics/{topic}/records", tag = "Records",
-    params(("topic" = String, Path, description = "Name of the topic"), ProduceParams, OnceHeaders, TraceHeaders),
+    params(("topic" = String, Path, description = "Name of the topic"), ProduceParams, OnceHeaders, PartialHeaders, TraceHeaders),
     request_body(content(
         (ProduceRequest = "application/json"),
         (pilgrimage_api::v1::NewRecord = "application/x-ndjson"),

@@ -24,10 +24,12 @@ pub use streamed::RecordList;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 use self::forward::Passing;
 use self::idempotence::Marking;
@@ -151,17 +153,19 @@ impl Writer {
         how: &Produce,
         limit: Option<RecordLimit>,
     ) -> Result<Produced, ProduceError> {
-        self.produce_placing(topic, checked, how, limit, &mut Vec::new())
+        self.produce_placing(topic, checked, how, limit, None, &mut Vec::new())
             .await
     }
 
     /// The same. If only some partitions store their records, `placed` has the place of each record that is stored.
+    /// Once one has, the others have only the `partial_wait`.
     pub async fn produce_placing(
         &self,
         topic: &TopicName,
         mut checked: Checked,
         how: &Produce,
         limit: Option<RecordLimit>,
+        partial_wait: Option<Duration>,
         placed: &mut Vec<Option<Placed>>,
     ) -> Result<Produced, ProduceError> {
         let (acks, expected) = (how.acks, how.expected);
@@ -210,7 +214,7 @@ impl Writer {
                 ((partition, AppendRequest { batches, expected }), indexes)
             })
             .unzip();
-        let done = self.append_each(&topic, requests, acks).await;
+        let done = self.append_each(&topic, requests, acks, partial_wait).await;
         for ((partition, appended), indexes) in done.iter().zip(indexes) {
             let Some(batch) = appended.as_ref().ok().and_then(|it| it.first()) else {
                 continue;
@@ -323,7 +327,7 @@ impl Writer {
         requests: Vec<(Partition, AppendRequest)>,
         acks: Acks,
     ) -> Result<Vec<PartitionAppended>, ProduceError> {
-        outcome(self.append_each(topic, requests, acks).await)
+        outcome(self.append_each(topic, requests, acks, None).await)
     }
 
     /// Appends to several partitions at once. With [`Acks::None`], none returns a batch.
@@ -333,15 +337,43 @@ impl Writer {
         topic: &Arc<Topic>,
         requests: Vec<(Partition, AppendRequest)>,
         acks: Acks,
+        partial_wait: Option<Duration>,
     ) -> Vec<(Partition, Result<Vec<Appended>, AppendFailed>)> {
+        let one_is_stored = &watch::Sender::new(false);
+        let is_late = async || match partial_wait {
+            Some(wait) => {
+                drop(one_is_stored.subscribe().wait_for(|it| *it).await);
+                tokio::time::sleep(wait).await;
+            }
+            None => std::future::pending().await,
+        };
         let appends = requests.into_iter().map(|(partition, request)| async move {
-            let mut appended = self.append(topic, partition, request, acks).await;
+            let mut appended = tokio::select! {
+                biased;
+                appended = self.append(topic, partition, request, acks) => appended,
+                () = is_late() => Err(self.given_up_on(topic, partition).into()),
+            };
+            one_is_stored.send_if_modified(|it| appended.is_ok() && !std::mem::replace(it, true));
             if let (Ok(batches), Acks::None) = (&mut appended, acks) {
                 batches.clear();
             }
             (partition, appended)
         });
         join_all(appends).await
+    }
+
+    /// Why a partition has not stored its records within the partial wait.
+    fn given_up_on(&self, topic: &Topic, partition: Partition) -> RouteError {
+        let leader = topic.place(partition).ok().and_then(|it| it.record.leader);
+        let partition = topic.name_of(partition);
+        match leader {
+            Some(leader) => RouteError::ConnectionLost {
+                partition,
+                node: self.node.name_of(leader),
+                reason: "the partial wait has ended".into(),
+            },
+            None => RouteError::NoLeader { partition },
+        }
     }
 
     /// Appends to one partition, wherever it is led.

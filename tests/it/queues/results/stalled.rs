@@ -248,6 +248,43 @@ async fn an_unavailable_partition_refuses_only_its_own_results_and_jobs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_partial_wait_answers_for_the_healthy_partitions_while_another_hangs() {
+    let bed = Bed::start("").await;
+    let (api, path) = (bed.api(0), "/v1/topics/split/records");
+    api.caller
+        .create("split", json!({"partitions": 2, "replication_factor": 1}))
+        .await;
+    place(&api, "split", 0, &[HOLDER_NAME]).await;
+    place(&api, "split", 1, &NAMES[..1]).await;
+    let body = json!({"records": [{"partition": 0, "value": 0}, {"partition": 1, "value": 1}]});
+    let post_waiting = async |time| {
+        let headers = [
+            ("content-type", "application/json"),
+            ("idempotency-key", "both"),
+            ("pilgrimage-partial-wait", time),
+        ];
+        (api.caller
+            .send(reqwest::Method::POST, path, &headers, body.to_string()))
+        .await
+    };
+    (post_waiting("soon").await).failed(400, "Pilgrimage-Partial-Wait");
+
+    bed.cluster.pause(HOLDER);
+    let reply = post_waiting("1ms").await;
+    bed.cluster.resume(HOLDER);
+    reply.failed(503, "partial wait");
+    let stored = list(&reply.json()["stored"]);
+    assert_eq!(Vec::from_iter(stored.iter().map(|it| &it["record"])), [1]);
+    (api.outcome(reqwest::Method::POST, path, &body, "both")
+        .await)
+        .success();
+    for partition in 0..2 {
+        let (records, _) = api.read_from("split", partition, "earliest").await;
+        assert_eq!(records.len(), 1);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_full_outbox_refuses_the_results_of_the_partition_that_fills_it_and_keeps_their_jobs() {
     let bed = Bed::start("outbox_bytes=1").await;
     let (stalled, others, api) = (&bed.stalled, &bed.others, bed.api(0));
