@@ -55,6 +55,13 @@ impl Holdup {
         }
     }
 
+    fn counts_locks(self) -> bool {
+        matches!(
+            self,
+            Self::Concurrency | Self::KeyConcurrency | Self::MaxInFlight
+        )
+    }
+
     /// The cause in words, and its remedy.
     fn explain(self, queue: &str) -> (String, String) {
         let (setting, keys) = (
@@ -191,6 +198,11 @@ impl Demand {
                     ),
                 )
             }
+            // A worker that has replaced a dead one keeps the queue from being silent.
+            (detail, hint) if cause.counts_locks() => (
+                detail,
+                format!("{hint}. The locks of a worker that has died count until they expire"),
+            ),
             texts => texts,
         };
         let (detail, hint) = held_by.map(explain).unzip();

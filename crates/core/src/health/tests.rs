@@ -318,11 +318,9 @@ fn silent_workers_are_suspected_before_the_limit_that_their_locks_fill() {
             limit: Some(Holdup::Concurrency),
             ..Demand::default()
         };
-        demand
-            .report("q", None)
-            .hint
-            .unwrap()
-            .starts_with("check that its workers are alive")
+        let hint = demand.report("q", None).hint.unwrap();
+        assert!(hint.contains("expire"), "{hint}");
+        hint.starts_with("check that its workers are alive")
     });
     assert_eq!(suspects, [false, true]);
 }

@@ -11,8 +11,10 @@ use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
 use crate::{From, GroupError};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, TopicName};
-use pilgrimage_engine::queue::{Extent, Position, ReplayReport, Token};
+use pilgrimage_core::types::{
+    Capability, GroupName, InvalidSettings, Offset, Partition, TopicName,
+};
+use pilgrimage_engine::queue::{Extent, Position, Refusal, ReplayReport, Token};
 use pilgrimage_node::coordinator::Context;
 
 fn check_rewind(
@@ -21,7 +23,11 @@ fn check_rewind(
     positions: &[Position],
 ) -> Result<(), Denial> {
     let rest = |at: &Position| Extent::Offsets(at.topic, at.partition, at.offset.0..u64::MAX);
-    find(context, queue)?.check_reset(positions)?;
+    if find(context, queue)?.check_reset(positions).is_err() {
+        let setting = "since".into();
+        let why = "must be later, because the subscription no longer knows which earlier messages were cancelled".into();
+        return Err(Refusal::from(InvalidSettings { setting, why }).into());
+    }
     check_copied(context, queue, &Vec::from_iter(positions.iter().map(rest)))
 }
 

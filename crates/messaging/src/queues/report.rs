@@ -127,6 +127,9 @@ impl Queues {
         if due.demand.due == 0 {
             return due.demand.report(queue.as_str(), Some(0));
         }
+        if due.has_unknown_age {
+            return due.demand.report(queue.as_str(), None);
+        }
         let reads = Vec::from_iter(due.oldest.iter().map(|it| self.oldest_due(queue, it)));
         let reads = stream::iter(reads)
             .buffer_unordered(AT_ONCE)

@@ -21,6 +21,8 @@ pub struct DueMessages {
     pub demand: Demand,
     /// How long the oldest retry has been due.
     pub oldest_retry_ms: Option<u64>,
+    /// Whether a lock expired under an earlier coordinator, which did not store when.
+    pub has_unknown_age: bool,
     /// For each partition that has others, some offsets among which is the oldest. Only their records tell its age.
     pub oldest: Vec<(TopicId, Partition, Ranges)>,
 }
@@ -32,6 +34,7 @@ struct Tally {
     /// Those that no earlier message of their key holds back.
     unblocked: u64,
     oldest_retry_ms: Option<u64>,
+    has_unknown_age: bool,
     first_undelayed: Option<u64>,
     first_delayed: Option<(Timestamp, u64)>,
 }
@@ -103,6 +106,9 @@ impl Queue {
                     let waited = wall.0.saturating_sub(at.0).try_into().unwrap_or(0);
                     tally.oldest_retry_ms = tally.oldest_retry_ms.max(Some(waited));
                 }
+                Stage::Leased { .. } if Some(due) <= self.agenda.resumed_at => {
+                    tally.has_unknown_age = true;
+                }
                 _ => tally.oldest_retry_ms = tally.oldest_retry_ms.max(Some(now.since(due))),
             }
             // The index counts the parked ones.
@@ -144,6 +150,7 @@ impl Queue {
                 unblocked += tally.unblocked + new;
                 in_windows += window.min(tally.unblocked + new);
                 found.oldest_retry_ms = found.oldest_retry_ms.max(tally.oldest_retry_ms);
+                found.has_unknown_age |= tally.has_unknown_age;
                 let oldest = tally.oldest(share, unseen != 0);
                 found.oldest.extend(
                     oldest

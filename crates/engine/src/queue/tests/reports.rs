@@ -114,3 +114,16 @@ fn deleted_unread_messages_are_counted_once_even_across_a_failover() {
     assert_eq!(bed.queue.totals().expired, 0);
     assert_eq!(bed.counts()["expired"], 10);
 }
+
+#[test]
+fn the_age_of_a_lock_that_expired_before_a_failover_is_unknown() {
+    let mut bed = Bed::with(settings(), 1);
+    assert_eq!(bed.taken(1), [(0, 1)]);
+    bed.run_for(100_000);
+    assert!(Some(60_000) < due(&mut bed, 0).oldest_retry_ms);
+    bed.fail_over();
+    let found = due(&mut bed, 0);
+    assert_eq!((found.oldest_retry_ms, found.has_unknown_age), (None, true));
+    assert_eq!(bed.taken(1), [(0, 2)]);
+    assert!(!due(&mut bed, 0).has_unknown_age);
+}
