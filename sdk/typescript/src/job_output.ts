@@ -2,6 +2,7 @@
 
 import type { Held } from "./acknowledgements.js";
 import { byteLength, randomId } from "./bytes.js";
+import type { Gate } from "./gate.js";
 import { stringify } from "./json.js";
 import { Condition, sleep } from "./time.js";
 import type { Call, Transport } from "./transport.js";
@@ -14,6 +15,8 @@ const BATCH_VALUES = 1000;
 const LINGER = 50;
 /** How long a handler that awaits only its progress can keep requests and renewals from running. */
 const YIELD_INTERVAL = 20;
+/** How long a result that a busy node has refused keeps its turn, because the next one would be refused too. */
+const OVERLOAD_PAUSE = 500;
 
 /** Replaces the halves of surrogate pairs, which remain when text is cut inside an emoji. An older node would refuse them. */
 export const wellFormed = (json: string): string => json.replace(/\\(?:\\|(ud[89a-f]..))/g, (escape, half) => (half ? "\ufffd" : escape));
@@ -63,8 +66,14 @@ export class JobOutput {
   }
 
   /** Stores the result, which is well-formed JSON text, and so accepts the job. A retry is safe, because it has the same bytes. */
-  async store(result: string): Promise<void> {
-    await this.#post("result", `"value":${result}`);
+  async store(result: string, gate: Gate | undefined): Promise<void> {
+    const { signal } = this.#aborted;
+    const paced: NonNullable<Call["inTurn"]> = async (attempt) => {
+      const reply = await attempt();
+      if (reply.status === 429) await sleep(OVERLOAD_PAUSE, signal);
+      return reply;
+    };
+    await this.#post("result", `"value":${result}`, gate && { inTurn: (attempt) => gate.pass(() => paced(attempt), signal, result.length) });
   }
 
   /** Ends the requests. All calls then reject with `reason`. */
@@ -101,7 +110,7 @@ export class JobOutput {
   async #send(): Promise<void> {
     try {
       for (let batch; (batch = this.#batches.shift()); ) {
-        await this.#post("progress", `"values":[${batch.values.join(",")}]`, { "idempotency-key": randomId() });
+        await this.#post("progress", `"values":[${batch.values.join(",")}]`, { headers: { "idempotency-key": randomId() } });
         this.#bytes -= batch.bytes;
         this.#drained.notify();
         if (!this.#isDue()) await this.#due.wait(LINGER);
@@ -114,14 +123,14 @@ export class JobOutput {
   }
 
   /** Outlasts `retryFor` until the node reports the lock as lost, because the job would otherwise run again. */
-  async #post(action: string, field: string, headers?: Call["headers"]): Promise<unknown> {
+  async #post(action: string, field: string, call?: Call): Promise<unknown> {
     const { signal } = this.#aborted;
     const body = `{"token":${JSON.stringify(this.held.token)},${field}}`;
     for (;;) {
       // A shutdown must end even if `grace` is unlimited.
       const isLast = this.stopping.aborted;
       try {
-        return await this.transport.send("POST", `${this.path}/${action}`, { body, headers, hasRecords: true, signal });
+        return await this.transport.send("POST", `${this.path}/${action}`, { ...call, body, hasRecords: true, signal });
       } catch (error) {
         if (isLast || this.held.loss || signal.aborted) throw error;
         await this.transport.survive(error, signal);

@@ -1,6 +1,7 @@
 import { type Completion, type Held, Result, type Verdict } from "./acknowledgements.js";
 import { byteLength } from "./bytes.js";
 import { AuthError, hasCode, lockLost, PilgrimageError } from "./errors.js";
+import { Gate } from "./gate.js";
 import { Attempt, type Ending, type RunningJob, STOP_TIMEOUT } from "./job_attempt.js";
 import { checkJobs } from "./job_check.js";
 import { wellFormed } from "./job_output.js";
@@ -40,6 +41,8 @@ const DEADLINE_MAX = 7 * 864e5;
 const LATE_START = ACQUIRE_WAIT + 1000;
 /** A larger result gets a request of its own, which may be compressed. */
 const SHARED_RESULT_BYTES = 32 << 10;
+/** The length of the larger results in flight. A small node refuses more, and sending them again and again delays renewals. */
+const RESULTS_LENGTH = 8 << 20;
 
 /** How long each worker's handlers can block this thread, one after another and each within its timeout. No renewal leaves meanwhile. */
 const busyTimes = new Map<Worker, number>();
@@ -55,6 +58,7 @@ export class JobWorker<T> extends Worker {
   protected readonly drainsFirst = false;
   protected override readonly snoozesLast = true;
   readonly #attempts = new Map<Held, Attempt>();
+  readonly #largeResults = new Gate(RESULTS_LENGTH);
   readonly #stopping = new AbortController();
   readonly #shutdown = named("AbortError", "the worker is shutting down");
   #timeout = Infinity;
@@ -243,8 +247,9 @@ export class JobWorker<T> extends Worker {
 
   #toStore(attempt: Attempt, result: string): Result | Completion {
     const { id, held } = attempt;
-    const storeAlone = () => attempt.output.store(result).then(() => undefined, (error) => this.#verdictAfter(error, held));
     const bytes = byteLength(result);
+    const gate = bytes > SHARED_RESULT_BYTES ? this.#largeResults : undefined;
+    const storeAlone = () => attempt.output.store(result, gate).then(() => undefined, (error) => this.#verdictAfter(error, held));
     // What has named no level is an older node, or a mock of one.
     if (bytes > SHARED_RESULT_BYTES || this.level === 0) return storeAlone;
     const entry = `{"token":${JSON.stringify(held.token)},"id":"${id}","value":${result},"has_progress":${attempt.hasOutput}}`;

@@ -16,7 +16,8 @@ import type * as wire from "./wire.js";
 type Token = string | undefined;
 
 export class Sharing {
-  readonly gate = new Gate();
+  /** Bounds the requests of callers whose waits run out together, which would otherwise need a connection each. */
+  readonly gate = new Gate(64);
   readonly #route: JobRoute;
   readonly #publishes = new Recent<SharedWrites<Position>>();
   readonly #submits = new Recent<SharedWrites<string>>();

@@ -59,6 +59,8 @@ export interface Call {
   /** Ends the retries, and the attempt in flight unless `finishAttempt` is set. */
   signal?: AbortSignal | undefined;
   finishAttempt?: boolean;
+  /** Wraps each attempt, which it may hold back. */
+  inTurn?: <T extends { status: number | undefined }>(attempt: () => Promise<T>) => Promise<T>;
   /** Called before a retry if no attempt has had an effect. It may change `query` and `headers`. */
   onRefusal?: () => void;
   /** Called after each failed attempt. If it returns true, there is no retry. */
@@ -236,13 +238,17 @@ export class Transport {
     let node = this.#current;
     let uncertain = call.isUncertain ?? false;
     for (let attempt = 1; ; attempt++) {
-      const url = this.#urls[node]!;
-      const what = `${method} ${url}${path}`;
-      const pinned = attempt === 1 ? call.token : undefined;
-      const token = pinned ?? (typeof this.#options.token === "function" ? await this.callerToken() : this.#options.token);
-      const headers = Object.assign({}, call.headers, this.#credentials(token), format);
-      call.signal?.throwIfAborted();
-      const reply = await this.#attempt(what, url + path + queryString(call.query), { method, headers, body }, call);
+      // The node and the token are chosen late, because either can fail while an attempt waits for its turn.
+      const ask = async () => {
+        if (attempt === 1) node = this.#current;
+        const url = this.#urls[node]!;
+        const pinned = attempt === 1 ? call.token : undefined;
+        const token = pinned ?? (typeof this.#options.token === "function" ? await this.callerToken() : this.#options.token);
+        const headers = Object.assign({}, call.headers, this.#credentials(token), format);
+        call.signal?.throwIfAborted();
+        return await this.#attempt(`${method} ${url}${path}`, url + path + queryString(call.query), { method, headers, body }, call);
+      };
+      const reply = await (call.inTurn ? call.inTurn(ask) : ask());
       const failed = reply instanceof PilgrimageError;
       if (!failed) call.onResponse?.(reply.headers);
       if (!failed && reply.status >= 200 && reply.status < 300) {
@@ -253,7 +259,7 @@ export class Transport {
         return reply;
       }
 
-      const error = failed ? reply : responseError(what, reply.status, toText(reply.body));
+      const error = failed ? reply : responseError(reply.what, reply.status, toText(reply.body));
       if (uncertain && error.outcome === "refused") error.outcome = "unknown";
       uncertain = error.outcome === "unknown";
       const backoff = Math.min(BACKOFF_MIN * 2 ** Math.floor(attempt / this.#urls.length), BACKOFF_MAX) * (1 - Math.random() / 2);

@@ -197,6 +197,24 @@ describe("outages that outlast retryFor", { concurrency: 8 }, () => {
     });
   });
 
+  test("large results take turns, also after a refusal, while locks are renewed and small results pass", async (t) => {
+    const { jobs, ids, endings } = await filled("burst", range(8));
+    let [returned, sending, most, refusals, isOpen] = [0, 0, 0, 0, false];
+    const { url, seen } = await proxy(t, node, async ({ route, response, forward }) => {
+      if (route !== "result") return forward();
+      most = Math.max(most, ++sending);
+      await until("the test", () => isOpen);
+      sending--;
+      return refusals++ < 8 ? refuse(response, 429, "overloaded") : forward();
+    });
+    startWorker({ url }, t, "burst", ({ value }) => (value === "small" ? value : (returned++, "x".repeat(3 << 20))), { concurrency: 9 });
+    await until("all results", () => returned === ids.length && sending >= 3);
+    seen.length = 0;
+    await until("a renewal of each lock", () => new Set(seen.flatMap(({ body }) => body?.renew ?? []).map(({ token }) => token)).size === ids.length);
+    const small = await ended(jobs, await jobs.submit("small")).finally(() => (isOpen = true));
+    assert.deepEqual([small.state, (await endings()).map(({ state }) => state), most], ["done", Array(8).fill("done"), 3]);
+  });
+
   test("a result that is always refused gives up its place once its job is cancelled", async (t) => {
     const { jobs, ids } = await filled("hopeless", [1]);
     const { url, seen } = await proxy(t, node, ({ route, response, forward }) => (route === "result" ? refuse(response, 429, "overloaded") : forward()));
