@@ -126,7 +126,7 @@ export function responseError(what: string, status: number, body: string): Pilgr
 export function connectionError(what: string, cause: unknown): UnavailableError {
   const inner = ((cause as Error | undefined)?.cause ?? cause ?? {}) as { code?: unknown; message?: string };
   const code = String(inner.code ?? "");
-  const unsent = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|(UND_ERR_)?CONNECT_TIMEOUT)$|CERT|UNABLE_TO_VERIFY/.test(code);
+  const unsent = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT)$|CERT|UNABLE_TO_VERIFY/.test(code);
   const outcome = unsent ? "refused" : "unknown";
   return new UnavailableError(`${what}: ${inner.message || code}`, { code: "connection_failed", outcome, retryable: true, cause });
 }

@@ -15,6 +15,9 @@ export function nodeHttp(agents: "own" | "global"): Http {
   if (!load) throw new TypeError("nodeHttp needs Node.js 20.16 or later");
   const ownAgents: Partial<Record<string, object>> = {};
 
+  /** A program may look for the code where `fetch` has it. */
+  const failure = (cause: Error & { code?: string }) => (agents === "own" ? Object.assign(new TypeError("fetch failed", { cause }), { code: cause.code }) : cause);
+
   const decoded = (incoming: Incoming): Emitter => {
     const encoding = incoming.headers["content-encoding"];
     if (!encoding || !/^((x-)?gzip|deflate|br)$/i.test(encoding)) return incoming;
@@ -26,7 +29,8 @@ export function nodeHttp(agents: "own" | "global"): Http {
 
   function responseOf(incoming: Incoming): HttpResponse {
     // Web streams are slow, so only `stream` makes one.
-    const read: HttpResponse["read"] = (onChunk) => new Promise((resolve, reject) => decoded(incoming).on("data", onChunk).on("error", reject).on("end", resolve));
+    const read: HttpResponse["read"] = (onChunk) =>
+      new Promise((resolve, reject) => decoded(incoming).on("data", onChunk).on("error", (error: Error) => reject(failure(error))).on("end", resolve));
     return {
       status: incoming.statusCode,
       headers: { get: (name) => incoming.headers[name] ?? null },
@@ -53,7 +57,7 @@ export function nodeHttp(agents: "own" | "global"): Http {
       // Some firewalls refuse a request that lacks one of these headers, which `fetch` sends too.
       request = module.request(url, { method, agent, headers: { accept: "*/*", "user-agent": "node", ...headers } }, (incoming) => resolve(responseOf(incoming)));
       if (agent && !request.reusedSocket) limitConnecting(request, name === "node:https" ? "secureConnect" : "connect");
-      request.on("error", reject).end(body);
+      request.on("error", (error: Error) => reject(failure(error))).end(body);
     });
     const abort = () => {
       request?.destroy();
@@ -64,7 +68,7 @@ export function nodeHttp(agents: "own" | "global"): Http {
 }
 
 function limitConnecting(request: Outgoing, event: string): void {
-  const timeOut = () => request.destroy(Object.assign(new Error(`no connection within ${CONNECT_TIMEOUT} ms`), { code: "CONNECT_TIMEOUT" }));
+  const timeOut = () => request.destroy(Object.assign(new Error(`no connection within ${CONNECT_TIMEOUT} ms`), { code: "UND_ERR_CONNECT_TIMEOUT" }));
   const cancel = after(CONNECT_TIMEOUT, timeOut);
   request.on("socket", (socket: Emitter) => socket.on(event, cancel)).on("close", cancel);
 }

@@ -76,6 +76,15 @@ describe("the choice of fetch or node:http", { skip: !process.getBuiltinModule }
     assert.deepEqual(await resultAt(url), ["*/*", "node"]);
   });
 
+  test("the code of a connection error is where fetch has it, and where node:http has it", async (t) => {
+    const closing = await serve(t, (_request, _body, response) => response.destroy());
+    const cut = await serve(t, (_request, _body, response) => response.writeHead(200, { "content-length": 9 }).write("{", () => response.destroy()));
+    for (const url of [closing, cut]) {
+      const [usual, explicit] = await Promise.all([undefined, true].map((nodeHttp) => resultAt(url, { nodeHttp }).catch(({ cause }) => cause)));
+      assert.deepEqual([usual.cause?.code, usual.code, explicit.code], Array(3).fill("ECONNRESET"));
+    }
+  });
+
   test("the options decide", async (t) => {
     const url = await serve(t, nameSender);
     assert.deepEqual(await Promise.all([{ nodeHttp: false }, { fetch }, { nodeHttp: true }].map((options) => resultAt(url, options))), ["fetch", "fetch", "node:http"]);
