@@ -52,7 +52,8 @@ let standIn: Http | undefined;
 /** Whether nothing in the program can tell `node:http` from `fetch`. */
 function canStandIn(url: string): boolean {
   const load = builtinLoader();
-  if (!load || !hasPlainFetch()) return false;
+  // Sockets would mix real timers with fake ones, which Sinon warns of.
+  if (!load || !hasPlainFetch() || !isTimerOfNode(setTimeout)) return false;
   if (!isUntouched) {
     const http = load("node:http");
     // A mock of `node:http` has never seen our requests.

@@ -34,6 +34,7 @@ describe("the choice of fetch or node:http", { skip: !process.getBuiltinModule }
     "a wrapper of fetch": ["const real = fetch; globalThis.fetch = function fetch(...all) { return real(...all) }", "fetch"],
     "a spy on fetch": ["globalThis.fetch = new Proxy(fetch, {})", "fetch"],
     "an instrumentation": ["(await import('node:diagnostics_channel')).subscribe('undici:request:create', () => {})", "fetch"],
+    "replaced timers": ["const real = setTimeout; globalThis.setTimeout = (...all) => real(...all)", "fetch"],
     "a mock of node:http": ["(await import('node:http')).default.request = () => process.exit(1)", "fetch"],
     "an agent with options": [`const { Agent, setGlobalDispatcher } = ${UNDICI}; setGlobalDispatcher(new Agent({ connect: { timeout: 9000 } }))`, "fetch"],
     "an interceptor": [`const undici = ${UNDICI}; undici.setGlobalDispatcher(new undici.Agent().compose((dispatch) => (options, handler) => dispatch(options, handler)))`, "fetch"],
