@@ -145,7 +145,8 @@ export class Client {
 
   /** The messages of a queue as jobs, which have an id, progress and a result, and can be cancelled. */
   jobs(queue: string): Jobs {
-    return new Jobs(this.#transport, this.#sharing, this.#consumers, queue);
+    const replacedPublish = () => (this.publish === OWN_PUBLISH ? undefined : this.publish.bind(this));
+    return new Jobs(this.#transport, this.#sharing, this.#consumers, queue, replacedPublish);
   }
 
   /** A push subscription, with its single messages and dead letters. */
@@ -190,6 +191,9 @@ export class Client {
     await allFinished(Array.from(this.#producers.busy, (producer) => producer[method]()));
   }
 }
+
+/** Taken now, because a spy can replace it on the prototype. */
+const OWN_PUBLISH = Client.prototype.publish;
 
 /** Unlike `Promise.all`, it waits for the others before it rejects. */
 async function allFinished(promises: Array<Promise<void>>): Promise<void> {

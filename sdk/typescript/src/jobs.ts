@@ -1,11 +1,11 @@
 import { isBytes } from "./bytes.js";
-import type { PublishOptions } from "./client.js";
+import type { Client, PublishOptions } from "./client.js";
 import type { Consumers } from "./consumers.js";
 import { hasCode } from "./errors.js";
 import { IN_WORKERD } from "./host.js";
 import type { RunningJob } from "./job_attempt.js";
 import { type JobEvent, jobEvents, type JobStateEvent } from "./job_events.js";
-import { checkedId, type JobInfo, jobInfo } from "./job_info.js";
+import { checkedId, jobId, type JobInfo, jobInfo } from "./job_info.js";
 import { WAIT_MAX } from "./job_waits.js";
 import { JobWorker, type JobWorkOptions } from "./job_worker.js";
 import { PAGE_MAX } from "./messages.js";
@@ -72,20 +72,25 @@ export class Jobs {
   readonly #consumers: Consumers;
   readonly #queue: string;
   readonly #path: string;
+  /** The client's `publish` if a subclass or a spy has replaced it. */
+  readonly #replacedPublish: () => Client["publish"] | undefined;
 
   /** @internal */
-  constructor(transport: Transport, sharing: Sharing, consumers: Consumers, queue: string) {
+  constructor(transport: Transport, sharing: Sharing, consumers: Consumers, queue: string, replacedPublish: () => Client["publish"] | undefined) {
     this.#transport = transport;
     this.#sharing = sharing;
     this.#consumers = consumers;
     this.#queue = queue;
     this.#path = pathOf("queues", queue);
+    this.#replacedPublish = replacedPublish;
   }
 
   /** Stores a job as `client.publish` stores a record, and returns its id. A topic that the queue does not read is refused. */
   async submit(value: unknown, options: SubmitOptions = {}): Promise<string> {
     onlyOptions(options, SUBMIT_OPTIONS);
-    const { topic = this.#queue } = options;
+    const { topic = this.#queue, ...record } = options;
+    const publish = this.#replacedPublish();
+    if (publish) return jobId(topic, await publish(topic, value, record));
     const write = new Write(value, options);
     const token = this.#transport.callerToken();
     return await this.#sharing.submits(this.#path, topic, write.encode, token && (await token)).add(write);

@@ -168,6 +168,19 @@ describe("shared writes", () => {
     assert.deepEqual(seen, range(3).flatMap(() => [["ada", "ada"], ["bob", "bob"]]));
   });
 
+  test("submit calls a publish that a subclass or a spy has replaced", async (t) => {
+    class Tenant extends Client {
+      publish(topic, value, options) {
+        return super.publish(topic, value, { ...options, headers: { tenant: "a" } });
+      }
+    }
+    const id = await new Tenant(node.url).jobs("tenants").submit(1, { key: "k" });
+    assert.deepEqual([(await client.jobs("tenants").get(id)).key, (await collect(client.read("tenants")))[0].headers], ["k", { tenant: "a" }]);
+    const jobs = client.jobs("spied");
+    const { mock } = t.mock.method(Client.prototype, "publish", async () => ({ partition: 1, offset: 2, timestamp: 3 }));
+    assert.deepEqual([await jobs.submit(7, { topic: "now", key: "k" }), mock.calls[0]?.arguments], ["now:1:2:3", ["now", 7, { key: "k" }]]);
+  });
+
   test("the option share decides", async (t) => {
     const { url, seen } = await proxy(t, node);
     for (const options of [{ fetch, share: true }, { share: false }]) {
