@@ -6,6 +6,7 @@ import { sleep } from "./time.js";
 const { WebSocketPair } = globalThis as { WebSocketPair?: new () => { 0: { readyState: number } } };
 
 export const IN_WORKERD = WebSocketPair !== undefined;
+export const IN_BROWSER = "XMLHttpRequest" in globalThis || "importScripts" in globalThis;
 /** How often a request in workerd checks state that other requests change. */
 export const POLL_INTERVAL = 5;
 

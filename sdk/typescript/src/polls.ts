@@ -1,9 +1,9 @@
 // Keeps long polls from using up the six connections that a browser has for a host, or a Cloudflare Worker for a request.
 
-import { type Context, currentContext, IN_WORKERD } from "./host.js";
+import { type Context, currentContext, IN_BROWSER, IN_WORKERD } from "./host.js";
 import { sleep } from "./time.js";
 
-export const FEW_CONNECTIONS = IN_WORKERD || "XMLHttpRequest" in globalThis || "importScripts" in globalThis;
+export const FEW_CONNECTIONS = IN_WORKERD || IN_BROWSER;
 const LONG_POLLS_MAX = 4;
 const SHORT_POLL_INTERVAL = 500;
 

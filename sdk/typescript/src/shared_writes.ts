@@ -2,12 +2,12 @@
 
 import { randomId } from "./bytes.js";
 import { AuthError, PilgrimageError, UnavailableError } from "./errors.js";
-import { IN_WORKERD } from "./host.js";
+import { IN_BROWSER, IN_WORKERD } from "./host.js";
 import { type Position, type RecordOptions, serialise } from "./records.js";
 import type { Spread } from "./spread.js";
 import { after, soon } from "./time.js";
 import { currentScope, currentTrace } from "./trace.js";
-import type { Call } from "./transport.js";
+import type { Call, Transport } from "./transport.js";
 
 /** A node lists the stored records of a failed write only up to this count. */
 const BATCH_RECORDS = 1000;
@@ -22,13 +22,16 @@ const SLOW_REQUESTS_MAX = 32;
 const STALLED_AFTER = 1000;
 /** For how long after a failure only records with the same destination share a request. */
 const SEPARATE_FOR = 5000;
+/** Makes the node respond soon after one partition has stored its records, so that one without a leader does not hold up the others. */
+const PARTIAL_WAIT = "pilgrimage-partial-wait";
+/** With less `retryFor`, that early response could fail calls whose partition is only slow. */
+const PARTIAL_RETRY_FOR = 10_000;
 
 /** Where the records go. `T` is what a call returns. */
 export interface Destination<T> {
   /** Stores serialised records, and returns a value for each. */
   append(records: string[], call: Call): Promise<T[]>;
   valueAt(position: Position): T;
-  mayShare(): boolean;
   /** Jobs have none, because a queue delivers those of one partition side by side. */
   spread?: Spread;
 }
@@ -142,10 +145,13 @@ export class SharedWrites<T> {
   #separateUntil = 0;
   #canShare = true;
 
-  constructor(private readonly destination: Destination<T>) {}
+  constructor(
+    private readonly destination: Destination<T>,
+    private readonly transport: Transport,
+  ) {}
 
   add(write: Write): Promise<T> {
-    if (write.sharedText === undefined || !this.#canShare || !this.destination.mayShare()) return this.#sendAlone(write);
+    if (write.sharedText === undefined || !this.#canShare || !this.transport.mayShare()) return this.#sendAlone(write);
     const spread = write.placement === undefined ? this.destination.spread : undefined;
     if (spread && !spread.isKnown) return spread.learn(() => this.#sendAlone(write), () => this.add(write));
     return new Promise((resolve, reject) => {
@@ -186,10 +192,14 @@ export class SharedWrites<T> {
     this.#awaited.add(request);
     // An instrumented `fetch` adds the active span to the request, and the node adds that to the records without one.
     const { write } = batch.find((entry) => !entry.write.trace.traceparent) ?? batch[0]!;
-    const call = batch.length === 1 ? write.call() : { headers: { "idempotency-key": randomId() } };
+    const call: Call = batch.length === 1 ? write.call() : { headers: { "idempotency-key": randomId() } };
+    // The CORS rules of older nodes do not allow the header.
+    if (batch.length > 1 && !IN_BROWSER && this.transport.retryFor >= PARTIAL_RETRY_FOR) call.headers![PARTIAL_WAIT] = "1s";
     let parts: Array<Array<Entry<T>>> = [];
     let isUncertain = false;
     call.onFailure = (error) => {
+      // A retry is for the slow partitions, which need the node's whole wait.
+      delete call.headers![PARTIAL_WAIT];
       this.#stopAwaiting(request);
       if ((error.status ?? 500) >= 500) this.#separateUntil = performance.now() + SEPARATE_FOR;
       for (const { record, partition, offset, timestamp } of error.problem?.stored ?? []) batch[record]?.resolve(this.destination.valueAt({ partition, offset, timestamp }));

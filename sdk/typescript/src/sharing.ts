@@ -33,7 +33,7 @@ export class Sharing {
       const spread = new Spread();
       const onResponse: Call["onResponse"] = (headers) => spread.onResponse(headers.get("pilgrimage-partition-count"));
       const append = (records: string[], call: Call) => this.append(path, records, { ...call, token, query: { encode }, onResponse });
-      return new SharedWrites({ append, spread, valueAt: (position) => position, mayShare: () => this.transport.mayShare() });
+      return new SharedWrites({ append, spread, valueAt: (position) => position }, this.transport);
     });
   }
 
@@ -52,7 +52,7 @@ export class Sharing {
         waits.onSubmitted(response, sentAt, wait);
         return response.ids;
       };
-      return new SharedWrites({ append, valueAt, mayShare: () => this.transport.mayShare() });
+      return new SharedWrites({ append, valueAt }, this.transport);
     });
   }
 

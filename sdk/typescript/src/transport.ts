@@ -134,11 +134,11 @@ function retryAfter(headers: Reply["headers"]): number {
 
 export class Transport {
   readonly report: (error: unknown) => void;
+  readonly retryFor: number;
   readonly #urls: string[];
   readonly #options: ClientOptions;
   readonly #http: HttpChoice;
   readonly #timeout: number;
-  readonly #retryFor: number;
   readonly #compress: boolean;
   /** The node in use. Any node serves any request, so it changes only after a failure. */
   #current = 0;
@@ -152,7 +152,7 @@ export class Transport {
     this.#options = { ...options };
     this.#http = chooseHttp(options);
     this.#timeout = milliseconds("timeout", options.timeout ?? "30s");
-    this.#retryFor = milliseconds("retryFor", options.retryFor ?? "60s");
+    this.retryFor = milliseconds("retryFor", options.retryFor ?? "60s");
     if (this.#timeout === 0) throw new RangeError("timeout must be greater than 0; Infinity turns it off");
     this.#compress = options.compress ?? !this.#urls.every((url) => isLoopback(new URL(url).hostname));
     if (typeof this.#compress !== "boolean") throw new TypeError("compress must be true or false");
@@ -234,7 +234,7 @@ export class Transport {
     const format = this.#accepted();
     if (text) format["content-type"] = "application/json";
     if (compressed) format["content-encoding"] = "gzip";
-    const retryFor = Math.min(call.retryFor ?? Infinity, this.#retryFor);
+    const retryFor = Math.min(call.retryFor ?? Infinity, this.retryFor);
     let node = this.#current;
     let uncertain = call.isUncertain ?? false;
     for (let attempt = 1; ; attempt++) {

@@ -1,6 +1,8 @@
 import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
+import { execFile } from "node:child_process";
 import { before, describe, test } from "node:test";
+import { promisify } from "node:util";
 import { Client, InvalidError } from "pilgrimage-client";
 import { asOldNode, proxy, refuse } from "./proxy.mjs";
 import { collect, http, range, sorted, start, stopClock, stopNodesAfterwards, until, values } from "./support.mjs";
@@ -73,12 +75,14 @@ describe("shared writes", () => {
       assert.deepEqual(sorted(await values(client, `bad-${kind}`)), range(4));
     });
 
-    test(`a batch whose response is lost is sent again unchanged, and stored once: ${kind}`, async (t) => {
+    test(`a batch whose response is lost is sent again without its partial wait, and stored once: ${kind}`, async (t) => {
       await client.topics.create(`lost-${kind}`);
       const { url, seen } = await proxy(t, node, ({ ask, forward, response }) => (seen.length > 1 ? forward() : ask().then(() => response.destroy())));
       const write = writer(url, `lost-${kind}`);
       await Promise.all(range(20).map((value) => write(value, { key: `${value}` })));
-      assert.deepEqual([seen.length, seen[1]], [2, seen[0]]);
+      const { "pilgrimage-partial-wait": partialWait, ...withoutPartialWait } = seen[0].headers;
+      assert.equal(partialWait, "1s");
+      assert.deepEqual([seen.length, seen[1]], [2, { ...seen[0], headers: withoutPartialWait }]);
       assert.deepEqual(sorted(await values(client, `lost-${kind}`)), range(20));
     });
 
@@ -94,6 +98,16 @@ describe("shared writes", () => {
       assert.deepEqual(sorted(sizes(seen.slice(1))), [1, 2]);
     });
   }
+
+  test("a lone call, a client with few retries and a page ask for no partial wait", async (t) => {
+    const { url, seen } = await proxy(t, node);
+    const burst = (own, count) => Promise.all(Array.from({ length: count }, () => own.publish("whole", 1, { key: "k" })));
+    await burst(new Client(url), 1);
+    await burst(new Client(url, { retryFor: 0 }), 2);
+    const page = `globalThis.XMLHttpRequest = class {}; const { Client } = await import("pilgrimage-client"); await (${burst})(new Client("${url}", { share: true }), 2)`;
+    await promisify(execFile)(process.execPath, ["--experimental-global-webcrypto", "--input-type=module", "--eval", page]);
+    assert.deepEqual([sizes(seen), seen.filter(({ headers }) => headers["pilgrimage-partial-wait"])], [[1, 2, 2], []]);
+  });
 
   test("a partition that refuses or hangs holds up no other call", async (t) => {
     await client.topics.create("stuck");
