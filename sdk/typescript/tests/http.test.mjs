@@ -61,7 +61,7 @@ describe("the choice of fetch or node:http", { skip: !process.getBuiltinModule }
     "another tracer": [tracer, [1, 1]],
     "a spy on fetch": [changes["a spy on fetch"][0], [1, 1]],
     "an interceptor": [changes["an interceptor"][0], [1, 1]],
-    "fake timers": ["globalThis.setTimeout = () => {}", [1, 1]],
+    "fake timers": ["globalThis.setTimeout = () => ({ unref() {}, refresh() {} })", [1, 1]],
   })) {
     test(`calls ${sizes.length > 1 ? "go alone" : "share a request"} after the program has installed ${name}`, async (t) => {
       const seen = [];
