@@ -96,7 +96,7 @@ export class Jobs {
     return await this.#sharing.submits(this.#path, topic, write.encode, token && (await token)).add(write);
   }
 
-  /** Returns a job as soon as it has ended, or else as it is after `wait`. The wait outlasts outages. */
+  /** Returns a job as soon as it has ended, or else as it is after `wait`. The wait outlasts outages, which only `signal` keeps from prolonging it. */
   async get<Result = unknown, Progress = unknown>(id: string, options: GetJobOptions = {}): Promise<JobInfo<Result, Progress>> {
     onlyOptions(options, ["wait", "input", "signal"]);
     const { signal } = options;

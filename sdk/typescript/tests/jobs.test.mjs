@@ -4,6 +4,7 @@ import { gzipSync } from "node:zlib";
 import { AuthError, Client, NotFoundError, Snooze } from "pilgrimage-client";
 import { collect, http, intercepting, losingResponses, range, serve, start, stopNodesAfterwards, until } from "./support.mjs";
 import { ended, forever, startWorker, untilStopped, withoutLevel } from "./job_support.mjs";
+import { proxy } from "./proxy.mjs";
 
 const problem = (status, code) => Response.json({ status, code, detail: "says the test", outcome: "refused", retryable: status === 503 }, { status });
 
@@ -244,6 +245,19 @@ describe("jobs", { concurrency: 8 }, () => {
     const jobs = new Client(node.url, { fetch: impatient, retryFor: 0, onError() {} }).jobs("waits");
     await assert.rejects(jobs.get(id, { wait: Infinity, signal: stop.signal }), /the caller has left/);
     assert.deepEqual(waits, Array(5).fill("30000ms"));
+  });
+
+  test("a short wait outlasts an outage, unless its signal ends it", async (t) => {
+    const id = await client.jobs("restart").submit(1);
+    let isDown = true;
+    const { url, seen } = await proxy(t, node, ({ response, forward }) => (isDown ? response.destroy() : forward()));
+    const [jobs, stop] = [new Client(url, { onError() {} }).jobs("restart"), new AbortController()];
+    const [patient, hurried] = [jobs.get(id, { wait: 1 }), jobs.get(id, { wait: 1, signal: stop.signal })];
+    await until("retries", () => seen.length >= 4);
+    stop.abort(new Error("too late"));
+    await assert.rejects(hurried, /too late/);
+    isDown = false;
+    assert.equal((await patient).ended, false);
   });
 
   test("nodeHttp carries jobs, streams, compression and failures without fetch", { skip: !process.getBuiltinModule }, async (t) => {
