@@ -9,6 +9,7 @@ import pytest
 from opentelemetry import trace
 from pilgrimage import Client, ConflictError
 from support import ROOT, fill, serving, values, wait_until
+from test_shared_writes import together
 
 DOCUMENT = json.loads((ROOT / "openapi/openapi.json").read_text())
 OPERATIONS = [
@@ -107,6 +108,10 @@ def test_every_operation_and_parameter_is_offered_or_left_out_on_purpose(http, n
         return response.status_code, {name: value for name, value in response.headers.items() if name.startswith("pilgrimage-")}, response.content
 
     with serving(record) as url, Client(url) as client:
+        with Client(url, share=False) as apart:
+            jobs = apart.jobs(f"{name}-apart")
+            jobs.get(jobs.cancel(jobs.submit(0)).id, wait=30)
+        together(url, lambda shared: [call for n in range(2) for call in (shared.publish(f"{name}-shared", n, key="k"), shared.jobs(f"{name}-shared").submit(n))])
         use_every_option(client, name, monkeypatch)
     unused = set()
     for _, _, operation in OPERATIONS:
