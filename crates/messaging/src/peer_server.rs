@@ -15,6 +15,7 @@ use crate::mirrors::{AppendMirrored, DescribeCopy, MoveOffsets};
 use crate::objects::{Growth, Reserve};
 use crate::queues::backlog::{CountScheduled, DescribeRetained};
 use crate::queues::oldest_due::FindOldestDue;
+use crate::read::hidden_record::ReadHidden;
 use crate::read::keys::FindKey;
 use crate::read::keys::all::FindRecords;
 use crate::read::keys::fetch::FetchKey;
@@ -126,6 +127,7 @@ pub async fn serve(messaging: &Messaging, path: &str, bytes: Bytes) -> Served {
         FindRecords::PATH => on(bytes, |ask, key| reader.serve_find_records(ask, key)).await,
         FindTexts::PATH => plain(bytes, |ask| reader.serve_find_texts(ask)).await,
         FindHidden::PATH => on(bytes, |ask, keys| reader.serve_find_hidden(ask, keys)).await,
+        ReadHidden::PATH => on(bytes, |ask, _| reader.serve_read_hidden(ask)).await,
         Bounds::PATH => plain(bytes, |ask| reader.serve_bounds(ask)).await,
         FindOldestDue::PATH => plain(bytes, |ask| queues.serve_oldest_due(ask)).await,
         CountScheduled::PATH => {

@@ -222,8 +222,11 @@ impl<'a> EventWrite<'a> {
 
     #[boxed]
     async fn is_at(&self, place: Placed) -> Result<bool> {
-        let (records, _) = self.read(place.partition, place.offset.into(), 1).await?;
-        Ok(records.iter().any(|it| self.is_this(&it.record)))
+        let (sources, topic) = (self.sources, &self.of.topic);
+        let mut memory = sources.reads.reserve(READ_BYTES).await;
+        let read = (sources.reader).acknowledged_record(topic, place.partition, place.offset);
+        let stored = memory.run(read).await?;
+        Ok(stored.is_some_and(|it| self.is_this(&it.record)))
     }
 
     /// Looks for the record of an entry, whose write may have failed.

@@ -7,8 +7,9 @@ use serde_json::{Value, json};
 
 use crate::support::caller::{Caller, Reply};
 use crate::support::cluster::Cluster;
+use crate::support::kafka_transactional::Transactional;
 use crate::support::server::Server;
-use crate::support::{ANY_PORT, Node, command};
+use crate::support::{ANY_PORT, Node, command, wait_until};
 
 const SOURCE: &str = "/v1/sources/forms";
 const HOOK: &str = "/v1/hooks/forms";
@@ -101,6 +102,26 @@ async fn concurrent_copies_of_events_that_share_an_id_are_each_stored_once() {
         .for_each_concurrent(12, |it| send(&api, json!({"id": it / 12, "key": it % 3})))
         .await;
     assert_eq!(stored(&api).await, 90);
+}
+
+#[tokio::test]
+async fn events_behind_an_open_transaction_are_each_stored_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start_in(&dir.path().join("data"), &["--kafka-listen", "0"]).await;
+    let api = Caller::anonymous(&node);
+    api.topic("forms", &[]).await;
+    let mut typed = settings();
+    typed["event_type_from"] = json!("/key");
+    api.put(SOURCE, typed).await.expect(201);
+    let mut producer = Transactional::start(&api, "billing").await;
+    producer.write("forms", "undecided", "aborted").await;
+    // Each id has two events, and each event is sent four times.
+    futures_util::stream::iter(0..80_u32)
+        .for_each_concurrent(8, |it| send(&api, json!({"id": it / 8, "key": it % 2})))
+        .await;
+    assert_eq!(producer.end(false).await, 0);
+    wait_until("the events", || async { stored(&api).await != 0 }).await;
+    assert_eq!(stored(&api).await, 20);
 }
 
 #[tokio::test]

@@ -143,6 +143,7 @@ capabilities! {
     9 DeletedQueues     "What a deleted queue or a removed topic had finished."
     9 ExactSizeLimits   "`retention_bytes` also applies within the newest segment, except in one that was begun before this level."
     9 ExtendedSnapshots "Producer snapshots with an overflow section, on disk, in the object store and for new replicas."
+    9 HiddenReads       "The request for one record behind an open transaction."
     9 JavaZstd          "Java consumers get the zstd that a topic's `compression.type` names, if the cluster was founded at this level."
     9 JobHistory        "Lists and retries of jobs, and the timeouts, times and stack traces that a queue stores for them."
     9 KafkaRecords      "Batches whose uncompressed records are stored as a Kafka producer has sent them."

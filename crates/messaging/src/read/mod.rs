@@ -4,6 +4,7 @@ mod by_key;
 mod cursor;
 mod follower;
 pub(super) mod gaps;
+pub(super) mod hidden_record;
 pub(super) mod keys;
 pub(super) mod peer;
 pub(super) mod positions;

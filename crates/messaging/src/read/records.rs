@@ -37,7 +37,7 @@ impl Reader {
 
 /// The records from `at` on, up to the batch that reaches `bytes` or the record that reaches `most_memory`, and where
 /// the rest begins if there is any.
-fn decode(
+pub(super) fn decode(
     mut cursor: RecordCursor,
     at: Offset,
     bytes: usize,
