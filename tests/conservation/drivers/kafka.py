@@ -7,6 +7,7 @@ from typing import Any, TypeVar
 
 from confluent_kafka import (
     OFFSET_BEGINNING,
+    OFFSET_INVALID,
     Consumer,
     ElectionType,
     IsolationLevel,
@@ -175,7 +176,10 @@ class Kafka:
         def offset(spec: OffsetSpec) -> int:
             # A new client for each attempt, because one may have cached a partition without a leader.
             admin = AdminClient(self.settings)
-            return admin.list_offsets({wanted: spec}, isolation_level=level, request_timeout=10)[wanted].result().offset
+            found = admin.list_offsets({wanted: spec}, isolation_level=level, request_timeout=10)[wanted].result().offset
+            # librdkafka returns this instead of an error if the leader does not respond. "No such record" is -1.
+            expect(found != OFFSET_INVALID, "a lookup of an offset keeps timing out", topic, partition)
+            return found
 
         found = retry(lambda: offset(OffsetSpec.for_timestamp(timestamp)))
         return found if found >= 0 else retry(lambda: offset(OffsetSpec.latest()))

@@ -226,7 +226,8 @@ class Queue(Consumer):
         delay = 0 if self.name in record.redriven else record.delay
         require(record.sent_at + delay - DELAY_TOLERANCE < now, "a delayed message came early", self.name, record)
         if self.settings.get("latest_per_key") and record.key:
-            require(record.size is not None, "a cancellation was delivered", self.name, record)
+            # It was a message to an earlier queue of this name, and someone has asked for it again.
+            require(record.size is not None or self.name in record.redriven, "a cancellation was delivered", self.name, record)
         require(not (newer := self.replacements(record, asked_at)), "a replaced or cancelled message was delivered", self.name, record, newer)
 
     def replacements(self, record: Record, before: float) -> list[Record]:
