@@ -1,12 +1,13 @@
 """The end of every run: finishes all work, and accounts for every record and message."""
 
 import re
+from functools import partial
 
 from drivers.waiting import eventually, expect
 from model.consumer import Consumer
 from model.queue import Queue
 from model.rules import require
-from operations.draining import drain_queue
+from operations.draining import drain_queue, while_finishing
 from operations.groups import poll
 from operations.jobs import check_jobs
 from operations.letters import discard_letters, finish_move, read_letters, redrive
@@ -36,7 +37,7 @@ def audit(world: World) -> None:
     for queue in world.queues.keys() & SUBSCRIPTIONS:
         alter_subscription(world, queue, {"give_up_after": "never"})
     for queue in world.queues.values():
-        eventually(lambda queue=queue: drain_queue(world, queue))
+        while_finishing(queue, partial(drain_queue, world, queue))
         redrive_past_obstacles(world, queue)
         world.update_model()
     eventually(lambda: finish_work(world))

@@ -1,8 +1,9 @@
 """Finishing all messages of a queue or a subscription."""
 
 import time
+from collections.abc import Callable
 
-from drivers.waiting import eventually, expect
+from drivers.waiting import NotYet, eventually, expect
 from model.queue import Queue
 from world import LONG_DELAY, SUBSCRIPTIONS, Skip, World
 
@@ -28,7 +29,18 @@ def catch_up(world: World, queue: str) -> None:
         owed = [it for it in model.owed() if queue not in it.redriven]
         expect(not owed, "messages are lost", queue, owed)
 
-    eventually(attempt)
+    while_finishing(model, attempt)
+
+
+def while_finishing(queue: Queue, attempt: Callable[[], None]) -> None:
+    """Only a whole timeout without a finished message is a stall. A full queue with `latest_per_key` scans its backlog for every few messages."""
+    while True:
+        finished = len(queue.finished)
+        try:
+            return eventually(attempt)
+        except NotYet:
+            if len(queue.finished) <= finished:
+                raise
 
 
 def drain_queue(world: World, queue: Queue) -> None:
