@@ -246,7 +246,12 @@ async fn a_group_whose_subscription_is_hidden_counts_as_reading_the_topics_of_it
         [
             group("pending", &[], false),
             group("reading", &["new"], true),
-            group("rebalancing", &["old"], true)
+            group("rebalancing", &["old"], true),
+            Group {
+                kind: crate::GroupKind::Connect,
+                offsets: BTreeMap::new(),
+                ..group("workers", &[], true)
+            }
         ]
     );
 }
