@@ -232,7 +232,9 @@ class Queue(Consumer):
 
     def replacements(self, record: Record, before: float) -> list[Record]:
         """The records that had certainly replaced or cancelled its message by then."""
-        return [it for it in self.logs[record.topic].newer(record) if self.settings.get("latest_per_key") and it.committed_at < before]
+        newer = [it for it in self.logs[record.topic].newer(record) if self.settings.get("latest_per_key") and it.committed_at < before]
+        # A redriven copy can outlast the newer records of its key, even their topic, and nothing then tells of them.
+        return [it for it in newer if not (it.is_removed and self.name in record.redriven)]
 
     def check_key_order(self, record: Record, run: list[Record]) -> None:
         """Every older message of its key must be finished, or come before it in the same `run`."""
