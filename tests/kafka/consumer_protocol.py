@@ -112,6 +112,9 @@ def run_under_load(stages: list[set[int]], settings: Callable[[int], Settings]) 
                 wait_for(f"equal shares for {members}", partial(is_settled, len(sent) + 500))
             equal(producer.flush(TIMEOUT), 0)
             wait_for("all records", lambda: check_members() or ledger.count() >= len(sent))
+            # A cooperative member loses its last commit if it closes during the rebalance that another's close has begun.
+            if any(settings(it).get("partition.assignment.strategy") == "cooperative-sticky" for it in running):
+                wait_for("the commits", lambda: http("GET", f"/v1/groups/{group}")["lag"] == 0)
         finally:
             for stop, _ in running.values():
                 stop.set()

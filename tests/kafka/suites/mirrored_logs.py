@@ -184,7 +184,7 @@ class Mirror:
                     headers = [[name, text.decode()] for name, text in it.headers()]
                     records.append(Record(it.partition(), it.offset(), it.timestamp()[1], it.key().decode(), it.value().decode(), headers))
             # Quix Streams waits for its position to reach the end, which takes a marker in the last gap.
-            equal([it.offset for it in consumer.position([TopicPartition(self.name, it) for it in range(3)])], [ends[it] for it in range(3)])
+            equal([max(it.offset, 0) for it in consumer.position([TopicPartition(self.name, it) for it in range(3)])], [ends[it] for it in range(3)])
         return sorted(records, key=lambda it: it.partition), [ends[it] for it in range(3)]
 
 
