@@ -88,6 +88,15 @@ impl Progress {
                     };
                     queue.apply(&mut trace, records, index, now);
                     match (queue.statuses[index], trace.state) {
+                        // A plain queue leaves out nothing else. A restore or another replica may still have the record.
+                        (Status::Ended(Outcome::Excluded), _)
+                            if kind == ConsumerKind::Queue
+                                && !may_be_excluded
+                                && !queue.latest_per_key =>
+                        {
+                            let why = "compaction had removed it when the queue came to it";
+                            trace.set(MessageState::Skipped, Some(why));
+                        }
                         (Status::Ended(Outcome::Excluded), _) if trace.detail.is_none() => {
                             trace.set(MessageState::Excluded, exclusion);
                         }
