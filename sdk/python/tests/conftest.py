@@ -55,7 +55,7 @@ def slow_stops(monkeypatch):
 @pytest.fixture
 def trusting(monkeypatch):
     """On a busy machine, the thread that sends for others can seem blocked."""
-    monkeypatch.setattr("pilgrimage._scopes._THREAD_PATIENCE", TIMEOUT)
+    monkeypatch.setattr("pilgrimage._scopes._THREAD_LEADER_TIMEOUT", TIMEOUT)
 
 
 @pytest.fixture

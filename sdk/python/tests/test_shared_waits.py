@@ -57,7 +57,7 @@ def test_a_job_costs_its_caller_one_request(relay, name, unhurried, echo, is_asy
 
 @pytest.mark.parametrize("is_async", [False, True])
 def test_concurrent_callers_need_less_than_a_request_for_a_job(relay, name, unhurried, echo, joined, is_async, monkeypatch):
-    monkeypatch.setattr("pilgrimage._gathering._PATIENCE", TIMEOUT)
+    monkeypatch.setattr("pilgrimage._gathering._GATHER_TIMEOUT", TIMEOUT)
     # The first job takes two requests. The next request is held until all callers have come.
     relay.intercept = lambda _: wait_until(lambda: len(relay.seen) <= 2 or len(joined) == 33) and None
 
@@ -209,7 +209,7 @@ def test_waiters_are_served_whatever_becomes_of_their_round(relay, client, name,
 
 def test_a_thread_that_blocks_the_reader_of_its_round_asks_itself_and_then_shares_no_more(relay, client, name, log_lock, monkeypatch):
     monkeypatch.setattr("pilgrimage._job_feeds._MAX_DIRECT", 0)
-    monkeypatch.setattr("pilgrimage._scopes._THREAD_PATIENCE", 0.2)
+    monkeypatch.setattr("pilgrimage._scopes._THREAD_LEADER_TIMEOUT", 0.2)
     id, gather, listeners = client.jobs(name).cancel(client.jobs(name).submit(0)).id, Wait._gather, []
 
     async def gather_both(wait, feed, due):

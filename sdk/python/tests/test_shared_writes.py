@@ -39,7 +39,7 @@ def unhurried(monkeypatch):
 @pytest.fixture
 def patient(monkeypatch, trusting):
     """Calls gather for as long as a request is in flight."""
-    monkeypatch.setattr("pilgrimage._gathering._PATIENCE", TIMEOUT)
+    monkeypatch.setattr("pilgrimage._gathering._GATHER_TIMEOUT", TIMEOUT)
     monkeypatch.setattr("pilgrimage._spread._FIRST_RESPONSE_TIMEOUT", TIMEOUT)
 
 
@@ -151,7 +151,7 @@ def test_a_thread_that_blocks_the_sender_of_its_request_sends_it_itself_and_then
 
 
 def test_a_refusal_proves_nothing_once_another_thread_has_sent_the_same_request(relay, client, name, pair, monkeypatch):
-    monkeypatch.setattr("pilgrimage._scopes._THREAD_PATIENCE", 0.05)
+    monkeypatch.setattr("pilgrimage._scopes._THREAD_LEADER_TIMEOUT", 0.05)
     may_go = threading.Event()
     relay.intercept = lambda request: may_go.wait(TIMEOUT) and problem(403, "forbidden") if request is relay.seen[0] else None
     with Client(relay.url) as shared:
@@ -340,7 +340,7 @@ def test_greenlets_share_requests_and_survive_each_others_timeouts(relay, client
     has_come, may_go = relay.hold_first("records")
     program = """
 import gevent, pilgrimage._gathering as g, pilgrimage._scopes as s
-g._PATIENCE = g._STUCK_AFTER = s._THREAD_PATIENCE = 600
+g._GATHER_TIMEOUT = g._STUCK_AFTER = s._THREAD_LEADER_TIMEOUT = 600
 client = Client(url)
 first, killed, *others = [gevent.spawn(client.publish, name, n, partition=0) for n in range(10)]
 gevent.idle()
@@ -376,7 +376,7 @@ def test_a_child_does_not_wait_for_its_parents_request(relay, client, name):
     has_come, may_go = relay.hold_first("records")
     program = """
 import pilgrimage._gathering as g
-g._PATIENCE = 600
+g._GATHER_TIMEOUT = 600
 client = Client(url)
 def publish(value):
     (thread := threading.Thread(target=client.publish, args=(name, value))).start()

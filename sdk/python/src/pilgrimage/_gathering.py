@@ -19,7 +19,7 @@ _MAX_RECORDS = 1000
 _MAX_BYTES = 2**19
 _MAX_RECORD_BYTES = 2**15
 # A batch leaves this long after the one before it at the latest, so that neither a slow partition nor a long link holds it up.
-_PATIENCE = 0.01
+_GATHER_TIMEOUT = 0.01
 # After a failure, and beside a request that takes this long, a record that is bound to a partition goes alone.
 _TROUBLE = 5.0
 _STUCK_AFTER = 1.0
@@ -94,7 +94,7 @@ class Batch:
             self._settle(call, error if call is self.leader else copy.copy(error))
 
     def attempt_failed(self, error: PilgrimageError) -> bool:
-        """Returns whether the leader must end its retries, because it is settled or must send the request anew."""
+        """Returns whether the leader must end its retries, because it is settled or must send the request again."""
         if self._is_lone:
             return False
         # The node may have cut its wait short, so a partition that is only slow gets another attempt even without retries.
@@ -144,8 +144,8 @@ def _can_share(call: Call) -> bool:
 class Lane:
     """The batches of one topic and route."""
 
-    def __init__(self, patience: float) -> None:
-        self.spread, self.is_mocked, self._patience = Spread(), False, patience
+    def __init__(self, leader_timeout: float) -> None:
+        self.spread, self.is_mocked, self._leader_timeout = Spread(), False, leader_timeout
         self._gathering: Batch | None = None
         self._latest: Batch | None = None
         # When each has left, oldest first.
@@ -156,7 +156,7 @@ class Lane:
         """Returns `None` if the call must go alone."""
         if self.is_mocked or not _can_share(call) or ((call.draft.is_bound or call.partition is not None) and self._is_troubled(now)):
             return None
-        batch = self._gathering = self._gathering or Batch(now + self._patience)
+        batch = self._gathering = self._gathering or Batch(now + self._leader_timeout)
         batch.calls[call], batch.leader = None, batch.leader or call
         batch.size += call.draft.size
         if len(batch.calls) >= _MAX_RECORDS or batch.size >= _MAX_BYTES:
@@ -172,7 +172,7 @@ class Lane:
         if batch.leader is not call and now < batch.overdue:
             return batch.overdue - now
         if batch is self._gathering:
-            if batch.leader is call and self._latest in self._in_flight and (pause := self._in_flight[self._latest] + _PATIENCE - now) > 0:
+            if batch.leader is call and self._latest in self._in_flight and (pause := self._in_flight[self._latest] + _GATHER_TIMEOUT - now) > 0:
                 return pause
             self._gathering = None
         if batch.began is None:

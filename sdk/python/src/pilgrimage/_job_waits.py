@@ -55,7 +55,7 @@ class Wait:
                 except UnavailableError:
                     break
                 # If only the node had hung, the reader would have left or asked again by now.
-                if overdue is not None and overdue.reader is not None and overdue.expected_end(0) + self._scope.patience < time.monotonic():
+                if overdue is not None and overdue.reader is not None and overdue.expected_end(0) + self._scope.leader_timeout < time.monotonic():
                     self._scope.note_blocked_caller()
                 if job.ended or not self._left():
                     return job
@@ -95,10 +95,10 @@ class Wait:
                     continue
                 if must_read:
                     await self._read(feed)
-                patience = feed.expected_end(began) + self._scope.patience - time.monotonic()
-                if listener.news is not None or patience <= 0:
+                until_overdue = feed.expected_end(began) + self._scope.leader_timeout - time.monotonic()
+                if listener.news is not None or until_overdue <= 0:
                     return
-                await listener.signal.wait(min(left, patience))
+                await listener.signal.wait(min(left, until_overdue))
         except GeneratorExit:
             can_wait = False
             raise

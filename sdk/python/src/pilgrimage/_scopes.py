@@ -1,7 +1,7 @@
 """The calls that may share requests: those of one event loop, or those of a process's threads.
 
 Sharing needs no thread or task of its own. One of the callers sends or reads for the others, and another takes over when it leaves.
-A thread that does so runs its program's logging handlers, which may need a lock that a waiting thread holds. So threads have limited patience.
+A thread that does so runs its program's logging handlers, which may need a lock that a waiting thread holds. So a thread waits for another only up to a timeout.
 """
 
 import asyncio
@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Any, Protocol, TypeVar
 
 # Longer than a node holds a shared write for a partition that is in trouble.
-_THREAD_PATIENCE = 2.0
+_THREAD_LEADER_TIMEOUT = 2.0
 _APART_FOR = 600.0
 
 
@@ -74,10 +74,10 @@ P = TypeVar("P", bound=Part)
 class Scope:
     """`mutex` guards the parts, and is never held across I/O or logging. No part refers to the client, which could then not become garbage."""
 
-    def __init__(self, signal: Callable[[], Signal], patience: float = math.inf) -> None:
+    def __init__(self, signal: Callable[[], Signal], leader_timeout: float = math.inf) -> None:
         self.signal, self.mutex = signal, threading.RLock()
         # How long a caller waits for another that is overdue, before it sends a request itself.
-        self.patience = patience
+        self.leader_timeout = leader_timeout
         self.apart_until = -math.inf
         self._parts: dict[object, Any] = {}
 
@@ -99,7 +99,7 @@ class Scope:
 
 class _ThreadScope(Scope):
     def __init__(self) -> None:
-        super().__init__(ThreadSignal, _THREAD_PATIENCE)
+        super().__init__(ThreadSignal, _THREAD_LEADER_TIMEOUT)
         self.callers: set[int] = set()
 
     def leave(self) -> None:

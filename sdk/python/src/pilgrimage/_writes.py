@@ -22,7 +22,7 @@ Append = Callable[..., Awaitable[list[Any]]]
 
 class _Lanes:
     def __init__(self, scope: Scope) -> None:
-        self._patience = scope.patience
+        self._leader_timeout = scope.leader_timeout
         self._lanes: dict[Hashable, Lane] = {}
 
     def get(self, name: Hashable) -> Lane:
@@ -30,7 +30,7 @@ class _Lanes:
             if len(self._lanes) >= _MAX_LANES:
                 # Its calls keep it until they end.
                 del self._lanes[next(iter(self._lanes))]
-            self._lanes[name] = Lane(self._patience)
+            self._lanes[name] = Lane(self._leader_timeout)
         return self._lanes[name]
 
     async def close(self) -> None:
@@ -114,7 +114,7 @@ async def _take_part(transport: Transport, scope: Scope, lane: Lane, batch: Batc
                 continue
             await _lead(scope, lane, own, send, None if began is None else max(began + transport.retry_for - now, 0))
             # After a stall of the node, the leader has its response as soon as a copy has.
-            if own is not batch and batch.calls and isinstance(call.result, dict | str) and time.monotonic() - now < scope.patience / 2:
+            if own is not batch and batch.calls and isinstance(call.result, dict | str) and time.monotonic() - now < scope.leader_timeout / 2:
                 scope.note_blocked_caller()
     finally:
         with scope.mutex:
