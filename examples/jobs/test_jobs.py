@@ -33,7 +33,9 @@ class Service:
         self.environment = {**os.environ, "PILGRIMAGE_URL": node.url, "PILGRIMAGE_TOKEN": self.admin.api_keys.create("app", user="app")["key"] or "", "GRACE": "0s", "SENTRY_DSN": ""}
         listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
         stack.enter_context(self.process("-m", "uvicorn", "app:app", "--fd", str(listener.fileno()), pass_fds=[listener.fileno()]))
-        self.visitor = stack.enter_context(httpx.Client(base_url=f"http://127.0.0.1:{listener.getsockname()[1]}", timeout=TIMEOUT))
+        # uvicorn may close an idle connection just as a request is sent on it, and httpx does not retry as a browser does.
+        limits = httpx.Limits(max_keepalive_connections=0)
+        self.visitor = stack.enter_context(httpx.Client(base_url=f"http://127.0.0.1:{listener.getsockname()[1]}", timeout=TIMEOUT, limits=limits))
 
     @contextmanager
     def process(self, *arguments: str, **options: Any) -> Iterator[subprocess.Popen[bytes]]:
