@@ -1,11 +1,13 @@
 """Queues whose jobs do not run."""
 
 from functools import partial
+from pathlib import Path
 from urllib.parse import urlsplit
+from urllib.request import ProxyHandler, Request, build_opener
 
 import yaml
 from dashboard import every_query_returns_data
-from harness import ROOT, Node, equal, wait_for
+from harness import PASSWORD, ROOT, TIMEOUT, Node, equal, wait_for
 from prometheus import Prometheus, await_metric
 from restarts import restart, restart_with_clock
 from scenarios import scenario
@@ -94,6 +96,24 @@ def a_job_keeps_failing() -> None:
     node.produce("mails", ["poison"])
     repeat(lambda: node.post("/v1/queues/mails/acknowledge", {"release": [{"token": it} for it in acquire(node, "mails", wait="1s")]}))
     Prometheus([node]).fires("QueueStuck", queue="mails")
+
+
+@scenario("soak", "QueueWorkersRefused")
+def a_worker_is_beyond_its_quota() -> None:
+    Path("password").write_text(PASSWORD)
+    node = Node("one", "--auth", "--admin-password-file", "password")
+    put(node, "/v1/queues/mails", lock="1h")
+    node.append("mails", [{"value": "x" * 500_000}] * 2)
+    headers = {"authorization": f"Bearer {node.login('worker', 'consumer')[1]}"}
+    put(node, "/v1/users/worker", limits={"bytes_per_second": "1KB"})
+    restart_with_clock(node, "+1h")
+    # Its first job spends the quota of many minutes.
+    request = Request(f"{node.url}/v1/queues/mails/acquire", headers=headers, method="POST")
+    repeat(lambda: build_opener(ProxyHandler({})).open(request, timeout=TIMEOUT).read())
+    await_metric(node, 'pilgrimage_queue_held_back{queue="mails",cause="workers_refused"} 1')
+    prometheus = Prometheus([node], basic_auth={"username": "admin", "password": PASSWORD})
+    prometheus.fires("QueueWorkersRefused", queue="mails")
+    prometheus.clears("QueueHasTooFewWorkers")
 
 
 @scenario("soak", "QueueFull")

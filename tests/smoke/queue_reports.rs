@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 
 use crate::support::api::Api;
-use crate::support::jobs::{ACKNOWLEDGE, ACQUIRE, QUEUE, running, take};
+use crate::support::jobs::{ACKNOWLEDGE, ACQUIRE, QUEUE, id_of, running, take};
+use crate::support::server::Server;
 use crate::support::{Node, eventually, require};
 
 /// Waits until a queue's cause, due messages, busy and idle workers and runnable messages are these.
@@ -122,6 +123,57 @@ async fn only_due_messages_have_an_age_and_call_for_workers() {
     api.post(ACQUIRE, json!({"wait": "50s", "lock": "1h"}))
         .await;
     reports(&api, QUEUE, json!([null, 0, 1, 0, 1])).await;
+}
+
+#[tokio::test]
+async fn a_worker_beyond_its_quota_is_reported_as_refused_and_a_stranger_is_not() {
+    let server = Server::start().await;
+    let admin = &server.admin;
+    let api = Api {
+        caller: admin.clone(),
+    };
+    let worker = admin.user("worker", &["consumer", "producer"]).await;
+    let stranger = admin.user("stranger", &[]).await;
+    api.put(QUEUE, json!({"concurrency": 1})).await;
+    write_for_one_key(&api, 2).await;
+    let job = &take(&api, 1).await[0];
+    api.put("/v1/queues/other", json!({"topics": ["ai"]})).await;
+    for user in ["worker", "stranger"] {
+        let limits = json!({"limits": {"bytes_per_second": 1000}});
+        api.put(&format!("/v1/users/{user}"), limits).await;
+    }
+    // These writes spend the quotas of many minutes.
+    admin.topic("spent", &[]).await;
+    admin.acl("stranger allow write topic spent").await;
+    for user in [&worker, &stranger] {
+        user.publish("spent", &"x".repeat(900_000)).await.success();
+        user.publish("spent", "x").await.throttled();
+    }
+    assert!(stranger.post(ACQUIRE, json!({})).await.is_forbidden());
+
+    let result = json!({"token": job["token"], "value": 1});
+    for (queue, cause, path, body) in [
+        ("/v1/queues/other", "no_worker", "acquire".into(), json!({})),
+        (
+            QUEUE,
+            "concurrency",
+            format!("jobs/{}/result", id_of(job)),
+            result,
+        ),
+    ] {
+        let report = format!("{queue}/report");
+        assert_eq!(api.get(&report).await["held_by"], cause);
+        eventually("the report to name the refusals", async || {
+            worker
+                .post(&format!("{queue}/{path}"), body.clone())
+                .await
+                .throttled();
+            let report = api.get(&report).await;
+            require(report["held_by"] == "workers_refused", report)
+        })
+        .await;
+    }
+    reports(&api, QUEUE, json!(["concurrency", 1, 1, 0, 1])).await;
 }
 
 /// Waits until the series that start with this have that sum.

@@ -99,8 +99,10 @@ def calls_need_the_rights_that_the_manual_lists() -> None:
     wait_for("the audit log", lambda: expected <= {(it["event"], it["action"].split()[1]) for it in node.values("__audit") if it.get("principal") == "shop"})
     http("PUT", f"{node.url}/v1/users/shop", {"limits": {"bytes_per_second": "1KB"}})
     queue.send("x" * 500_000)
-    with refused("RequestThrottled"):
-        queue.send()
+    for call in (queue.send, queue.receive):
+        with refused("RequestThrottled"):
+            call()
+    wait_for("the report of the refusal", lambda: node.get("/v1/queues/shop-mails/report").get("held_by") == "workers_refused")
 
 
 def a_key_works_on_every_node_until_it_is_revoked_or_expires() -> None:

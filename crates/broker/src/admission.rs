@@ -14,7 +14,7 @@ use crate::{
     Logins, Passed, SqsFeatures,
 };
 use pilgrimage_core::auth::AuthError;
-use pilgrimage_core::types::Timestamp;
+use pilgrimage_core::types::{GroupName, Timestamp};
 use pilgrimage_sources::{Hook, SourceError};
 
 /// What a listener has of its node. Its own methods are all that an unknown caller can reach. `F` is what the
@@ -60,6 +60,12 @@ impl<F> Admission<F> {
     ) -> Result<Admitted<F>, AuthError> {
         gate.admit(need).await?;
         Ok(self.admitted.clone())
+    }
+
+    /// Lets a queue's report say that a caller with the right to work on it was told to retry later. One that is beyond
+    /// its quota was never admitted.
+    pub fn note_refused_worker(&self, queue: &GroupName) {
+        self.own.queues.note_refused_worker(queue);
     }
 
     /// Admits a request without credentials, if the node requires none.

@@ -461,6 +461,11 @@ impl From<FetchError> for ApiError {
 /// Seconds after which a client should try again what was refused.
 const RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
 
+/// Whether a response with this status has `Retry-After`.
+pub(crate) fn asks_to_retry(status: u16) -> bool {
+    matches!(status, 429 | 503 | 507)
+}
+
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response<Body> {
         let body = self.to_json();
@@ -470,7 +475,7 @@ impl IntoResponse for ApiError {
             StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM));
-        if matches!(problem.status, 429 | 503 | 507) {
+        if asks_to_retry(problem.status) {
             let seconds = self.1.map(|seconds| seconds.get().into());
             headers.insert(header::RETRY_AFTER, seconds.unwrap_or(RETRY_AFTER));
         }

@@ -26,7 +26,7 @@ use super::auth::{caller::Caller, gate};
 use super::conn::holding::{ParsedBody, claim, claim_for_token, keep_while_streamed, take_stream};
 use super::conn::middleware::Peer;
 use super::consume::queues;
-use super::error::ApiError;
+use super::error::{ApiError, asks_to_retry};
 use super::extract::{Group, cut, group_name, is_charged, path_name, path_topic};
 use super::hooks::{is_hook, receive_webhook};
 use super::produce::publish;
@@ -57,7 +57,9 @@ pub(super) enum On {
     Records,
     /// By `{group}` in the path.
     Group,
-    /// The same, and a browser token for that queue's results is accepted. The handler must check the token's key.
+    /// The same, and the caller is a worker of that queue, whose report tells if it is refused.
+    Worker,
+    /// By `{group}`, and a browser token for that queue's results is accepted. The handler must check the token's key.
     Job,
     /// It is the node as a whole.
     Node,
@@ -72,7 +74,7 @@ impl Access {
     fn document(self, operation: &mut path::Operation) {
         let resource = match self.resource {
             On::Topic | On::Records => "topic",
-            On::Group | On::Job => "group",
+            On::Group | On::Worker | On::Job => "group",
             On::Node => "cluster",
             On::Any => "any",
             On::Public => "public",
@@ -485,15 +487,27 @@ impl GateInner {
                 Ok(held) => held,
                 Err(refusal) => break 'response *refusal,
             };
+            let worker_of = match (self.access.resource, &resource) {
+                (On::Worker, Resource::Group(queue)) => Some(queue.clone()),
+                _ => None,
+            };
             let request = Request::from_parts(parts, body);
-            if let Some(user) = caller {
-                let served =
-                    gate::serve(admission, user, (self.access, resource), request, handler);
-                break 'response Box::pin(holder.scope(served)).await;
+            let response = match caller {
+                Some(user) => {
+                    let served =
+                        gate::serve(admission, user, (self.access, resource), request, handler);
+                    Box::pin(holder.scope(served)).await
+                }
+                None => {
+                    let served = handler(request, resource, admitted, None);
+                    holder.scope(served).await
+                }
+            };
+            // Rights are checked before quotas, so a stranger cannot change a report.
+            if let Some(queue) = worker_of.filter(|_| asks_to_retry(response.status().as_u16())) {
+                admission.note_refused_worker(&queue);
             }
-            holder
-                .scope(handler(request, resource, admitted, None))
-                .await
+            response
         };
         if response.status().is_success() {
             warning.add_to(response.headers_mut());
@@ -559,7 +573,7 @@ impl GateInner {
             On::Public => Resource::Public,
             On::Node | On::Any => Resource::Cluster,
             On::Topic | On::Records => Resource::Topic(path_topic(parts)?),
-            On::Group | On::Job => {
+            On::Group | On::Worker | On::Job => {
                 let name = path_name(parts)?.into_owned();
                 Resource::Group(group_name(name)?)
             }

@@ -139,8 +139,8 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
             routes!(overview::get_queue_history),
         )
         .on(on(Delete, On::Group), routes!(queues::delete_queue))
-        .on_list(on(Read, On::Group), routes!(queues::acquire))
-        .on(on(Read, On::Group), routes!(queues::acknowledge))
+        .on_list(on(Read, On::Worker), routes!(queues::acquire))
+        .on(on(Read, On::Worker), routes!(queues::acknowledge))
         .on(on(Describe, On::Group), routes!(queues::dead_letters))
         .on(on(Alter, On::Group), routes!(queues::redrive))
         .on(on(Alter, On::Group), routes!(queues::reset_queue))
@@ -157,11 +157,11 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
         .on(on(Alter, On::Group), routes!(jobs::callers::cancel_job))
         .on(on(Alter, On::Group), routes!(jobs::callers::retry_job))
         .on(
-            on(Read, On::Group),
+            on(Read, On::Worker),
             routes!(jobs::workers::add_job_progress),
         )
         .on(
-            on(Read, On::Group),
+            on(Read, On::Worker),
             routes!(jobs::workers::store_job_result),
         )
         .on(on(Describe, On::Group), routes!(messages::list_delayed))

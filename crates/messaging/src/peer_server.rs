@@ -256,6 +256,7 @@ carried!(
     crate::jobs::requests::SetTimeouts,
     crate::dead_letters::retry::NoteRetries,
     queues::job_terms::TakeJobs,
+    queues::refused_workers::NoteRefusedWorker,
     queues::report::ListLetterTopics,
     queues::report::ReadDemand,
     consumers::messages::Cancel,

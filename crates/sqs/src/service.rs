@@ -7,7 +7,7 @@ use http::request::Parts;
 use tokio_util::sync::CancellationToken;
 
 use crate::calls::{Call, RecentReceives};
-use crate::protocol::error::{Error, Result};
+use crate::protocol::error::{Error, Kind, Result};
 use crate::protocol::names::Endpoint;
 use crate::protocol::requests::{Action, Request};
 use crate::signature::{Signature, header, host};
@@ -156,6 +156,11 @@ impl Sqs {
         }
         .await;
         let error = result.as_ref().err();
+        if let (Operation::Read, Some(Resource::Group(queue))) = (operation, &resource)
+            && error.is_some_and(|it| it.kind == Kind::RequestThrottled)
+        {
+            self.admission.note_refused_worker(queue);
+        }
         let ending = match error.map(|it| it.kind.status()) {
             None => Ending::Success,
             Some(403) => Ending::Denied,

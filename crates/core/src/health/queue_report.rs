@@ -35,6 +35,8 @@ pub enum Holdup {
     MaxInFlight,
     /// All its workers are busy.
     TooFewWorkers,
+    /// A node tells its workers to retry later, because of a budget, a quota, a full disk or an outage.
+    WorkersRefused,
 }
 
 impl Holdup {
@@ -52,6 +54,7 @@ impl Holdup {
             Self::KeyOrder => "key_order",
             Self::MaxInFlight => "max_in_flight",
             Self::TooFewWorkers => "too_few_workers",
+            Self::WorkersRefused => "workers_refused",
         }
     }
 
@@ -60,6 +63,11 @@ impl Holdup {
             self,
             Self::Concurrency | Self::KeyConcurrency | Self::MaxInFlight
         )
+    }
+
+    /// Whether refused workers look the same: they keep their messages, or their requests never reach the queue.
+    fn may_come_from_refusals(self) -> bool {
+        self.counts_locks() || matches!(self, Self::NoWorker | Self::TooFewWorkers)
     }
 
     /// The cause in words, and its remedy.
@@ -110,6 +118,12 @@ impl Holdup {
                 "all its workers are busy".into(),
                 "add consumers, or let each take more messages at once".into(),
             ),
+            Self::WorkersRefused => (
+                "a node refuses requests of its workers".into(),
+                "check their user's quota, and look for a full budget, a full disk or an offline partition with \
+                 `pilgrimage cluster status`; further workers may be refused too"
+                    .into(),
+            ),
         }
     }
 }
@@ -127,6 +141,8 @@ pub struct Demand {
     pub idle: u64,
     /// Whether there were any lately.
     pub has_spare_workers: bool,
+    /// Whether a node has lately told one of its workers to retry later.
+    pub has_refused_workers: bool,
     /// The time since a worker's last request.
     pub silent_ms: u64,
     /// Whether a worker has a message, or has sent a request lately.
@@ -184,7 +200,12 @@ impl Demand {
             Some(limit) => Some(limit),
             None => (!self.has_spare_workers && is_late).then_some(Holdup::TooFewWorkers),
         };
+        let held_by = held_by.map(|cause| match self.has_refused_workers {
+            true if cause.may_come_from_refusals() => Holdup::WorkersRefused,
+            _ => cause,
+        });
         let explain = |cause: Holdup| match cause.explain(queue) {
+            texts if cause == Holdup::WorkersRefused => texts,
             (detail, hint)
                 if cause != Holdup::Paused && self.busy != 0 && SILENCE_MS <= self.silent_ms =>
             {

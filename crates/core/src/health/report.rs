@@ -144,7 +144,8 @@ impl ConsumerProblem {
         };
         match (self.state, cause) {
             (HealthState::FallingBehind, _)
-            | (HealthState::Stuck, Holdup::KeyOrder | Holdup::Full) => {
+            | (HealthState::Stuck, Holdup::KeyOrder | Holdup::Full)
+            | (HealthState::Stuck | HealthState::NoConsumers, Holdup::WorkersRefused) => {
                 self.detail = format!("{}, because {detail}", self.detail)
             }
             (HealthState::Paused, Holdup::Paused)

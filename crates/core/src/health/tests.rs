@@ -308,6 +308,28 @@ fn a_queue_lacks_no_worker_during_a_backoff_or_between_two_crashes() {
 }
 
 #[test]
+fn refused_workers_explain_only_the_causes_that_refusals_can_bring_about() {
+    let cause = |due, has_worker, limit| {
+        let demand = Demand {
+            due,
+            takeable: due,
+            has_worker,
+            has_refused_workers: true,
+            limit,
+            ..Demand::default()
+        };
+        demand.report("q", None).held_by
+    };
+    let refused = Some(Holdup::WorkersRefused);
+    assert_eq!(cause(0, true, None), None);
+    assert_eq!([true, false].map(|it| cause(1, it, None)), [refused; 2]);
+    assert_eq!(cause(1, true, Some(Holdup::Concurrency)), refused);
+    for limit in [Holdup::Paused, Holdup::Rate, Holdup::KeyOrder].map(Some) {
+        assert_eq!(cause(1, true, limit), limit);
+    }
+}
+
+#[test]
 fn silent_workers_are_suspected_before_the_limit_that_their_locks_fill() {
     let suspects = [1_000, 60_000].map(|silent_ms| {
         let demand = Demand {

@@ -148,6 +148,6 @@ capabilities! {
     9 JobHistory        "Lists and retries of jobs, and the timeouts, times and stack traces that a queue stores for them."
     9 KafkaRecords      "Batches whose uncompressed records are stored as a Kafka producer has sent them."
     9 Mirrors           "Topics that copy a Kafka topic, their batches with gaps, and their requests."
-    9 QueueReports      "Nodes tell a queue of its idle workers, and ask for its report and the age of its messages."
+    9 QueueReports      "Nodes tell a queue of its idle and refused workers, and ask for its report and the age of its messages."
     9 QueuedResults     "A queue stores a job's result with its acceptance, and announces the jobs that have ended."
 }

@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 use super::actions::{Actions, Outcomes, timeout_ms};
 use crate::AdmittedApp;
-use crate::error::ApiError;
+use crate::error::{ApiError, asks_to_retry};
 use pilgrimage_api::v1::{Acknowledged, AcquireRequest, RefusedResult};
 use pilgrimage_broker::jobs::JobTerms;
 use pilgrimage_core::types::GroupName;
@@ -79,6 +79,9 @@ impl Settled {
         acknowledged: Acknowledged,
         refused: Vec<RefusedResult>,
     ) -> Self {
+        if refused.iter().any(|it| asks_to_retry(it.problem.status)) {
+            app.shared.admission.note_refused_worker(queue);
+        }
         let (lost, mut losses) = (request.lost_renewals(&acknowledged.lost), Losses::default());
         if !lost.is_empty() {
             for (token, loss) in app.jobs.explain_losses(queue, lost).await {

@@ -32,6 +32,7 @@ pub(super) mod read_cache;
 mod read_failures;
 pub(super) mod read_settings;
 pub mod record_cursor;
+pub(super) mod refused_workers;
 mod reminder_topics;
 pub(super) mod replay;
 pub(super) mod report;
@@ -63,6 +64,7 @@ use serde::{Deserialize, Serialize};
 use self::backlog::{Backlog, Backlogs};
 use self::read_cache::ReadCache;
 use self::read_failures::ReadFailures;
+use self::refused_workers::RefusalNotices;
 use super::GroupError;
 use super::coordinators::error::Denial;
 use super::coordinators::{CoordinatorRequest, coordinator_request};
@@ -489,6 +491,7 @@ pub struct Queues {
     pub reminder_topics: Arc<ReminderTopics>,
     /// Those that are full.
     pub full: FullQueues,
+    refusal_notices: RefusalNotices,
 }
 
 impl Queues {
@@ -517,6 +520,7 @@ impl Queues {
             },
             reminder_topics,
             full: FullQueues::default(),
+            refusal_notices: RefusalNotices::default(),
         })
     }
 

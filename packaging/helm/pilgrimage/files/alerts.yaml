@@ -172,6 +172,15 @@ groups:
         annotations:
           summary: "Jobs wait in the queue {{ $labels.queue }}, because all its workers are busy."
           runbook_url: src/docs/troubleshooting.md#the-queue-has-too-few-workers
+      - alert: QueueWorkersRefused
+        expr: >-
+          max by (job, queue, cause) (max_over_time(pilgrimage_queue_held_back{job="pilgrimage",cause="workers_refused"}[1m]))
+          unless on (job, queue) pilgrimage_queue_oldest_due_seconds{job="pilgrimage"} < 300
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Jobs wait in the queue {{ $labels.queue }}, while a node refuses requests of its workers."
+          runbook_url: src/docs/troubleshooting.md#the-queues-workers-are-refused
       - alert: QueueAtLimit
         expr: >-
           max by (job, queue, cause) (max_over_time(pilgrimage_queue_held_back{job="pilgrimage",cause=~"concurrency|rate|max_in_flight"}[1m]))

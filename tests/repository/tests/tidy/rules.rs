@@ -250,6 +250,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     // The queues that are full: acquires note them, and the node's report lists them.
     ("crates/messaging/src/queues/full.rs", 1),
     ("crates/messaging/src/queues/wait_times.rs", 1),
+    // The queues that were just told of a refused worker: each refusal checks it.
+    ("crates/messaging/src/queues/refused_workers.rs", 1),
     // The last delay that a queue has ignored: reads note it, and the node's report shows it.
     ("crates/messaging/src/queues/unreadable_delays.rs", 1),
     // Batches that consumers of queues have just read: each request looks its offset up, or adds what it read.

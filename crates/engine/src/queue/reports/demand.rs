@@ -178,6 +178,7 @@ impl Queue {
             busy,
             idle,
             has_spare_workers,
+            has_refused_workers: Moment(now) < self.agenda.refused_workers_until,
             silent_ms: Moment(now).since(self.agenda.wanted),
             has_worker: busy + idle != 0 || self.has_heard_from_worker(now),
             expects_worker: self.expects_worker(now),

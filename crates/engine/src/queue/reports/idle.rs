@@ -9,6 +9,8 @@ use crate::queue::{Moment, Queue};
 const POLLED_MS: u64 = 5_000;
 /// A report waits longer before it says that there is no worker, because that pages, and some workers poll rarely.
 const ABSENT_MS: u64 = 30_000;
+/// How long a refusal counts. A worker retries sooner.
+const REFUSED_MS: u64 = 10_000;
 
 impl Queue {
     /// Whether a consumer has asked for messages lately, even if it got none.
@@ -36,6 +38,11 @@ impl Queue {
             idle.push((node, messages, now));
             self.agenda.spare_workers_until = now + POLLED_MS;
         }
+    }
+
+    /// Takes in that a node has told one of its workers to retry later.
+    pub fn note_refused_worker(&mut self, now: u64) {
+        self.agenda.refused_workers_until = Moment(now) + REFUSED_MS;
     }
 
     pub(super) fn idle_workers(&self, now: Moment) -> u64 {

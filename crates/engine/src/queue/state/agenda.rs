@@ -100,6 +100,8 @@ pub(crate) struct Agenda {
     pub(crate) idle_workers: Vec<(NodeId, usize, Moment)>,
     /// Until when it counts as having more workers than it can serve, although each of them is now and then between two acquires.
     pub(crate) spare_workers_until: Moment,
+    /// Until when its workers count as refused.
+    pub(crate) refused_workers_until: Moment,
     /// What has happened under this coordinator.
     pub(crate) totals: QueueTotals,
     /// The exits that are not stored yet. A replay cannot tell them from acceptances.
