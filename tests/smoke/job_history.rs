@@ -381,6 +381,18 @@ async fn the_retry_of_one_queue_is_no_job_of_another() {
         [&api.get(&foreign).await["state"], &cancelled["state"]],
         ["excluded"; 2]
     );
+    api.put("/v1/queues/later", json!({"topics": ["ai"]})).await;
+    let passed = foreign.replace("/other/", "/later/");
+    api.post("/v1/topics/ai/records", json!([{"value": 1}]))
+        .await;
+    eventually("the queue to pass the copy", async || {
+        api.post("/v1/queues/later/acquire", json!({"max": 9}))
+            .await;
+        let exits = api.get("/v1/queues/later").await["exits"].take();
+        require(exits["skipped"] == 1, exits)
+    })
+    .await;
+    assert_eq!(api.get(&passed).await["state"], "excluded");
     api.caller
         .post(&format!("{foreign}/retry"), json!({}))
         .await

@@ -1,5 +1,7 @@
 //! The trace of a key or a position through groups, queues and subscriptions.
 
+use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
 use pilgrimage::api::v1::Message;
@@ -178,6 +180,50 @@ async fn a_trace_has_the_state_of_each_record_in_every_consumer() {
     let node = Node::start_in(&storage, &[]).await;
     let trace = traced(&Caller::anonymous(&node), &expected).await;
     assert_eq!(trace["warnings"], json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_that_returns_after_its_compaction_was_skipped_and_not_excluded() {
+    let (dir, receiver) = (
+        tempfile::tempdir().unwrap(),
+        Receiver::start(|_| status(204)),
+    );
+    let (storage, saved) = (dir.path().join("data"), dir.path().join("saved"));
+    let mut node = Node::start_in(&storage, &[]).await;
+    let api = Caller::anonymous(&node);
+    api.create("orders", json!({"partitions": 1, "cleanup": "compact"}))
+        .await;
+    for value in ["old", "new"] {
+        write(&api, json!([{"key": "4711", "value": value}])).await;
+    }
+    assert!(node.terminate().success());
+    let mut topics = fs::read_dir(storage.join("topics")).unwrap();
+    let log = topics.next().unwrap().unwrap().path();
+    assert!(topics.next().is_none());
+    let copy = Command::new("cp").arg("-a").arg(&log).arg(&saved).status();
+    assert!(copy.unwrap().success());
+
+    let mut node = Node::start_in(&storage, &[]).await;
+    let api = Caller::anonymous(&node);
+    api.post("/v1/topics/orders/compact", json!({}))
+        .await
+        .success();
+    let crm = json!({"topics": ["orders"], "url": receiver.url});
+    api.put("/v1/subscriptions/crm", crm).await.expect(201);
+    let acquire = json!({"topics": ["orders"], "wait": "50s", "lock": "1h"});
+    api.post("/v1/queues/jobs/acquire", acquire).await.success();
+    traced(&api, &[("jobs", "in_flight"), ("crm", "done")]).await;
+    assert!(node.terminate().success());
+
+    // So looks the log in a bucket, or on a replica that has not compacted it yet.
+    fs::remove_dir_all(&log).unwrap();
+    fs::rename(&saved, &log).unwrap();
+    let node = Node::start_in(&storage, &[]).await;
+    let expected = [("jobs", "skipped in_flight"), ("crm", "skipped done")];
+    let api = Caller::anonymous(&node);
+    let timestamp = &traced(&api, &expected).await["records"][0]["record"]["timestamp"];
+    let job = format!("/v1/queues/jobs/jobs/orders:0:0:{timestamp}");
+    assert_eq!(api.get(&job).await.field("state"), "skipped");
 }
 
 #[tokio::test(flavor = "multi_thread")]

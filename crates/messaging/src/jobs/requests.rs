@@ -10,7 +10,7 @@ use crate::queues::results::outbox;
 use crate::queues::results::records::{results_topic, transaction_key};
 use crate::queues::{begin_history, find, keep};
 use crate::transactions::Name;
-use pilgrimage_core::types::{GroupName, TopicName};
+use pilgrimage_core::types::{Capability, GroupName, TopicName};
 use pilgrimage_engine::queue::{
     Cancellation, FoundJobs, JobStatus, LockLost, Loss, Outcome, Phase, Position, Snooze, Status,
     Token, TokenCheck,
@@ -38,6 +38,7 @@ coordinator_request!(
     JobStatuses,
     |asked, context| {
         let (ReadJobs(name, positions), now, wall) = (asked, context.now, context.wall);
+        let has_history = Capability::JobHistory.level() <= context.level;
         let incomplete = context.unfinished_in(outbox::KEYS.end..u128::MAX);
         let incomplete = BTreeSet::from_iter(incomplete.map(|(key, _)| key));
         let has_uncopied_results = context.unfinished_in(outbox::KEYS).next().is_some();
@@ -59,6 +60,11 @@ coordinator_request!(
             // Below cluster level 9, a transaction accepts a job before its result can be read.
             if awaits_result(&job) {
                 job.status = Status::InFlight(job.token.attempt());
+            }
+            // Such a queue leaves out only compacted records, and the copies that `Reading::exclude` recognises.
+            let is_left_out = job.status == Status::Ended(Outcome::Excluded);
+            if is_left_out && has_history && !queue.is_latest_per_key() {
+                job.status = Status::Ended(Outcome::Skipped);
             }
             Some(job)
         });

@@ -55,7 +55,7 @@ impl Reading {
         if let Some(job) = &mut self.status
             && matches!(
                 job.status,
-                Status::Undelivered(_) | Status::Ended(Outcome::Cancelled)
+                Status::Undelivered(_) | Status::Ended(Outcome::Cancelled | Outcome::Skipped)
             )
         {
             job.status = Status::Ended(Outcome::Excluded);

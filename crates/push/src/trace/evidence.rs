@@ -21,6 +21,7 @@ pub(super) struct Evidence {
     pub(super) asked_at: Timestamp,
     pub(super) appended: Timestamp,
     pub(super) replayed_at: Option<Timestamp>,
+    pub(super) may_be_compacted: bool,
     /// None if the filter could not be applied.
     pub(super) is_admitted: Option<bool>,
     pub(super) filter_changed_at: Option<Timestamp>,
@@ -50,6 +51,7 @@ impl Evidence {
             {
                 trace.set(State::Done, None);
             }
+            (Status::Ended(Outcome::Excluded), State::Skipped) => self.refine_left_out(trace),
             (Status::Ended(Outcome::Excluded), _) if trace.detail.is_none() && may_be_filtered => {
                 trace.set(State::Excluded, Some(WAS_FILTERED));
             }
@@ -75,15 +77,35 @@ impl Evidence {
         }
     }
 
+    fn may_precede_filter(&self) -> bool {
+        let is_before = |at: Timestamp| self.appended.0 <= at.0 + FILTER_CHANGE_MS;
+        self.filter_changed_at.is_some_and(is_before)
+    }
+
+    /// The queue stores the same outcome for a filtered record as for a compacted one, and has assumed the latter.
+    fn refine_left_out(&self, trace: &mut ConsumerTrace) {
+        match self.is_admitted {
+            Some(true) if self.filter_changed_at.is_none() => {}
+            _ if !self.may_be_compacted => trace.set(State::Excluded, Some(WAS_FILTERED)),
+            None => trace.set(State::Unknown, Some(NO_FILTER)),
+            _ if self.may_precede_filter() => {
+                let why = "it was not sent, because a filter did not admit it or compaction had removed it";
+                trace.set(State::Unknown, Some(why));
+            }
+            Some(false) => trace.set(State::Excluded, Some(WAS_FILTERED)),
+            Some(true) => {}
+        }
+    }
+
     /// For a finished record that a filter may have excluded. A replaced filter is kept only for unfinished records.
     fn refine_ambiguous(&self, trace: &mut ConsumerTrace) {
         // `FILTER_CHANGE_MS` is no guarantee, so `done` does not rely on it.
         let would_be_done = trace.state == State::Done && self.is_admitted == Some(true);
         let is_in_doubt =
-            |at: Timestamp| would_be_done || self.appended.0 <= at.0 + FILTER_CHANGE_MS;
+            self.may_precede_filter() || (would_be_done && self.filter_changed_at.is_some());
         match self.is_admitted {
             None => trace.set(State::Unknown, Some(NO_FILTER)),
-            _ if self.filter_changed_at.is_some_and(is_in_doubt) => {
+            _ if is_in_doubt => {
                 let why =
                     "it is finished, but an earlier filter may have decided whether it was sent";
                 trace.set(State::Unknown, Some(why));
@@ -134,6 +156,7 @@ mod tests {
         asked_at: NOW,
         appended: Timestamp(100_000),
         replayed_at: None,
+        may_be_compacted: false,
         is_admitted: Some(true),
         filter_changed_at: None,
         is_open: Some(false),
@@ -180,6 +203,33 @@ mod tests {
             assert_eq!(refined(it, State::Done, &[]), if_filtered);
             it.status = Status::Ended(Outcome::Accepted);
             assert_eq!(refined(it, State::Done, &[]), State::Done);
+        }
+    }
+
+    #[test]
+    fn a_record_that_was_left_out_is_excluded_only_if_a_filter_has_done_that() {
+        let (long_before, after) = (Some(Timestamp(0)), Some(NOW));
+        for (is_admitted, filter_changed_at, if_whole, if_compacted) in [
+            (Some(true), None, State::Skipped, State::Skipped),
+            (Some(true), long_before, State::Excluded, State::Skipped),
+            (Some(true), after, State::Excluded, State::Unknown),
+            (Some(false), None, State::Excluded, State::Excluded),
+            (Some(false), long_before, State::Excluded, State::Excluded),
+            (Some(false), after, State::Excluded, State::Unknown),
+            (None, None, State::Excluded, State::Unknown),
+        ] {
+            let states = [false, true].map(|may_be_compacted| {
+                let it = Evidence {
+                    status: Status::Ended(Outcome::Excluded),
+                    may_be_compacted,
+                    is_admitted,
+                    filter_changed_at,
+                    ..PLAIN
+                };
+                refined(it, State::Skipped, &[])
+            });
+            let case = (is_admitted, filter_changed_at);
+            assert_eq!(states, [if_whole, if_compacted], "{case:?}");
         }
     }
 

@@ -185,7 +185,9 @@ impl Subscriptions {
             let statuses = traced.statuses.get(&of.queue).into_iter().flatten();
             let mut replays = traced.replayed_at.get(&of.queue).into_iter().flatten();
             let filtered = traced.filtered.entry(of.queue.clone()).or_default();
-            for ((trace, status), record) in traces.zip(statuses).zip(&traced.records) {
+            let records = traced.records.iter().zip(&traced.may_be_compacted);
+            for ((trace, status), (record, &may_be_compacted)) in traces.zip(statuses).zip(records)
+            {
                 let replayed_at = replays.next().copied().flatten();
                 let pending_from = replayed_at.unwrap_or(record.appended).max(of.created_at);
                 let filter = filter.as_ref().filter(|_| Instant::now() < deadline);
@@ -195,6 +197,7 @@ impl Subscriptions {
                     asked_at: requests.asked_at,
                     appended: record.appended,
                     replayed_at,
+                    may_be_compacted,
                     is_admitted: filter
                         .map(|it| it.admits(topic, record.partition, &record.stored)),
                     filter_changed_at: of.filter_changed_at,

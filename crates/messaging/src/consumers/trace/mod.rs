@@ -77,6 +77,8 @@ pub struct Traced {
     pub topic: TopicId,
     /// Oldest first.
     pub records: Vec<FoundRecord>,
+    /// For each record, whether compaction may have removed it from another copy of the log.
+    pub may_be_compacted: Vec<bool>,
     /// For each group and queue, the state of each record.
     pub consumers: BTreeMap<GroupName, Vec<ConsumerTrace>>,
     /// For each queue, the statuses from which those states follow.
@@ -200,9 +202,20 @@ impl Consumers {
         for record in records.drain(..surplus) {
             searches.leave_out(record.partition, record.stored.offset);
         }
+        let has_newest = matches!(
+            request.target,
+            TraceTarget::Key {
+                within: None | Some((_, None)),
+                ..
+            }
+        );
+        let may_be_compacted = (0..records.len())
+            .map(|index| is_compacted && states::is_compactable(&records, index, has_newest))
+            .collect();
         let mut traced = Traced {
             topic: id,
             records,
+            may_be_compacted,
             consumers,
             statuses: BTreeMap::new(),
             replayed_at: BTreeMap::new(),

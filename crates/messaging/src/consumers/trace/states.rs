@@ -11,6 +11,7 @@ use pilgrimage_engine::queue::{Outcome, Status};
 const FOREIGN_COPY: &str = "it is a copy that was redriven for another consumer";
 const REPLAYED_COPY: &str =
     "it is a redriven copy, and a replay sends its event from an earlier record";
+const COMPACTED: &str = "compaction had removed it when the consumer came to it";
 
 /// What a coordinator knows of one consumer. The lists have an item for each record.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -88,17 +89,13 @@ impl Progress {
                     };
                     queue.apply(&mut trace, records, index, now);
                     match (queue.statuses[index], trace.state) {
-                        // A plain queue leaves out nothing else. A restore or another replica may still have the record.
-                        (Status::Ended(Outcome::Excluded), _)
-                            if kind == ConsumerKind::Queue
-                                && !may_be_excluded
-                                && !queue.latest_per_key =>
-                        {
-                            let why = "compaction had removed it when the queue came to it";
-                            trace.set(MessageState::Skipped, Some(why));
-                        }
                         (Status::Ended(Outcome::Excluded), _) if trace.detail.is_none() => {
-                            trace.set(MessageState::Excluded, exclusion);
+                            match may_be_excluded {
+                                true => trace.set(MessageState::Excluded, exclusion),
+                                // Only a filter leaves out anything else, and a subscription checks its own later.
+                                // A restore or another replica may still have the record.
+                                false => trace.set(MessageState::Skipped, Some(COMPACTED)),
+                            }
                         }
                         // The queue may have read a replica on which compaction had already removed the record.
                         (Status::AcceptedOrExcluded, MessageState::Done)
@@ -131,6 +128,16 @@ impl Progress {
         }
         traces
     }
+}
+
+/// Whether compaction could have removed this one of a key's records. `has_newest` says that no later ones exist.
+pub(super) fn is_compactable(records: &[FoundRecord], index: usize, has_newest: bool) -> bool {
+    let (found, record) = (&records[index], &records[index].stored.record);
+    let mut later = records[index + 1..].iter();
+    record.key.is_some()
+        && (!has_newest
+            || record.value.is_none()
+            || later.any(|it| it.partition == found.partition))
 }
 
 /// Says why the dead records of a queue come without their letters.
@@ -232,7 +239,7 @@ mod tests {
 
     #[test]
     fn a_record_that_may_have_been_excluded_is_done_only_if_it_is_known_to_be_accepted() {
-        use MessageState::{Done, Excluded, Unknown};
+        use MessageState::{Done, Excluded, Skipped, Unknown};
         let topic = TopicId(uuid::Uuid::from_u128(1));
         let [own, other] = ["own", "other"].map(|it| it.parse::<GroupName>().unwrap());
         let state = |status, is_redriven: bool, is_compacted| {
@@ -269,6 +276,10 @@ mod tests {
         assert_eq!(
             state(Status::Ended(Outcome::Excluded), true, true),
             Excluded
+        );
+        assert_eq!(
+            state(Status::Ended(Outcome::Excluded), false, true),
+            Skipped
         );
     }
 }
