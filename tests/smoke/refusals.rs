@@ -24,6 +24,36 @@ async fn assert_refusals(
     }
 }
 
+#[tokio::test]
+async fn a_mirror_with_a_moved_group_is_deleted_only_by_force() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    for (topic, has_group, has_moved) in
+        [("a", false, false), ("b", true, true), ("c", true, false)]
+    {
+        let mirror = format!("/v1/topics/{topic}/mirror");
+        api.put(&mirror, json!({"origin": {"cluster_id": "kafka"}}))
+            .await;
+        if has_group {
+            let group = json!({"group": "billing", "offsets": [{"partition": 0, "offset": 0}]});
+            api.post(&format!("{mirror}/groups"), group).await;
+        }
+        if has_moved {
+            api.post(&format!("{mirror}/move"), json!({})).await;
+        }
+    }
+    api.caller.delete("/v1/topics/a").await.success();
+    api.caller.delete("/v1/topics/b").await.success();
+    let step = json!({"step": {"action": "delete", "kind": "topic", "name": "c"}});
+    let tried = api.post("/v1/dry-run", step).await;
+    assert!(tried["refusal"].is_object(), "{tried}");
+    api.caller
+        .delete("/v1/topics/c")
+        .await
+        .failed(409, "billing");
+    api.caller.delete("/v1/topics/c?force=true").await.success();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_subscription_names_its_field_and_its_cause() {
     let node = Node::start().await;

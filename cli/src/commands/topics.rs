@@ -64,7 +64,7 @@ enum Action {
         /// Do not ask for confirmation.
         #[arg(long, short)]
         yes: bool,
-        /// Do not wait for dead letters that are still being copied. They are lost.
+        /// Give up dead letters that are still being copied, and the offsets of a mirror's moved groups.
         #[arg(long)]
         force: bool,
     },

@@ -361,7 +361,7 @@ pub(super) fn no_page(headers: &HeaderMap) -> Result<(), ApiError> {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct DeleteParams {
-    /// Do not wait for dead letters that are still being copied. They are lost.
+    /// Do not wait for dead letters that are still being copied. They are lost. It also deletes a topic that is a mirror with moved groups.
     #[serde(default)]
     pub(crate) force: bool,
 }

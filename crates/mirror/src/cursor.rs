@@ -14,8 +14,8 @@ use pilgrimage_kafka_wire::{BatchError, Batches};
 /// Kafka's own consumers cannot rely on a shorter `delete.retention.ms` either.
 const LEAST_TOMBSTONE_RETENTION: Duration = Duration::from_secs(60);
 /// What to do about a copy that cannot continue.
-pub(crate) const COPY_AGAIN: &str = "To copy the topic again, delete it here with `pilgrimage topic delete`. Groups that have moved lose their offsets \
-     with it: stop them, note `pilgrimage group describe`, and restore the offsets with `pilgrimage group reset`";
+pub(crate) const COPY_AGAIN: &str = "To copy the topic again, delete it here with `pilgrimage topic delete`. If groups have moved, stop them, note \
+     `pilgrimage group describe`, add --force, and afterwards restore the offsets with `pilgrimage group reset`";
 
 /// Why a partition cannot be copied further.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

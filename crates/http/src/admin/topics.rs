@@ -230,12 +230,16 @@ pub(crate) async fn patch_topic(
     params(("topic" = String, Path, description = "Name of the topic"), DeleteParams),
     responses(
         (status = 204, description = "The topic is deleted"),
+        (status = 409, description = "It is a mirror whose moved groups would lose their offsets, and `force` is not set", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn delete_topic(
     app: AdmittedApp,
     Topic(name): Topic,
     Params(params): Params<DeleteParams>,
 ) -> Result<StatusCode, ApiError> {
+    if !params.force {
+        app.mirrors.check_deletion(&name)?;
+    }
     app.topics.delete_topic_with(&name, params.force).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -104,6 +104,7 @@ impl Trial {
     pub(super) async fn delete_topic(&mut self, name: &str) -> Tried {
         let topic = self.topic(Operation::Delete, name).await?;
         let id = self.id_of(&topic)?;
+        self.app.mirrors.check_deletion(&topic)?;
         Ok(self.app.enforcement.try_bind(&mut self.draft, id, None)?)
     }
 
