@@ -5,7 +5,8 @@ use reqwest::Method;
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
     Acl, AclList, AclRule, ApiKey, ApiKeyList, ApiKeyRotation, Identity, Login, LoginFields,
-    NewApiKey, PasswordChange, PasswordChangeFields, Session, User, UserList, UserPatch,
+    NewApiKey, PasswordChange, PasswordChangeFields, Permissions, Session, User, UserList,
+    UserPatch,
 };
 use pilgrimage_core::types::Secret;
 
@@ -61,6 +62,14 @@ impl Client {
     /// Any [`ClientError`].
     pub async fn whoami(&self) -> Result<Identity, ClientError> {
         self.request(Method::GET, "/v1/whoami").json().await
+    }
+
+    /// The rules that apply to this client.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn permissions(&self) -> Result<Permissions, ClientError> {
+        self.request(Method::GET, "/v1/permissions").json().await
     }
 
     /// Changes the caller's password and ends all of the caller's sessions.

@@ -1,7 +1,7 @@
 //! What `pilgrimage mirror` does: it reads Kafka as a client, and writes to a cluster over HTTP.
 //!
 //! It stores nothing. Each partition continues where its copy ends, so a crash or a second instance duplicates nothing.
-//! `committed`, `cursor`, `settings`, `patterns` and `handover::rules` decide without I/O.
+//! `committed`, `cursor`, `settings`, `patterns`, `rights` and `handover::rules` decide without I/O.
 //!
 //! This crate is internal to `pilgrimage`.
 #![allow(
@@ -18,6 +18,7 @@ mod handover;
 mod oversized;
 mod patterns;
 mod report;
+mod rights;
 mod settings;
 mod survey;
 

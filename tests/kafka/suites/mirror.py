@@ -20,6 +20,7 @@ from harness import (
     Node,
     equal,
     free_address,
+    http,
     main,
     numbered,
     properties,
@@ -341,6 +342,10 @@ def logins() -> None:
         checked = pair.mirror("check secure.moved", origin=origin)
         says(checked.stderr, "warning", "ssl.provider")
         says(checked.stdout, "ACL")
+        assert "lacks" not in checked.stdout
+        denial = pair.node.post("/v1/acls", {"principal": "mirror", "effect": "deny", "operations": ["create"], "resource": "topic", "name": "secure.moved"})
+        says(pair.mirror("check secure.moved", [1], origin).stdout, "cannot be copied", "rights on it: create")
+        http("DELETE", f"{pair.node.url}/v1/acls/{denial['id']}")
         for line in ("run secure.moved --until-caught-up", "move --group readers --topic secure.moved", "status secure.moved"):
             pair.mirror(line, origin=origin)
         equal(pair.new.committed("readers"), {("secure.moved", 0): (4, "")})
