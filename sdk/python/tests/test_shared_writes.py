@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import logging
 import math
 import pkgutil
 import threading
@@ -148,6 +149,19 @@ def test_a_thread_that_blocks_the_sender_of_its_request_sends_it_itself_and_then
     original, again, _ = relay.seen
     assert (again.body, again.headers["idempotency-key"]) == (original.body, original.headers["idempotency-key"])
     assert joined[2].overdue == math.inf, "the later call has a scope of its own"
+
+
+def test_a_logging_handler_waits_for_no_other_thread(relay, client, name, trusting, joined):
+    class Publishing(logging.Handler):
+        def emit(self, record):
+            shared.publish(name, record.msg, key="k")
+
+    client.topics.create(name)
+    with Client(relay.url) as shared, ThreadPoolExecutor(1) as pool:
+        pool.submit(shared.publish, name, "order", key="k").result(TIMEOUT)
+        pool.submit(Publishing().handle, logging.makeLogRecord({"msg": "log"})).result(TIMEOUT)
+    assert values(client, name) == ["order", "log"]
+    assert [batch.overdue == math.inf for batch in joined] == [False, True], "only the handler has a scope of its own"
 
 
 def test_a_refusal_proves_nothing_once_another_thread_has_sent_the_same_request(relay, client, name, pair, monkeypatch):

@@ -1,10 +1,13 @@
 """The calls that may share requests: those of one event loop, or those of a process's threads.
 
 Sharing needs no thread or task of its own. One of the callers sends or reads for the others, and another takes over when it leaves.
-A thread that does so runs its program's logging handlers, which may need a lock that a waiting thread holds. So a thread waits for another only up to a timeout.
+A thread that does so runs its program's logging handlers, which may need a lock that a waiting thread holds. So a call from a handler shares nothing,
+and any other thread waits only up to a timeout.
 """
 
 import asyncio
+import inspect
+import logging
 import math
 import threading
 import time
@@ -106,6 +109,13 @@ class _ThreadScope(Scope):
         self.callers.discard(threading.get_ident())
 
 
+def _is_in_log_handler() -> bool:
+    frame, handle = inspect.currentframe(), getattr(logging.Handler.handle, "__code__", None)
+    while frame is not None and frame.f_code is not handle:
+        frame = frame.f_back
+    return frame is not None
+
+
 class ThreadScopes:
     """The main thread shares with no other, because a signal handler can interrupt it, and then wait for those whose request it holds."""
 
@@ -115,8 +125,8 @@ class ThreadScopes:
     def enter(self) -> Scope:
         thread = threading.get_ident()
         scope = self._main if thread == threading.main_thread().ident else self._others
-        # A signal handler, a logging handler or an unpatched greenlet would wait for the call that it has interrupted.
-        if thread in scope.callers or time.monotonic() < scope.apart_until:
+        # A signal handler or an unpatched greenlet would wait for the call that it has interrupted.
+        if thread in scope.callers or time.monotonic() < scope.apart_until or (scope is self._others and _is_in_log_handler()):
             return Scope(ThreadSignal)
         scope.callers.add(thread)
         return scope
