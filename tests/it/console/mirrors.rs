@@ -1,5 +1,6 @@
 //! The console's page of a mirror.
 
+use reqwest::Method;
 use serde_json::json;
 
 use crate::console::cluster::says;
@@ -44,4 +45,27 @@ async fn a_mirror_shows_its_origin_and_offers_no_write_until_its_move() {
     browser.find("dialog [name=retention_ms]", None).await;
     assert_eq!(browser.run(FIXED_SETTINGS).await, 2);
     assert_eq!(browser.troubles().await, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_offset_of_twelve_digits_is_shown_whole() {
+    let node = Node::start().await;
+    let (api, browser) = (Caller::anonymous(&node), Browser::start().await);
+    let origin = json!({"origin": {"cluster_id": "kafka"}, "settings": {"partitions": 1}});
+    let id = api.put("/v1/topics/t/mirror", origin).await.field("id");
+    let (partition, start) = ("/v1/topics/t/partitions/0", "123456789012");
+    let gap = format!("{partition}/mirror?id={id}&from=0&first={start}&to={start}");
+    let batches = [("content-type", "application/vnd.kafka.batches")];
+    api.send(Method::POST, &gap, &batches, "").await.success();
+    let trim = format!("{partition}/records?before={start}");
+    api.delete(&trim).await.success();
+    api.post("/v1/topics/t/mirror/move", json!({}))
+        .await
+        .success();
+    api.publish("t", "late").await.success();
+
+    browser.open(&format!("{}/#/topics/t", node.url())).await;
+    says(&browser, ".record-offset", start).await;
+    let hidden = "const it = document.querySelector('.record-offset'); return it.scrollWidth - it.clientWidth";
+    assert_eq!(browser.run(hidden).await, 0);
 }
