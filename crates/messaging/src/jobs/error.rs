@@ -9,7 +9,7 @@ use pilgrimage_core::types::{Code, GroupName, TopicName, TopicPartition};
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "their messages describe them")]
 pub enum JobError {
-    #[error("queue {0} has no job {1}, or retention has deleted its record and its result")]
+    #[error("queue {0} has no job {1}, or its record has been deleted and no result is stored")]
     NotFound(GroupName, JobId),
     #[error(
         "queue {0} has no job {1}, because it does not consume that topic; submit jobs to one of its topics"
