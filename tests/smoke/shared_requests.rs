@@ -14,8 +14,8 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use pilgrimage::api::v1::{Job, JobId, MessageState, Problem, Published};
 use pilgrimage::client::{
-    Client, ClientError, Credentials, Idempotency, JobOutcome, Jobs, ProduceOptions, Publish,
-    RunningJob,
+    Client, ClientError, ClientOptions, Credentials, Idempotency, JobOutcome, Jobs, ProduceOptions,
+    Publish, RunningJob,
 };
 use pilgrimage::types::{Code, Outcome, Timestamp};
 use serde_json::value::RawValue;
@@ -519,6 +519,33 @@ async fn a_failed_partition_fails_only_its_own_calls() {
         .iter()
         .map(|it| (it.header("idempotency-key"), it.text()));
     assert_eq!((attempts.len(), BTreeSet::from_iter(sent).len()), (3, 1));
+}
+
+#[tokio::test]
+async fn a_partial_wait_is_asked_for_once_and_costs_a_slow_partition_no_attempt() {
+    let node = Receiver::start(|request| {
+        let at = |offset| json!({"partition": 0, "offset": offset, "timestamp": 1, "durability": "fsync"});
+        if request.uri.path().ends_with("/publish") {
+            return Some(axum::Json(at(0)).into_response());
+        }
+        if !request.headers.contains_key("pilgrimage-partial-wait") {
+            let produced = json!({"records": [at(3), at(7)], "durability": "fsync"});
+            return Some(axum::Json(produced).into_response());
+        }
+        let mut problem = json!(Problem::new(Code::NotReady, "says the test"));
+        problem["outcome"] = json!("unknown");
+        problem["stored"] = json!([{"record": 1, "partition": 0, "offset": 7, "timestamp": 1}]);
+        Some((StatusCode::SERVICE_UNAVAILABLE, axum::Json(problem)).into_response())
+    });
+    let options = ClientOptions {
+        attempts: 1,
+        ..ClientOptions::default()
+    };
+    let client = Client::with_options(&node.url, options).unwrap();
+    let write = |value: &'static str| publish(&client, "t", keyed(value));
+    let written = tokio::join!(write("first"), write("slow"), write("healthy"));
+    assert_eq!(<[_; 3]>::from(written).map(offset), [0, 3, 7]);
+    assert_eq!(node.at("/v1/topics/t/records").len(), 2);
 }
 
 #[tokio::test]

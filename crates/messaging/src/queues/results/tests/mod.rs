@@ -92,6 +92,23 @@ fn a_reader_waits_for_no_copy_that_a_failover_can_lose() {
 }
 
 #[test]
+fn a_reader_of_a_topic_without_uncopied_results_waits_for_no_commit() {
+    let mut coordinator = Simulated::new(Capability::QueuedResults.level(), Timestamp(0));
+    let [results, other] = [1, 2].map(|it| TopicId(Uuid::from_u128(it)));
+    let append = TransactionAppend {
+        topic: results,
+        partition: Partition(0),
+        batch: Bytes::new(),
+    };
+    drop(coordinator.ask(|context| outbox::push(context, 1, append)));
+    coordinator.begin_append();
+    let (awaited, mut outcome) =
+        coordinator.ask(|context| FindUncopiedResults(other, Awaited::All).apply(context));
+    assert!(awaited.unwrap().is_empty());
+    assert!(matches!(outcome.try_recv(), Ok(Ok(()))));
+}
+
+#[test]
 fn a_seed_is_a_whole_run() {
     assert_eq!(world::run(3), world::run(3));
 }
