@@ -183,6 +183,12 @@ impl PartitionEditor<'_> {
         // A log that begins later, or has grown, may take the read further than it was sent.
         let beyond = self.share.live.free.beginning_at(look.offsets.end);
         let mut end = beyond.map_or(look.offsets.end, |it| it.end).min(found.to.0);
+        // A delayed record that a filter has yet to exclude would be kept until it is due, and hold back its key.
+        if let Some(filtered) = &self.share.live.filtered {
+            let compared_to = filtered.to.max(look.offsets.end);
+            let mut offsets = found.messages.iter().map(|it| it.offset.0);
+            end = end.min(offsets.find(|it| compared_to <= *it).unwrap_or(end));
+        }
         let memory = self.agenda.limit().saturating_sub(self.agenda.messages);
         let may_pass = !self.settings.key_ordered && self.share.unseen.iter().count() < pieces;
         // What parking has left of a budget is for deliveries.

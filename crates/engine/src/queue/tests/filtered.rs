@@ -48,6 +48,35 @@ fn only_matches_are_leased_and_nothing_beyond_the_stretch() {
 }
 
 #[test]
+fn a_delayed_record_that_the_filter_has_yet_to_exclude_holds_back_no_key() {
+    for is_fair in [false, true] {
+        let ordered = Settings {
+            key_ordered: true,
+            ..settings()
+        };
+        let mut bed = Bed::new(ordered, 1);
+        if is_fair {
+            fair::set(&mut bed, fair::limits(2, 0));
+        }
+        for due in [None, Some(Timestamp(NOON.0 + 3_600_000)), None] {
+            bed.logs[0].append(Some(1), due);
+        }
+        skip(&mut bed, 0..0, &[]);
+        skip(&mut bed, 0..1, &[0]);
+        // The match is another consumer's copy, so the read goes on to the next message.
+        let (reservation, _) = bed.reserve(10).unwrap();
+        let found = Found {
+            to: Offset(2),
+            end: Offset(3),
+            messages: vec![bed.logs[0].messages[&1]],
+        };
+        assert!(bed.acquire(&(reservation, vec![Some(found)])).is_empty());
+        skip(&mut bed, 1..3, &[2]);
+        assert_eq!(bed.taken(10), [(2, 1)]);
+    }
+}
+
+#[test]
 fn a_stretch_finishes_no_message_that_a_consumer_has() {
     let mut bed = Bed::with(settings(), 10);
     skip(&mut bed, 0..0, &[]);
