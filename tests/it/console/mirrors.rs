@@ -65,7 +65,7 @@ async fn an_offset_of_twelve_digits_is_shown_whole() {
     api.publish("t", "late").await.success();
 
     browser.open(&format!("{}/#/topics/t", node.url())).await;
-    says(&browser, ".record-offset", start).await;
+    says(&browser, ".record-offset", &format!("offset {start}")).await;
     let hidden = "const it = document.querySelector('.record-offset'); return it.scrollWidth - it.clientWidth";
     assert_eq!(browser.run(hidden).await, 0);
 }
