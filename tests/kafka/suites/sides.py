@@ -100,7 +100,7 @@ class Side:
         wait_for(f"the deletion of {topic}", lambda: topic not in self.topics())
 
     def trim(self, topic: str, offset: int) -> None:
-        done(self.admin.delete_records([TopicPartition(topic, 0, offset)]))
+        retried(f"the trim of {topic}", lambda: done(self.admin.delete_records([TopicPartition(topic, 0, offset)])))
 
     def topics(self) -> dict[str, Any]:
         return retried("the metadata", lambda: self.admin.list_topics(timeout=5).topics)
