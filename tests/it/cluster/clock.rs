@@ -12,7 +12,7 @@ use crate::sqs::AccessKey;
 use crate::support::caller::Reply;
 use crate::support::cluster::{Cluster, NAMES, NODES, Seat, loopback, rounds};
 use crate::support::fake_clock::{FakeClock, clock_findings, retention_runs, stamp_error_s};
-use crate::support::{INTERVAL, eventually, require, wait_until};
+use crate::support::{INTERVAL, PATIENCE, eventually, require, wait_until};
 
 /// On loopback, each with a clock that its file sets.
 pub(super) fn seats(dir: &Path, monotonic: bool) -> Vec<Seat> {
@@ -206,4 +206,63 @@ async fn a_retry_is_recognised_after_all_clocks_jump_ahead_and_the_leader_fails(
     .await;
     let stored = http.read("q.fifo").await.values();
     assert_eq!(stored, ["charge", "other", "last"]);
+}
+
+/// The controller leads the queue, and dies before its responses to heartbeats have spread the new time.
+async fn leader_fails_amid_a_jump(offset: &str) {
+    let (mut cluster, key) = (with_topic("+0").await, AccessKey::default());
+    let leader = cluster.controller().await;
+    let http = cluster.caller((leader + 1) % NODES);
+    let mut queues = (0..20).map(|number| format!("q{number}.fifo"));
+    let queue = loop {
+        let queue = queues.next().expect("the controller leads no queue");
+        let create = json!({"QueueName": queue, "Attributes": {"FifoQueue": "true"}});
+        key.call(&http, "CreateQueue", create).await.expect(200);
+        if cluster.leader(&queue.parse().unwrap(), 0).await == leader {
+            break queue;
+        }
+    };
+    let send = async |ids: &[&str]| {
+        for id in ids {
+            let body = json!({"QueueUrl": queue, "MessageBody": id, "MessageGroupId": "g", "MessageDeduplicationId": id});
+            wait_until("a send", || async {
+                let sent = key.call(&http, "SendMessage", body.clone()).await;
+                sent.is_success()
+            })
+            .await;
+        }
+    };
+    let has_jumped = async |cluster: &Cluster, node: usize| {
+        let time = cluster.clients()[node].cluster_time().await.unwrap();
+        time.hold.is_some()
+    };
+    send(&["before"]).await;
+    (0..NODES).for_each(|node| set(cluster.dir(), node, offset));
+    // Without pauses, because the other nodes hear of the jump within a heartbeat.
+    let jump = async { while !has_jumped(&cluster, leader).await {} };
+    tokio::time::timeout(PATIENCE, jump).await.unwrap();
+    send(&["after"]).await;
+    cluster.kill(&[leader]);
+    send(&["before", "after", "meanwhile"]).await;
+    for node in (0..NODES).filter(|node| *node != leader) {
+        wait_until("the jump", || has_jumped(&cluster, node)).await;
+    }
+    send(&["later", "before", "after", "meanwhile", "last"]).await;
+    wait_until("the last message", || async {
+        let read = http.read(&queue).await;
+        read.is_success() && read.values().last().is_some_and(|it| it == "last")
+    })
+    .await;
+    let stored = http.read(&queue).await.values();
+    assert_eq!(stored, ["before", "after", "meanwhile", "later", "last"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_is_recognised_by_a_new_leader_that_has_yet_to_jump_ahead() {
+    leader_fails_amid_a_jump("+2h").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_is_recognised_by_a_new_leader_that_has_yet_to_jump_back() {
+    leader_fails_amid_a_jump("-2h").await;
 }

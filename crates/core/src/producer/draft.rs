@@ -201,9 +201,6 @@ impl<'a> Draft<'a> {
         known
             .or_else(|| self.base.keys.get(hash))
             .or_else(|| self.base.cold_keys.get(hash))
-            .filter(|known| {
-                !is_over(self.age, known.at, known.life_ms())
-                    || self.base.hosting.spares(known, known.life_ms(), self.now)
-            })
+            .filter(|known| !self.base.has_outlived(known, known.life_ms(), self.age))
     }
 }

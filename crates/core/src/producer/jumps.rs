@@ -10,7 +10,7 @@ use crate::types::Timestamp;
 const KEPT: usize = 8;
 /// How far the times of two nodes differ.
 const SKEW_MS: i64 = 2_000;
-/// How long a leader may go on with the former time.
+/// How long leaders may alternate between the times before and after a jump.
 const ADOPTION_MS: i64 = 60_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,38 +19,70 @@ struct Jump {
     to: Timestamp,
 }
 
-/// The jumps that a running cluster has made in either direction, the latest first.
+/// The jumps of a running cluster, in either direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Jumps([Option<Jump>; KEPT]);
+pub struct Jumps {
+    /// The latest first.
+    made: [Option<Jump>; KEPT],
+    /// One that other nodes may have made already.
+    announced: Option<Jump>,
+}
 
 impl Jumps {
-    /// Whether the time has never jumped.
+    /// Whether the time has never jumped, and is not about to.
     pub fn is_empty(&self) -> bool {
-        self.0[0].is_none()
+        *self == Self::default()
+    }
+
+    /// Notes a jump that is about to be made.
+    pub fn announce(&mut self, from: Timestamp, to: Timestamp) {
+        self.announced = Some(Jump { from, to });
+    }
+
+    /// Notes that no jump is about to be made.
+    pub fn withdraw(&mut self) {
+        self.announced = None;
     }
 
     /// Notes a jump, and forgets the oldest if there is no room.
     pub fn push(&mut self, from: Timestamp, to: Timestamp) {
-        self.0.rotate_right(1);
-        self.0[0] = Some(Jump { from, to });
+        self.made.rotate_right(1);
+        (self.made[0], self.announced) = (Some(Jump { from, to }), None);
     }
 
-    /// Whether `time` was stamped before a jump, and really no more than `ms` ago.
+    /// Whether `time` was stamped before or during a jump, and really no more than `ms` ago.
     pub fn is_recent(&self, time: Timestamp, now: Timestamp, ms: i64) -> bool {
-        self.former_times(now, ms).any(|it| it.contains(&time.0))
+        let (jumps, now) = self.with_announced(now);
+        let is_near = |jump: Jump| time.0.abs_diff(jump.to.0) <= ADOPTION_MS.unsigned_abs();
+        let seems_recent = (-ADOPTION_MS..=ms).contains(&now.0.saturating_sub(time.0));
+        (seems_recent && jumps.made[0].is_some_and(is_near))
+            || jumps.former_times(now, ms).any(|it| it.contains(&time.0))
     }
 
     /// The earliest time that was stamped within the last `ms` that have really passed.
     pub fn ago(&self, now: Timestamp, ms: i64) -> Timestamp {
-        let starts = self.former_times(now, ms).map(|it| *it.start());
+        let (jumps, now) = self.with_announced(now);
+        let starts = jumps.former_times(now, ms).map(|it| *it.start());
         Timestamp(starts.fold(now.0.saturating_sub(ms), i64::min))
+    }
+
+    /// The jumps and the time of a node that has made the announced jump.
+    fn with_announced(mut self, now: Timestamp) -> (Self, Timestamp) {
+        let since = |jump: &Jump| now.0.saturating_sub(jump.from.0);
+        let is_current = |jump: &Jump| (-SKEW_MS..=ADOPTION_MS).contains(&since(jump));
+        let Some(jump) = self.announced.filter(is_current) else {
+            return (self, now);
+        };
+        let later = Timestamp(jump.to.0.saturating_add(since(&jump)));
+        self.push(now, later);
+        (self, later)
     }
 
     /// The times that the cluster went through within the last `ms`, before each of its jumps.
     fn former_times(&self, now: Timestamp, ms: i64) -> impl Iterator<Item = RangeInclusive<i64>> {
         // `now` may have been read just before a jump.
         let is_later = move |it: &&Jump| now.0 < it.to.0.saturating_sub(SKEW_MS);
-        let mut jumps = self.0.iter().flatten().skip_while(is_later).peekable();
+        let mut jumps = self.made.iter().flatten().skip_while(is_later).peekable();
         let (mut end, mut left) = (now.0, ms);
         std::iter::from_fn(move || {
             let jump = jumps.next()?;
@@ -73,12 +105,16 @@ mod tests {
         Timestamp(minutes * MINUTE)
     }
 
-    /// The minutes from before the jumps that are at most five minutes old.
     fn recent(moves: &[(i64, i64)], now: i64) -> Vec<i64> {
         let mut jumps = Jumps::default();
         for (from, to) in moves {
             jumps.push(at(*from), at(*to));
         }
+        recent_by(jumps, now)
+    }
+
+    /// The minutes from before or during the jumps that are at most five minutes old.
+    fn recent_by(jumps: Jumps, now: i64) -> Vec<i64> {
         let is_recent = |it: &i64| jumps.is_recent(at(*it), at(now), 5 * MINUTE);
         let minutes = Vec::from_iter((0..2_000).filter(is_recent));
         let earliest = minutes.iter().fold(now - 5, |a, b| a.min(*b));
@@ -90,18 +126,29 @@ mod tests {
     #[test]
     fn only_the_time_that_has_passed_counts() {
         assert_eq!(recent(&[], 100), [0; 0]);
-        assert_eq!(recent(&[(100, 900)], 903), [98, 99, 100, 101]);
-        assert_eq!(recent(&[(100, 900)], 906), [0; 0]);
+        let once = recent(&[(100, 900)], 903);
+        assert_eq!(once, [98, 99, 100, 101, 899, 900, 901]);
+        assert_eq!(recent(&[(100, 900)], 907), [0; 0]);
         assert_eq!(recent(&[(100, 900)], 100), [0; 0]);
         let twice = recent(&[(100, 500), (501, 900)], 903);
-        assert_eq!(twice, [99, 100, 101, 500, 501, 502]);
+        assert_eq!(twice, [99, 100, 101, 500, 501, 502, 899, 900, 901]);
     }
 
     #[test]
     fn a_corrected_jump_makes_nothing_younger_that_it_has_passed_over() {
         let behind = recent(&[(900, 100), (101, 901)], 904);
-        assert_eq!(behind, [100, 101, 102, 899, 900, 901]);
+        assert_eq!(behind, [100, 101, 102, 899, 900, 901, 902]);
         let ahead = recent(&[(100, 900), (901, 101)], 104);
-        assert_eq!(ahead, [99, 100, 101, 900, 901, 902]);
+        assert_eq!(ahead, [99, 100, 101, 102, 900, 901, 902]);
+    }
+
+    #[test]
+    fn an_announced_jump_counts_as_made_until_it_is_withdrawn_or_overdue() {
+        let mut jumps = Jumps::default();
+        jumps.announce(at(100), at(900));
+        assert_eq!(recent_by(jumps, 100), recent(&[(100, 900)], 900));
+        assert_eq!(recent_by(jumps, 102), [0; 0]);
+        jumps.withdraw();
+        assert_eq!(recent_by(jumps, 100), [0; 0]);
     }
 }

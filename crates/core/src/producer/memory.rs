@@ -129,7 +129,7 @@ pub(super) struct Hosting {
 }
 
 impl Hosting {
-    /// Whether only a jump of the clocks makes a key older than `life_ms`, for a batch that is appended at `time`.
+    /// Whether only a jump of the clocks makes a key older than `life_ms`, in a log whose last batch is from `time`.
     pub(super) fn spares(&self, key: &Keyed, life_ms: i64, time: Timestamp) -> bool {
         self.host.as_ref().is_some_and(|host| {
             let (node, stamped) = (host.protection(), key.place.append_time);
@@ -245,7 +245,7 @@ pub fn expire_cold(state: &mut Producers) {
     while let Some((len, newest)) = state.cold_keys.oldest_run()
         && !protection.covers(Kind::Keys, &newest.place)
         && (limits::KEYS_PER_PARTITION <= state.len().1 - len
-            || state.has_outlived(&newest, EXPIRE_KEYS_MS))
+            || state.has_outlived(&newest, EXPIRE_KEYS_MS, state.age.ms))
     {
         state.cold_keys.remove_oldest_run();
     }

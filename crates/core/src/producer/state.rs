@@ -293,16 +293,16 @@ impl Producers {
                 keys if keys <= limits::KEYS_PER_PARTITION => EXPIRE_KEYS_MS,
                 _ => YOUNG_KEYS_MS,
             };
-            if !self.has_outlived(&oldest, after.min(oldest.life_ms())) {
+            if !self.has_outlived(&oldest, after.min(oldest.life_ms()), self.age.ms) {
                 return;
             }
             self.keys.remove_oldest();
         }
     }
 
-    pub(super) fn has_outlived(&self, key: &Keyed, life_ms: i64) -> bool {
+    pub(super) fn has_outlived(&self, key: &Keyed, life_ms: i64, age: i64) -> bool {
         let time = self.age.last.unwrap_or(key.place.append_time);
-        is_over(self.age.ms, key.at, life_ms) && !self.hosting.spares(key, life_ms, time)
+        is_over(age, key.at, life_ms) && !self.hosting.spares(key, life_ms, time)
     }
 
     pub(super) fn forget_producer(&mut self) {

@@ -242,8 +242,7 @@ impl InMemory {
 
 #[test]
 fn a_deduplication_id_has_its_five_minutes_whatever_the_clocks_do() {
-    let mut id = keyed(1, 1);
-    id.key.as_mut().unwrap().fingerprint[12..].copy_from_slice(&Key::DEDUPLICATING);
+    let id = deduplicated(1);
     for jump in [6 * MINUTE, YEAR] {
         let (mut state, host) = hosted();
         state.apply(&id, Offset(0), Timestamp(0));
@@ -277,5 +276,47 @@ fn a_jump_costs_a_full_log_no_young_key_or_producer() {
     }
     for mark in marks(1..400) {
         assert!(matches!(judge(&state, YEAR, &mark), Verdict::Again(_)));
+    }
+}
+
+fn deduplicated(id: u8) -> Mark {
+    let mut mark = keyed(id, id);
+    mark.key.as_mut().unwrap().fingerprint[12..].copy_from_slice(&Key::DEDUPLICATING);
+    mark
+}
+
+#[test]
+fn ids_have_their_five_minutes_while_leaders_and_this_node_jump_at_different_moments() {
+    const START: i64 = 2 * YEAR;
+    for jump in [6 * MINUTE, YEAR, -6 * MINUTE, -YEAR] {
+        // Bits 0 to 3 say who stamps a batch with the new time, and bits 4 to 7 whether this node has it then.
+        for bits in 0..256 {
+            let (mut state, host) = hosted();
+            state.apply(&deduplicated(0), Offset(0), Timestamp(START));
+            for id in 1..=4 {
+                let (before, mut jumps) = (START + i64::from(id) * 1_000, Jumps::default());
+                let time = |bit: u8| before + jump * (bits >> bit & 1);
+                let (stamped, now) = (time(id - 1), time(id + 3));
+                match now == before {
+                    true => jumps.announce(Timestamp(START), Timestamp(START + jump)),
+                    false => jumps.push(Timestamp(before), Timestamp(now)),
+                }
+                (*host.now.lock().unwrap(), *host.jumps.lock().unwrap()) = (Timestamp(now), jumps);
+                state.apply(&deduplicated(id), state.end(), Timestamp(stamped));
+                for sent in 0..=id {
+                    let verdict = judge(&state, now, &deduplicated(sent));
+                    assert_ne!(verdict, Verdict::Fresh, "{jump} {bits:08b} {id} {sent}");
+                }
+            }
+            let mut jumps = Jumps::default();
+            let (from, later) = (START + 4_000, START + jump + 5 * MINUTE + 4_001);
+            jumps.push(Timestamp(from), Timestamp(from + jump));
+            (*host.now.lock().unwrap(), *host.jumps.lock().unwrap()) = (Timestamp(later), jumps);
+            state.apply(&deduplicated(5), state.end(), Timestamp(from + jump));
+            for sent in 0..=4 {
+                let verdict = judge(&state, later, &deduplicated(sent));
+                assert_eq!(verdict, Verdict::Fresh, "{jump} {bits:08b} {sent}");
+            }
+        }
     }
 }

@@ -209,6 +209,7 @@ impl Keeper {
     fn follow(&mut self, agreed: i64, is_lone: bool, at: Reading) {
         let Some(own) = self.offset.filter(|own| differs(*own, agreed, NOISE_MS)) else {
             (self.offset, self.pending) = (Some(agreed), None);
+            self.jumps.withdraw();
             return;
         };
         let pending = self.pending.filter(|it| !differs(it.0, agreed, NOISE_MS));
@@ -219,13 +220,17 @@ impl Keeper {
             true => LONE_DELAY_MS,
             false => MAJORITY_DELAY_MS,
         };
+        let (before, after) = (at.time_at(own), at.time_at(agreed));
         if at.running - since < delay {
             self.pending = Some((agreed, since));
+            // A node may come to lead a log with batches from after the jump, before it has jumped itself.
+            if is_jump && !is_lone && pending.is_none() {
+                self.jumps.announce(before, after);
+            }
             return;
         }
         (self.offset, self.pending) = (Some(agreed), None);
         if is_jump {
-            let (before, after) = (at.time_at(own), at.time_at(agreed));
             self.set_hold(Hold::after_move(hold, HoldCause::Jump, before, after), at);
             self.jumps.push(before, after);
         }

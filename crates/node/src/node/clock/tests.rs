@@ -355,3 +355,30 @@ fn every_node_knows_a_jump_even_after_the_hold_an_absence_or_a_restart() {
         [[false, true]; 3]
     );
 }
+
+#[test]
+fn a_jump_is_announced_before_it_is_made_and_withdrawn_if_the_clocks_return() {
+    for error in ERRORS {
+        let expects = |world: &mut World, node: usize| {
+            let at = world.read(node);
+            let time = world.keeper(node).unwrap().shared(at).unwrap();
+            let stamp = Timestamp(EPOCH + world.elapsed + error);
+            time.jumps.is_recent(stamp, time.now, 1_000)
+        };
+        let mut world = World::new(3);
+        world.machines.iter_mut().for_each(|it| it.error = error);
+        world.run(2 * BEAT);
+        assert_eq!([0, 1, 2].map(|it| expects(&mut world, it)), [true; 3]);
+
+        world.stop(0, true);
+        world.controller = 1;
+        for _ in 0..5 {
+            world.run(BEAT);
+            assert_eq!([1, 2].map(|it| expects(&mut world, it)), [true; 2]);
+            assert_eq!([1, 2].map(|it| world.errors(it)), [RIGHT; 2]);
+        }
+        world.machines.iter_mut().for_each(|it| it.error = 0);
+        world.run(2 * BEAT);
+        assert_eq!([1, 2].map(|it| expects(&mut world, it)), [false; 2]);
+    }
+}
