@@ -23,6 +23,9 @@ const WITNESS: &str = r#"
         witnessed.push(`error: ${event.message ?? event.target.outerHTML}`), true);
     addEventListener("unhandledrejection", (event) => witnessed.push(`rejection: ${event.reason}`));
     window.alert = (text) => witnessed.push(`alert: ${text}`);
+    // A click on a link can return before `hashchange`, while the console still shows the former page.
+    navigation.addEventListener("navigate", (event) => { window.isLeaving ||= event.hashChange; });
+    addEventListener("hashchange", () => { window.isLeaving = false; });
 "#;
 
 /// The directory with the npm packages of `console_tools/`, which are installed on first use.
@@ -237,7 +240,7 @@ impl Browser {
             "const answer = arguments[0];
              const giveUp = performance.now() + {};
              (function look() {{
-                 const found = (() => {{ {script} }})();
+                 const found = !window.isLeaving && (() => {{ {script} }})();
                  if (found || giveUp < performance.now()) answer(found || null);
                  else setTimeout(look, 10);
              }})()",
